@@ -261,7 +261,7 @@ mod tests {
         check(&Cli::command());
     }
 
-    /// Longer ones would be broken.
+    /// Longer examples would be wrapped.
     #[test]
     fn examples_fit_into_the_width_of_the_help() {
         fn check(command: &clap::Command) {

@@ -1,8 +1,8 @@
-//! The files of changes in a continuous backup. `docs/internals/format.md` has the layout.
+//! The change files of a continuous backup. `docs/internals/format.md` has the layout.
 //!
-//! A file is a row of records, one for each page of changes. It grows as `N.open`, and never changes again once it
-//! has got an end mark and the name `N.changes`. Every checksum covers the series and the number of the file, so a
-//! file in the wrong place counts as damaged.
+//! A file is a sequence of records, one for each page of changes. It grows as `N.open`, and is immutable once it has an
+//! end mark and the name `N.changes`. Every checksum covers the series and the number of the file, so a misplaced file
+//! counts as corrupt.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
@@ -20,15 +20,15 @@ use crate::cli::ui::target::sync_directory_of;
 /// The first bytes of each record. The digit is the format.
 const MAGIC: &[u8; 8] = b"BWPAGE1\n";
 const END_MARK: &[u8; 8] = b"BWCLOSE\n";
-/// The numbers in a head after the magic: those of [`Head`], and the head's own checksum.
-const HEAD_FIELDS: usize = 8;
-const HEAD_BYTES: usize = MAGIC.len() + 8 * HEAD_FIELDS;
-/// The fastest level, because the cluster's writers may share this processor.
+/// The number of fields in a header after the magic: those of [`RecordHeader`], and the header's own checksum.
+const HEADER_FIELDS: usize = 8;
+const HEADER_BYTES: usize = MAGIC.len() + 8 * HEADER_FIELDS;
+/// The fastest level, because the cluster's writers may share this CPU.
 const ZSTD_LEVEL: i32 = 1;
 
-/// What a record says about its page, so that a reader can skip the page.
+/// A record's metadata about its page, which lets a reader skip the page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct RecordHeader {
     pub after: Revision,
     pub last: Revision,
     /// The time of `last`, or 0.
@@ -40,8 +40,8 @@ pub struct Head {
     body_checksum: u64,
 }
 
-impl Head {
-    /// The time up to which the changes are known with this record.
+impl RecordHeader {
+    /// The time up to which the changes are complete once this record has been read.
     pub fn known_until_ms(&self) -> u64 {
         self.last_time_ms.max(self.complete_at_ms)
     }
@@ -50,7 +50,7 @@ impl Head {
 /// How much of a file a pass verifies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Check {
-    Heads,
+    Headers,
     Everything,
 }
 
@@ -90,7 +90,7 @@ impl ChangesFile {
         let (file, is_closed) = found?;
         let left = file.metadata()?.len();
         let (file, reader) = (self.clone(), BufReader::new(file));
-        Ok(Records { file, reader, is_closed, left, unread: None, sound_bytes: 0, is_half_written: false })
+        Ok(Records { file, reader, is_closed, left, unread: None, valid_bytes: 0, is_half_written: false })
     }
 
     pub fn create(&self) -> io::Result<Appender> {
@@ -100,13 +100,13 @@ impl ChangesFile {
         Ok(Appender { file: self.clone(), out, bytes: 0 })
     }
 
-    /// Closes the file if a killed process has left it open, without the part that is not sound. Returns its last
-    /// head, or `None` after removing a file that has none.
-    pub fn recover(&self) -> io::Result<Option<Head>> {
+    /// Closes the file if a killed process has left it open, and truncates an invalid tail. Returns its last header, or
+    /// `None` after removing a file that has none.
+    pub fn recover(&self) -> io::Result<Option<RecordHeader>> {
         let (mut records, mut last) = (self.read()?, None);
         loop {
             match records.next(Check::Everything) {
-                Ok(Some(head)) => last = Some(head),
+                Ok(Some(header)) => last = Some(header),
                 Err(error) if records.is_closed || error.kind() != ErrorKind::InvalidData => {
                     return Err(error);
                 }
@@ -119,59 +119,59 @@ impl ChangesFile {
             fs::remove_file(open)?;
         } else if !records.is_closed {
             let out = File::options().append(true).open(open)?;
-            out.set_len(records.sound_bytes)?;
-            Appender { file: self.clone(), out, bytes: records.sound_bytes }.close()?;
+            out.set_len(records.valid_bytes)?;
+            Appender { file: self.clone(), out, bytes: records.valid_bytes }.close()?;
         }
         Ok(last)
     }
 }
 
-/// A pass over a file.
+/// A reader for the records of one file.
 pub struct Records {
     file: ChangesFile,
     reader: BufReader<File>,
     is_closed: bool,
     /// The bytes that have not been read.
     left: u64,
-    /// The last head, until its page is read or skipped.
-    unread: Option<Head>,
+    /// The last header, until its page is read or skipped.
+    unread: Option<RecordHeader>,
     /// The end of the last record that was returned.
-    sound_bytes: u64,
+    valid_bytes: u64,
     /// Whether an open file ends within a record, as after a crash, or in a copy.
     pub is_half_written: bool,
 }
 
-fn damaged(why: &str) -> io::Error {
+fn corrupt(why: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
 
 impl Records {
-    /// Returns the next head, or `None` at the end.
-    pub fn next(&mut self, check: Check) -> io::Result<Option<Head>> {
+    /// Returns the next header, or `None` at the end.
+    pub fn next(&mut self, check: Check) -> io::Result<Option<RecordHeader>> {
         if let Some(skipped) = self.unread.take() {
             self.reader.seek_relative(skipped.body_bytes.cast_signed())?;
             self.left -= skipped.body_bytes;
         }
-        let bytes = self.take(self.left.min(HEAD_BYTES as u64))?;
+        let bytes = self.take(self.left.min(HEADER_BYTES as u64))?;
         if bytes == END_MARK || (bytes.is_empty() && !self.is_closed) {
             return Ok(None);
         }
 
-        let head = if bytes.len() == HEAD_BYTES { Some(self.parse(&bytes)?) } else { None };
-        let Some(head) = head.filter(|head| head.body_bytes <= self.left) else {
+        let header = if bytes.len() == HEADER_BYTES { Some(self.parse(&bytes)?) } else { None };
+        let Some(header) = header.filter(|header| header.body_bytes <= self.left) else {
             self.is_half_written = !self.is_closed;
             return if self.is_closed {
-                Err(damaged("it is cut off, or its end is damaged"))
+                Err(corrupt("it is cut off, or its end is corrupt"))
             } else {
                 Ok(None)
             };
         };
-        self.unread = Some(head);
+        self.unread = Some(header);
         if check == Check::Everything {
             self.body()?;
         }
-        self.sound_bytes += HEAD_BYTES as u64 + head.body_bytes;
-        Ok(Some(head))
+        self.valid_bytes += HEADER_BYTES as u64 + header.body_bytes;
+        Ok(Some(header))
     }
 
     fn take(&mut self, bytes: u64) -> io::Result<Vec<u8>> {
@@ -181,18 +181,18 @@ impl Records {
         Ok(taken)
     }
 
-    fn parse(&self, bytes: &[u8]) -> io::Result<Head> {
+    fn parse(&self, bytes: &[u8]) -> io::Result<RecordHeader> {
         let (fields, _) = bytes[MAGIC.len()..].as_chunks::<8>();
         let field = |place: usize| u64::from_le_bytes(fields[place]);
-        if self.file.checksum(&bytes[..HEAD_BYTES - 8]) != field(HEAD_FIELDS - 1) {
-            return Err(damaged("it is damaged, or belongs to another series"));
+        if self.file.checksum(&bytes[..HEADER_BYTES - 8]) != field(HEADER_FIELDS - 1) {
+            return Err(corrupt("it is corrupt, or belongs to another series"));
         }
         if !bytes.starts_with(MAGIC) {
             return Err(io::Error::new(ErrorKind::Unsupported, "a newer version has written it"));
         }
         let [after, last, last_time_ms, complete_at_ms, users, body_bytes, body_checksum] =
             std::array::from_fn(field);
-        Ok(Head {
+        Ok(RecordHeader {
             after,
             last,
             last_time_ms,
@@ -204,15 +204,15 @@ impl Records {
     }
 
     fn body(&mut self) -> io::Result<Vec<u8>> {
-        let head = self.unread.take().expect("a page is read once, after its head");
-        let body = self.take(head.body_bytes)?;
-        match self.file.checksum(&body) == head.body_checksum {
+        let header = self.unread.take().expect("a page is read once, after its head");
+        let body = self.take(header.body_bytes)?;
+        match self.file.checksum(&body) == header.body_checksum {
             true => Ok(body),
-            false => Err(damaged("it is damaged")),
+            false => Err(corrupt("it is corrupt")),
         }
     }
 
-    /// The page of the head that [`Records::next`] has just returned, with [`Check::Heads`].
+    /// The page of the header that [`Records::next`] has just returned, with [`Check::Headers`].
     pub fn page(&mut self) -> io::Result<ChangePage> {
         Ok(ChangePage::decode(zstd::decode_all(self.body()?.as_slice())?.as_slice())?)
     }
@@ -227,7 +227,7 @@ pub struct Appender {
 
 impl Appender {
     /// Changes and users are durable when this function returns.
-    pub fn append(&mut self, page: &ChangePage) -> io::Result<Head> {
+    pub fn append(&mut self, page: &ChangePage) -> io::Result<RecordHeader> {
         let body = zstd::bulk::compress(&page.encode_to_vec(), ZSTD_LEVEL)?;
         let &ChangePage { after, last, complete_at_ms, .. } = page;
         let (last_time_ms, has_users) =
@@ -237,7 +237,7 @@ impl Appender {
         let fields = [after, last, last_time_ms, complete_at_ms, has_users.into(), body_bytes, body_checksum];
         let mut record = [MAGIC, fields.map(u64::to_le_bytes).as_flattened()].concat();
         record.extend(self.file.checksum(&record).to_le_bytes());
-        assert_eq!(record.len(), HEAD_BYTES);
+        assert_eq!(record.len(), HEADER_BYTES);
         record.extend(body);
 
         self.out.write_all(&record)?;
@@ -245,7 +245,7 @@ impl Appender {
         if last > after || has_users {
             sync_data(&self.out)?;
         }
-        Ok(Head { after, last, last_time_ms, complete_at_ms, has_users, body_bytes, body_checksum })
+        Ok(RecordHeader { after, last, last_time_ms, complete_at_ms, has_users, body_bytes, body_checksum })
     }
 
     pub fn close(mut self) -> io::Result<()> {
@@ -275,7 +275,7 @@ mod tests {
     fn revisions(file: &ChangesFile) -> io::Result<Vec<Revision>> {
         let mut records = file.read()?;
         std::iter::from_fn(|| records.next(Check::Everything).transpose())
-            .map(|head| Ok(head?.last))
+            .map(|header| Ok(header?.last))
             .collect()
     }
 
@@ -285,19 +285,19 @@ mod tests {
         let series = Series::create(dir.path(), "ab").expect("a series");
         let file = ChangesFile::of(&series, 1);
         written(&series).0.close().expect("closed");
-        let sound = fs::read(file.path()).expect("a file");
-        assert_eq!(revisions(&file).expect("sound"), [1, 2, 3]);
+        let intact = fs::read(file.path()).expect("a file");
+        assert_eq!(revisions(&file).expect("intact"), [1, 2, 3]);
 
-        for at in 0..sound.len() {
-            let mut flipped = sound.clone();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
             flipped[at] ^= 1;
-            for changed in [&flipped[..], &sound[..at], &[&sound[..], &sound[..=at]].concat()] {
+            for changed in [&flipped[..], &intact[..at], &[&intact[..], &intact[..=at]].concat()] {
                 fs::write(file.path(), changed).expect("written");
                 assert!(revisions(&file).is_err(), "at byte {at}, with {} bytes", changed.len());
             }
         }
         let renamed = ChangesFile::of(&series, 2);
-        fs::write(renamed.path(), sound).expect("written");
+        fs::write(renamed.path(), intact).expect("written");
         assert!(revisions(&renamed).is_err());
     }
 
@@ -315,7 +315,7 @@ mod tests {
                 (1..).zip(ends).filter(|(_, end)| *end <= length).map(|it| it.0).collect();
             assert_eq!(revisions(&file).expect("readable"), whole);
 
-            assert_eq!(file.recover().expect("closed").map(|head| head.last), whole.last().copied());
+            assert_eq!(file.recover().expect("closed").map(|header| header.last), whole.last().copied());
             assert!(!open.exists());
             assert_eq!(revisions(&file).unwrap_or_default(), whole);
             let _ = fs::remove_file(&closed);

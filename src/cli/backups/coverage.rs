@@ -1,8 +1,8 @@
-//! Which states the directory of a continuous backup gives.
+//! Determines which states can be restored from the directory of a continuous backup.
 //!
-//! A *span* is a full backup with the changes that follow it without a gap. A file that is missing or damaged ends
-//! the span at its last sound record, and the next full backup begins another one. No state outside of a span is
-//! ever returned.
+//! A *span* is a full backup with the changes that follow it without a gap. A file that is missing or corrupt ends the
+//! span at its last intact record, and the next full backup begins another one. No state outside of a span is ever
+//! returned.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use bellwether_base::types::Revision;
 use bellwether_node::{BackupFile, ChangePage, Later};
 
-use super::changes::{ChangesFile, Check, Head};
-use super::series::{Full, Listing, Series, has_label};
-use super::{Backup, History, Point, Unpacked, clock, open_file, require_steady_clock, revision_at};
+use super::changes::{ChangesFile, Check, RecordHeader};
+use super::series::{FullBackup, Listing, Series, has_label};
+use super::{Backup, History, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at};
 use crate::cli::ui::output::{self, shell};
 use crate::cli::{Failure, cannot};
 
@@ -20,9 +20,9 @@ pub struct Coverage {
     dir: PathBuf,
     /// Oldest first.
     pub spans: Vec<Span>,
-    /// Each names a file that is missing or damaged.
+    /// One message for each file that is missing or corrupt.
     pub faults: Vec<String>,
-    /// Each names a file that is not complete, which is no fault.
+    /// One message for each file that is incomplete, which is not a fault.
     pub notes: Vec<String>,
     /// The reason why the last span does not have the newest changes.
     pub unreachable_end: Option<String>,
@@ -31,15 +31,15 @@ pub struct Coverage {
 pub struct Span {
     pub series: Series,
     /// At least one.
-    pub fulls: Vec<Full>,
-    /// The files, each with its last sound record.
-    files: Vec<(u64, Head)>,
+    pub fulls: Vec<FullBackup>,
+    /// The files, each with its last intact record.
+    files: Vec<(u64, RecordHeader)>,
     /// The first and the last time, if the changes reach the first full backup.
     pub times_ms: Option<(u64, u64)>,
 }
 
 impl Span {
-    fn of(series: &Series, full: Full) -> Self {
+    fn of(series: &Series, full: FullBackup) -> Self {
         Self { series: series.clone(), fulls: vec![full], files: Vec::new(), times_ms: None }
     }
 
@@ -48,20 +48,20 @@ impl Span {
     }
 
     pub fn last(&self) -> Revision {
-        self.files.last().map_or(0, |(_, head)| head.last).max(self.first())
+        self.files.last().map_or(0, |(_, header)| header.last).max(self.first())
     }
 
     /// Adds the next record, unless revisions are missing before it.
-    fn add(&mut self, number: u64, head: Head) -> io::Result<()> {
-        if head.after > self.last() {
-            let why = format!("the changes before it end at revision {}, not {}", self.last(), head.after);
+    fn add(&mut self, number: u64, header: RecordHeader) -> io::Result<()> {
+        if header.after > self.last() {
+            let why = format!("the changes before it end at revision {}, not {}", self.last(), header.after);
             return Err(io::Error::other(why));
         }
         self.files.pop_if(|(known, _)| *known == number);
-        self.files.push((number, head));
+        self.files.push((number, header));
 
-        let time_ms = head.known_until_ms();
-        if head.last >= self.first() {
+        let time_ms = header.known_until_ms();
+        if header.last >= self.first() {
             let (first, last) = self.times_ms.unwrap_or((time_ms, time_ms));
             self.times_ms = Some((first, last.max(time_ms)));
         }
@@ -72,12 +72,12 @@ impl Span {
     pub fn describe(&self) -> String {
         let times = self.times_ms.map(|(first, last)| (first.next_multiple_of(1000), last));
         let times = times.filter(|(first, last)| first <= last);
-        let times = times.map(|(first, last)| format!("{} to {}, ", clock(first), clock(last)));
+        let times = times.map(|(first, last)| format!("{} to {}, ", format_time(first), format_time(last)));
         format!("{}revisions {} to {}", times.unwrap_or_default(), self.first(), self.last())
     }
 
     /// The records from a file on, up to the first one for which `is_last` holds.
-    fn records(&self, first_file: u64, is_last: impl Fn(&Head) -> bool) -> Records {
+    fn records(&self, first_file: u64, is_last: impl Fn(&RecordHeader) -> bool) -> Records {
         let files = self.files.iter().filter(|(number, _)| *number >= first_file);
         let count = files.clone().position(|(_, end)| is_last(end)).map_or(usize::MAX, |last| last + 1);
         Records(
@@ -87,13 +87,13 @@ impl Span {
 
     /// Returns the revision at a time, and the number of the file that has this time.
     fn revision_at(&self, time_ms: u64) -> Result<(Revision, u64), Failure> {
-        let is_after = |head: &Head| head.known_until_ms() > time_ms;
+        let is_after = |header: &RecordHeader| header.known_until_ms() > time_ms;
         let file = self.files.iter().find(|(_, end)| is_after(end)).or(self.files.last());
         let (number, end) = file.copied().expect("a span with times has a file");
 
-        // The first record that knows more than that time has the time of every revision that is in question.
+        // The first record that reaches past that time has the times of all candidate revisions.
         let mut found = ChangePage::default();
-        let is_last = |head: &Head| is_after(head) || *head == end;
+        let is_last = |header: &RecordHeader| is_after(header) || *header == end;
         let read = self.records(number, |_| true).for_each(&is_last, &is_last, &mut |page| {
             found = page;
             Ok(())
@@ -103,12 +103,12 @@ impl Span {
         Ok((revision.max(self.first()), number))
     }
 
-    /// The state at a point of this span. Its files are verified, so an error shows damage.
-    fn backup(&self, point: Point, history: History) -> Result<Backup, Failure> {
+    /// The state at a point of this span. Its files are verified, so an error means corruption.
+    fn backup(&self, point: RestorePoint, history: History) -> Result<Backup, Failure> {
         let ((revision, last_file), time_ms) = match point {
-            Point::Newest => ((self.last(), u64::MAX), None),
-            Point::Revision(revision) => ((revision, u64::MAX), None),
-            Point::Time(time_ms) => (self.revision_at(time_ms)?, Some(time_ms)),
+            RestorePoint::Newest => ((self.last(), u64::MAX), None),
+            RestorePoint::Revision(revision) => ((revision, u64::MAX), None),
+            RestorePoint::Time(time_ms) => (self.revision_at(time_ms)?, Some(time_ms)),
         };
         // A later backup of the same revision may have other users.
         let usable =
@@ -117,47 +117,47 @@ impl Span {
 
         // Users have no revisions, so the records after the last needed change count, too, while nothing else changes.
         let is_later =
-            |head: &Head| head.last > revision || time_ms.is_some_and(|it| head.complete_at_ms > it);
-        let (mut users, has_users) = (None, |head: &Head| head.has_users && !is_later(head));
+            |header: &RecordHeader| header.last > revision || time_ms.is_some_and(|it| header.complete_at_ms > it);
+        let (mut users, has_users) = (None, |header: &RecordHeader| header.has_users && !is_later(header));
         let read = self.records(full.first_file, is_later).for_each(&has_users, &is_later, &mut |page| {
             users = page.users;
             Ok(())
         });
         read.map_err(Failure::error)?;
 
-        let (after, is_last) = (full.revision, move |head: &Head| head.last >= revision);
+        let (after, is_last) = (full.revision, move |header: &RecordHeader| header.last >= revision);
         let records = self.records(full.first_file, is_last);
         records.verify(&is_last).map_err(Failure::error)?;
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
-            records.for_each(&|head| head.last > head.after.max(after), &is_last, each)
+            records.for_each(&|header| header.last > header.after.max(after), &is_last, each)
         });
         let file = open_full(&self.series, full)?.continued(Later { after, pages, users }).until(revision);
         Ok(Backup { file: file.map_err(cannot("read", &full.path))?, path: full.path.clone() })
     }
 }
 
-fn open_full(series: &Series, full: &Full) -> Result<BackupFile<Unpacked>, Failure> {
+fn open_full(series: &Series, full: &FullBackup) -> Result<BackupFile<Unpacked>, Failure> {
     if !has_label(&full.path, &series.label_of_full(full.revision)).map_err(cannot("read", &full.path))? {
-        return Err(cannot("read", &full.path)("it is cut off or damaged, or belongs to another series"));
+        return Err(cannot("read", &full.path)("it is cut off or corrupt, or belongs to another series"));
     }
     open_file(&full.path, false)?.verified().map_err(cannot("read", &full.path))
 }
 
 /// Files, each with the record at which it ends for this reader. The open one may have grown since.
-struct Records(Vec<(ChangesFile, Head)>);
+struct Records(Vec<(ChangesFile, RecordHeader)>);
 
 impl Records {
     /// Calls `each` for the pages that are wanted.
     fn for_each(
         &self,
-        is_wanted: &dyn Fn(&Head) -> bool,
-        is_last: &dyn Fn(&Head) -> bool,
+        is_wanted: &dyn Fn(&RecordHeader) -> bool,
+        is_last: &dyn Fn(&RecordHeader) -> bool,
         each: &mut dyn FnMut(ChangePage) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.pass(Check::Heads, is_wanted, is_last, each)
+        self.pass(Check::Headers, is_wanted, is_last, each)
     }
 
-    fn verify(&self, is_last: &dyn Fn(&Head) -> bool) -> io::Result<()> {
+    fn verify(&self, is_last: &dyn Fn(&RecordHeader) -> bool) -> io::Result<()> {
         self.pass(Check::Everything, &|_| false, is_last, &mut |_| Ok(()))
     }
 
@@ -165,23 +165,23 @@ impl Records {
     fn pass(
         &self,
         check: Check,
-        is_wanted: &dyn Fn(&Head) -> bool,
-        is_last: &dyn Fn(&Head) -> bool,
+        is_wanted: &dyn Fn(&RecordHeader) -> bool,
+        is_last: &dyn Fn(&RecordHeader) -> bool,
         each: &mut dyn FnMut(ChangePage) -> io::Result<()>,
     ) -> io::Result<()> {
         for (file, end) in &self.0 {
             let named = |error| io::Error::other(fault(file, &error));
             let mut records = file.read().map_err(named)?;
             loop {
-                let head = records.next(check).map_err(named)?;
-                let head = head.ok_or_else(|| named(io::Error::other("it has become shorter")))?;
-                if is_wanted(&head) {
+                let header = records.next(check).map_err(named)?;
+                let header = header.ok_or_else(|| named(io::Error::other("it has become shorter")))?;
+                if is_wanted(&header) {
                     each(records.page().map_err(named)?)?;
                 }
-                if is_last(&head) {
+                if is_last(&header) {
                     return Ok(());
                 }
-                if head == *end {
+                if header == *end {
                     break;
                 }
             }
@@ -263,14 +263,14 @@ impl Coverage {
         self.faults.push(fault);
     }
 
-    fn verify(&mut self, series: &Series, full: &Full) -> bool {
+    fn verify(&mut self, series: &Series, full: &FullBackup) -> bool {
         open_full(series, full).map_err(|failure| self.add_fault(failure.to_string())).is_ok()
     }
 
     fn add_file(&mut self, file: &ChangesFile, mut span: Option<&mut Span>, check: Check) -> io::Result<()> {
         let mut records = file.read()?;
-        while let Some(head) = records.next(check)? {
-            span.as_mut().map_or(Ok(()), |span| span.add(file.number, head))?;
+        while let Some(header) = records.next(check)? {
+            span.as_mut().map_or(Ok(()), |span| span.add(file.number, header))?;
         }
         if records.is_half_written {
             self.notes
@@ -279,39 +279,39 @@ impl Coverage {
         Ok(())
     }
 
-    /// A full backup that the changes do not reach still gives its own revision.
+    /// Ends a span. A full backup that the changes do not reach can still be restored at its own revision.
     fn end(&mut self, span: Option<Span>) {
         let Some(mut span) = span else { return };
         let last = span.last();
-        let alone: Vec<Full> = span.fulls.extract_if(.., |full| full.revision > last).collect();
+        let alone: Vec<FullBackup> = span.fulls.extract_if(.., |full| full.revision > last).collect();
         let alone: Vec<Span> = alone.into_iter().map(|full| Span::of(&span.series, full)).collect();
         self.spans.push(span);
         self.spans.extend(alone);
     }
 
-    pub fn select(dir: &Path, point: Point, history: History) -> Result<Backup, Failure> {
-        let quick = Self::read(dir, Check::Heads)?;
+    pub fn select(dir: &Path, point: RestorePoint, history: History) -> Result<Backup, Failure> {
+        let quick = Self::read(dir, Check::Headers)?;
         let failure = match quick.span_at(point, history)?.backup(point, history) {
             Ok(backup) => return Ok(backup),
             Err(failure) => failure,
         };
 
-        // Other files may give the same state, as `snapshot status` would say.
+        // Other files may provide the same state, as `snapshot status` would report.
         output::note(format_args!("warning: {failure}. Verifying all files, to find a way around it"));
         Self::read(dir, Check::Everything)?.span_at(point, history)?.backup(point, history)
     }
 
-    fn span_at(&self, point: Point, history: History) -> Result<&Span, Failure> {
+    fn span_at(&self, point: RestorePoint, history: History) -> Result<&Span, Failure> {
         let span = match point {
-            Point::Newest => self.newest()?,
-            Point::Revision(revision) => self.only_span(&format!("revision {revision}"), |span| {
+            RestorePoint::Newest => self.newest()?,
+            RestorePoint::Revision(revision) => self.unique_span(&format!("revision {revision}"), |span| {
                 (span.first()..=span.last()).contains(&revision)
             })?,
-            Point::Time(time_ms) => {
+            RestorePoint::Time(time_ms) => {
                 let covers = |span: &Span| {
                     span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
                 };
-                let span = self.only_span(&clock(time_ms), covers)?;
+                let span = self.unique_span(&format_time(time_ms), covers)?;
                 require_steady_clock(span.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
                 span
             }
@@ -335,13 +335,13 @@ impl Coverage {
             );
         };
         self.notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
-        let time = span.times_ms.map(|(_, last)| format!(", as of {}", clock(last))).unwrap_or_default();
+        let time = span.times_ms.map(|(_, last)| format!(", as of {}", format_time(last))).unwrap_or_default();
         output::note(format_args!("note: the backup ends with revision {}{time}", span.last()));
         Ok(span)
     }
 
     /// The series of different clusters, or of one that was rolled back, may have the same revisions.
-    fn only_span(&self, asked: &str, covers: impl Fn(&Span) -> bool) -> Result<&Span, Failure> {
+    fn unique_span(&self, asked: &str, covers: impl Fn(&Span) -> bool) -> Result<&Span, Failure> {
         let mut found: Vec<&Span> = self.spans.iter().filter(|span| covers(span)).collect();
         found.dedup_by_key(|span| &span.series);
         match found[..] {
@@ -366,7 +366,7 @@ impl Coverage {
     }
 
     fn choices(&self) -> String {
-        /// More would hide the error.
+        /// Listing more spans would hide the error.
         const SHOWN: usize = 3;
         let newest = &self.spans[self.spans.len().saturating_sub(SHOWN)..];
         match newest.iter().map(Span::describe).collect::<Vec<_>>().join("; ") {

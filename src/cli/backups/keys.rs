@@ -16,21 +16,21 @@ use tempfile::SpooledTempFile;
 use super::{Backup, time};
 use crate::cli::{Failure, cannot};
 
-/// The values that are kept in memory.
+/// The limit of value bytes in memory, above which they spill to a temporary file.
 const SPOOLED_BYTES: usize = 16 << 20;
 /// A page ends after this many keys or bytes.
 const PAGE_ROWS: usize = 1000;
 const PAGE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct KeyFilter<'a> {
     pub key: &'a str,
     pub is_prefix: bool,
     /// Whether the value of this key is needed. Other keys get an empty one.
     pub value: &'a dyn Fn(&[u8]) -> bool,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> KeyFilter<'a> {
     pub fn key(key: &'a str) -> Self {
         Self { key, is_prefix: false, value: &|_| true }
     }
@@ -44,21 +44,21 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// A key without its name and its value.
-struct Saved {
+/// The metadata of a key.
+struct KeyMetadata {
     revision: Revision,
     create_revision: Revision,
     version: u64,
     lease: i64,
     value_bytes: usize,
-    /// The place of the value in the temporary file, if it is needed.
+    /// The offset of the value in the temporary file, if it is needed.
     value_at: Option<u64>,
 }
 
 /// The wanted keys in order, and a position among them.
 pub struct Keys {
     pub revision: Revision,
-    keys: Vec<(Box<[u8]>, Saved)>,
+    keys: Vec<(Box<[u8]>, KeyMetadata)>,
     values: SpooledTempFile,
     next: usize,
 }
@@ -70,8 +70,8 @@ fn value_of(bytes: Bytes) -> Value {
 }
 
 impl Backup {
-    pub fn keys(self, wanted: Wanted<'_>) -> Result<Keys, Failure> {
-        let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, Saved>::new(), 0);
+    pub fn keys(self, wanted: KeyFilter<'_>) -> Result<Keys, Failure> {
+        let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, KeyMetadata>::new(), 0);
         let mut values = BufWriter::new(SpooledTempFile::new(SPOOLED_BYTES));
         let no_room = |error| io::Error::other(format!("its values do not fit into TMPDIR: {error}"));
         let read = self.file.for_each_change(&Workers::Threads, &mut |change, _| {
@@ -86,7 +86,7 @@ impl Backup {
                     }
                     let (revision, create_revision, value_bytes) =
                         (kv.mod_revision, kv.create_revision, kv.value.len());
-                    let saved = Saved {
+                    let saved = KeyMetadata {
                         revision,
                         create_revision,
                         version: kv.version,
@@ -165,7 +165,7 @@ impl Keys {
         }
 
         self.next += 1;
-        let &Saved { revision, create_revision, version, lease, .. } = saved;
+        let &KeyMetadata { revision, create_revision, version, lease, .. } = saved;
         let (key, value) = (Bytes::copy_from_slice(key).into(), Value::bytes(value));
         Ok(Some(KeyValue { key, value, revision, create_revision, version, lease: LeaseId::new(lease) }))
     }

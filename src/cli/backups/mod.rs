@@ -1,8 +1,8 @@
 //! Backups on this machine: single files, and the directories of `snapshot save --follow`.
 //!
-//! [`open`] selects a state of either kind as one [`Backup`], from which a command restores a node or reads [`Keys`].
-//! A directory has series (`series`) of full backups and of files of changes (`changes`). `coverage` finds the
-//! states that they give.
+//! [`open`] selects a state of either kind as one [`Backup`], from which a command restores a node or reads [`Keys`]. A
+//! directory has series (`series`) of full backups and change files (`changes`). `coverage` finds the states that can
+//! be restored from them.
 
 pub mod changes;
 pub mod coverage;
@@ -18,7 +18,7 @@ use bellwether_http::at::At;
 use bellwether_node::{BackupFile, RevisionTime};
 
 use self::coverage::Coverage;
-pub use self::keys::{Keys, Wanted};
+pub use self::keys::{Keys, KeyFilter};
 pub use self::unpack::Unpacked;
 use crate::cli::connect::at;
 use crate::cli::ui::output;
@@ -26,13 +26,13 @@ use crate::cli::{Failure, cannot};
 
 /// A revision may be this much younger than its recorded time.
 const PRECISION_MS: u64 = 1000;
-/// A time that goes back by more than this shows a wrong clock, and not just another leader's.
+/// A time that goes back by more than this indicates a wrong clock, and not just clock skew between leaders.
 const SKEW_MS: u64 = 5000;
 
 pub const POSSIBLY_STALE: &str =
     "its node had no contact with a leader, so it may lack writes that were acknowledged before it was saved";
 
-pub const PARTIAL: &str = "it was salvaged from a damaged directory, and a part of the data is missing";
+pub const PARTIAL: &str = "it was salvaged from a corrupt directory, and a part of the data is missing";
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct FromArgs {
@@ -56,7 +56,7 @@ impl FromArgs {
 /// How far back the changes of a continuous backup are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum History {
-    /// From the newest full backup that gives the state.
+    /// From the newest full backup from which the state can be restored.
     Short,
     Whole,
 }
@@ -71,7 +71,7 @@ pub struct Backup {
 /// Selects a state, by default the newest one.
 pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> Result<Backup, Failure> {
     if path.is_dir() {
-        return Coverage::select(path, at.map_or(Point::Newest, Point::of), history);
+        return Coverage::select(path, at.map_or(RestorePoint::Newest, RestorePoint::of), history);
     }
     let mut file = open_file(path, skips_hash)?;
     if file.is_possibly_stale().map_err(cannot("read", path))? {
@@ -81,10 +81,10 @@ pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> 
         output::note(format_args!("warning: {}: {PARTIAL}", path.display()));
     }
 
-    let until = match at.map(Point::of) {
-        None | Some(Point::Newest) => None,
-        Some(Point::Revision(revision)) => Some(revision),
-        Some(Point::Time(time_ms)) => {
+    let until = match at.map(RestorePoint::of) {
+        None | Some(RestorePoint::Newest) => None,
+        Some(RestorePoint::Revision(revision)) => Some(revision),
+        Some(RestorePoint::Time(time_ms)) => {
             revision_in_file(&file.times().map_err(cannot("read", path))?, time_ms)?
         }
     };
@@ -100,13 +100,13 @@ fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Fail
 
 /// The value of `--at`, on this machine's clock.
 #[derive(Clone, Copy)]
-pub enum Point {
+pub enum RestorePoint {
     Newest,
     Revision(Revision),
     Time(u64),
 }
 
-impl Point {
+impl RestorePoint {
     fn of(at: At) -> Self {
         match at {
             At::Revision(revision) => Self::Revision(revision),
@@ -129,8 +129,8 @@ pub fn time(time_ms: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms.min(LAST_MS))
 }
 
-/// A time as people see it, rounded down.
-pub fn clock(time_ms: u64) -> String {
+/// Formats a time as RFC 3339, rounded down to seconds.
+pub fn format_time(time_ms: u64) -> String {
     humantime::format_rfc3339_seconds(time(time_ms)).to_string()
 }
 
@@ -143,11 +143,11 @@ fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revis
     if time_ms < first.time_ms {
         let hint = format!(
             "its oldest time is {}, revision {}",
-            clock(first.time_ms.next_multiple_of(1000)),
+            format_time(first.time_ms.next_multiple_of(1000)),
             first.revision
         );
         return Err(
-            Failure::error(format!("{} is before the backup's history begins", clock(time_ms))).hint(hint)
+            Failure::error(format!("{} is before the backup's history begins", format_time(time_ms))).hint(hint)
         );
     }
     require_steady_clock(times.iter().map(|it| it.time_ms), time_ms)?;
@@ -155,7 +155,7 @@ fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revis
     if time_ms >= last.time_ms {
         output::note(format_args!(
             "note: this is the end of the backup, whose last change is from {}. It has no later ones",
-            clock(last.time_ms)
+            format_time(last.time_ms)
         ));
         return Ok(None);
     }
@@ -182,7 +182,7 @@ fn revision_at(times: &[RevisionTime], time_ms: u64, last: Revision) -> Revision
     let certain = before.last().filter(is_recent).map_or(revision, |it| it.revision);
 
     let asked = humantime::format_rfc3339_millis(time(time_ms)).to_string().replace(".000Z", "Z");
-    at::note(Some(&asked), revision, before.last().map(|it| clock(it.time_ms)), certain);
+    at::note(Some(&asked), revision, before.last().map(|it| format_time(it.time_ms)), certain);
     revision
 }
 

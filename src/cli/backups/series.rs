@@ -32,7 +32,7 @@ pub struct Series {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Full {
+pub struct FullBackup {
     /// The changes after this backup are in the files from this number on.
     pub first_file: u64,
     pub revision: Revision,
@@ -43,8 +43,8 @@ pub struct Full {
 /// The files of a series, in order.
 #[derive(Default)]
 pub struct Listing {
-    pub fulls: Vec<Full>,
-    /// The numbers of the files of changes.
+    pub fulls: Vec<FullBackup>,
+    /// The numbers of the change files.
     pub changes: Vec<u64>,
 }
 
@@ -67,8 +67,8 @@ fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     names.filter_map(Result::transpose).collect()
 }
 
-/// Text after a packed backup that says where it belongs. It is a skippable frame of zstd, which every decompressor
-/// ignores (RFC 8878, section 3.1.2).
+/// A trailer after a compressed backup that says where it belongs. It is a skippable frame of zstd, which every
+/// decompressor ignores (RFC 8878, section 3.1.2).
 pub fn label(text: &str) -> Vec<u8> {
     [&SKIPPABLE_FRAME.to_le_bytes(), &(text.len() as u32).to_le_bytes(), text.as_bytes()].concat()
 }
@@ -86,7 +86,7 @@ impl Series {
         Some(Self { number, name, dir })
     }
 
-    /// The series in a directory, oldest first, or the one that it is.
+    /// The series in a directory, oldest first, or the directory itself if it is a series.
     pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
         let mut all: Vec<Self> = names_in(dir)?.iter().filter_map(|name| Self::at(dir.join(name))).collect();
         all.sort();
@@ -111,7 +111,7 @@ impl Series {
         split(&self.name).map_or("", |(_, _, cluster)| cluster)
     }
 
-    /// The path of a file of changes while it is open, and afterwards.
+    /// The paths of a change file while it is open, and after it is closed.
     pub fn paths_of_changes(&self, number: u64) -> (PathBuf, PathBuf) {
         (self.dir.join(format!("{number:08}.open")), self.dir.join(format!("{number:08}.changes")))
     }
@@ -120,7 +120,7 @@ impl Series {
         self.dir.join(format!("{first_file:08}-{}-r{revision}{FULL}", stamp(SystemTime::now())))
     }
 
-    /// The label by which a full backup shows that it has the right name and place.
+    /// The label that proves that a full backup has the right name and series.
     pub fn label_of_full(&self, revision: Revision) -> Vec<u8> {
         label(&format!("full backup of the Bellwether series {} at revision {revision}", self.name))
     }
@@ -132,7 +132,7 @@ impl Series {
             listing.changes.extend(number.and_then(|number| number.parse::<u64>().ok()));
             listing.fulls.extend(split(&name).and_then(|(first_file, time, rest)| {
                 let revision = rest.strip_prefix('r')?.strip_suffix(FULL)?.parse().ok()?;
-                Some(Full { first_file, revision, time, path: self.dir.join(&name) })
+                Some(FullBackup { first_file, revision, time, path: self.dir.join(&name) })
             }));
         }
         listing.fulls.sort();
@@ -142,12 +142,12 @@ impl Series {
     }
 
     /// Keeps the newest `keep` full backups of this series' cluster, with the changes after them, and deletes the
-    /// cluster's other files. Series of other clusters stay: this one may have been founded by mistake.
+    /// cluster's other files. Series of other clusters stay, because this one may have been bootstrapped by mistake.
     pub fn prune(&self, dir: &Path, keep: usize) -> Result<(), Failure> {
         let (all, mut left) = (Self::all_in(dir).map_err(cannot("read", dir))?, keep);
         for series in all.iter().rev().filter(|it| it.cluster() == self.cluster() && *it <= self) {
             let Listing { fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
-            // Somebody else may be carrying the full backups away, and the changes still continue them.
+            // Another program may be moving the full backups elsewhere, and the changes still continue them.
             if fulls.is_empty() && left > 0 {
                 continue;
             }

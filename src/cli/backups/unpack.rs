@@ -1,4 +1,4 @@
-//! The file of a backup, unpacked if need be, with a bar that shows how much of it has been read.
+//! Opens a backup file, decompresses it if necessary, and shows a progress bar while it is read.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
@@ -13,7 +13,7 @@ use crate::cli::ui::target::directory_of;
 
 /// A reader verifies the hash while it reads the pages, so it reads each byte twice.
 const PASSES: u64 = 2;
-/// A file can unpack to itself.
+/// Limits nested compression, because a file can decompress to itself.
 const LAYERS: usize = 3;
 
 pub struct Unpacked {
@@ -27,13 +27,13 @@ fn bar(doing: &'static str, bytes: u64) -> ProgressBar {
 }
 
 impl Unpacked {
-    /// A packed backup goes into a file without a name, because its parts are not read in order. So does a pipe.
+    /// A compressed backup or a pipe is copied to an anonymous temporary file, because a backup is not read in order.
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         if !file.metadata()?.is_file() {
             file = copy(file, tempfile::tempfile()?)?;
         }
-        // A tool may have packed our packed file again.
+        // Another tool may have compressed our compressed file again.
         for _ in 0..LAYERS {
             let Some(unpacked) = unpack(&file, path)? else { break };
             file = unpacked;
@@ -47,7 +47,7 @@ impl Unpacked {
     }
 }
 
-/// Returns `None` if the file is not packed.
+/// Returns `None` if the file is not compressed.
 fn unpack(mut file: &File, path: &Path) -> io::Result<Option<File>> {
     let mut magic = Vec::new();
     file.take(4).read_to_end(&mut magic)?;

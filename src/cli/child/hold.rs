@@ -37,7 +37,7 @@ pub async fn run(
     let mut signals = Signals::listen()?;
     let held = signals.or_end(acquire).await.and_then(|held| held.map_err(not_acquired));
     if held.is_err() {
-        // This process may still have a place in the queue.
+        // This process may still have an entry in the queue.
         client.settle().await;
     }
     let held = held?;
@@ -50,7 +50,7 @@ pub async fn run(
     finish(end, held.release()).await
 }
 
-/// Releases the lease behind a command, and ends as the command did.
+/// Releases the command's lease, and passes on the command's exit status.
 pub async fn finish(
     end: Result<End, Failure>,
     release: impl Future<Output = Result<(), Error>>,

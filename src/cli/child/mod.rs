@@ -1,7 +1,7 @@
-//! Runs the user's command beside a lock, a lease or a watch.
+//! Runs the user's command under a lock, a lease or a watch.
 //!
-//! The command gets its facts in its environment and on standard input. No shell interprets them. It gets the
-//! signals that this process gets, and its exit code becomes the exit code of this process.
+//! The command gets its input in environment variables and on standard input, and no shell interprets it. Signals to
+//! this process are forwarded to the command, and its exit code becomes the exit code of this process.
 //!
 //! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
 //! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
@@ -33,17 +33,17 @@ use crate::cli::ui::output;
 
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
-/// Even without its lease, a command gets a moment to take notice of SIGTERM.
-const LEAST_GRACE: Duration = Duration::from_millis(200);
-/// How often to look whether all processes of a stopped command have ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// Even after its lease has expired, a command gets a moment to handle SIGTERM.
+const MIN_GRACE: Duration = Duration::from_millis(200);
+/// How often to check whether all processes of a stopped command have exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A command with its arguments, and what it is told.
+/// A command with its arguments, environment and input.
 pub struct Job<'a> {
     pub command: &'a [OsString],
-    /// A variable without a value is removed, because it would be that of an outer command.
+    /// A variable without a value is removed, because it would be inherited from an outer command.
     pub env: Vec<(&'static str, Option<OsString>)>,
-    /// Standard input. Otherwise the command has that of this process.
+    /// Standard input. With `None`, the command inherits that of this process.
     pub input: Option<Vec<u8>>,
     /// Ends the processes that the command leaves in the background, even if it has succeeded.
     pub ends_leftovers: bool,
@@ -55,16 +55,16 @@ impl<'a> Job<'a> {
     }
 }
 
-/// The end of a command.
+/// The way in which a command ended.
 pub enum End {
-    /// By itself, with this exit code.
+    /// The command exited by itself, with this exit code.
     Exited(u8),
-    /// Because it had to stop, for this reason.
+    /// The command was stopped, for this reason.
     Stopped(Error),
 }
 
-/// Runs a command to its end. When `stop` returns, the command gets SIGTERM, and whatever is left of it after
-/// `grace` gets SIGKILL. That comes sooner if its lease has less `time_left`, because another holder may begin then.
+/// Runs a command to completion. When `stop` returns, the command gets SIGTERM, and its remaining processes get SIGKILL
+/// after `grace`. That comes sooner if its lease has less `time_left`, because another holder may begin then.
 pub async fn run(
     job: Job<'_>,
     signals: &mut Signals,
@@ -76,24 +76,24 @@ pub async fn run(
     if terminal.is_some() {
         signals.add(&[Signal::TSTP, Signal::CHILD])?;
     }
-    let mut running = Running::start(job, terminal, grace)?;
+    let mut running = RunningJob::start(job, terminal, grace)?;
 
     let mut stop = std::pin::pin!(stop);
     let end = loop {
         tokio::select! {
             biased;
             status = running.child.wait() => break Ok(status),
-            signal = signals.next() => running.hear(signal),
+            signal = signals.next() => running.handle_signal(signal),
             reason = &mut stop => break Err(reason),
-            // A lock that has ended during the pause shows first, so the command does not go on without it.
-            () = sleep(LOOK_AGAIN), if running.is_paused => running.resume(),
+            // A lock that expired during the pause is noticed first, so the command does not resume without it.
+            () = sleep(POLL_INTERVAL), if running.is_paused => running.resume(),
         }
     };
 
     let end = match end {
         Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
         Err(reason) => {
-            running.end_all(grace.min(time_left().max(LEAST_GRACE))).await;
+            running.terminate_all(grace.min(time_left().max(MIN_GRACE))).await;
             if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
                 terminal.restore_modes();
             }
@@ -121,7 +121,7 @@ pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), F
     }
 }
 
-/// Runs a command that holds no lease, and ends as it does, also after a signal.
+/// Runs a command that holds no lease, and passes on its exit code, even after a signal.
 pub async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
     match run(job, signals, std::future::pending(), GRACE, || GRACE).await? {
         End::Exited(0) => Ok(()),
@@ -130,7 +130,7 @@ pub async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(), Fail
     }
 }
 
-struct Running {
+struct RunningJob {
     child: Child,
     /// The id of the command's first process, and of its group.
     group: Pid,
@@ -141,14 +141,14 @@ struct Running {
     needs_terminal: bool,
     /// The command waits until this process continues it.
     is_paused: bool,
-    /// The command was sent SIGTERM. Many programs take a second one as the order to skip their cleanup.
+    /// The command was sent SIGTERM. Many programs skip their cleanup after a second one.
     is_terminated: bool,
     /// The command was sent any signal that asks it to end.
     is_asked_to_end: bool,
     ends_leftovers: bool,
 }
 
-impl Running {
+impl RunningJob {
     fn start(job: Job<'_>, terminal: Option<Terminal>, grace: Duration) -> Result<Self, Failure> {
         let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
         let mut command = Command::new(program);
@@ -182,7 +182,7 @@ impl Running {
         }
 
         // Full-screen programs expect the foreground from the beginning.
-        let needs_terminal = job.input.is_none() && terminal.as_ref().is_some_and(Terminal::is_only_ours);
+        let needs_terminal = job.input.is_none() && terminal.as_ref().is_some_and(Terminal::is_exclusive);
         if let (Some(mut stdin), Some(input)) = (child.stdin.take(), job.input) {
             // A command may end without reading its input.
             tokio::spawn(async move { drop(stdin.write_all(&input).await) });
@@ -206,9 +206,9 @@ impl Running {
     }
 
     /// Acts on a signal to this process.
-    fn hear(&mut self, signal: Signal) {
+    fn handle_signal(&mut self, signal: Signal) {
         match signal {
-            Signal::CHILD => self.look_at_pause(),
+            Signal::CHILD => self.handle_stop(),
             // The lease is not renewed while this process is suspended, so the command must pause, too.
             Signal::TSTP => {
                 self.signal(signal);
@@ -221,8 +221,8 @@ impl Running {
         }
     }
 
-    /// Finds out whether the terminal has paused the command, and why.
-    fn look_at_pause(&mut self) {
+    /// Handles a command that the terminal has stopped, depending on the stop signal.
+    fn handle_stop(&mut self) {
         let status = waitid(WaitId::Pid(self.group), WaitIdOptions::STOPPED | WaitIdOptions::NOHANG);
         let cause = status.ok().flatten().and_then(|status| status.stopping_signal());
         let (Some(cause), Some(terminal)) = (cause.and_then(Signal::from_named_raw), &mut self.terminal)
@@ -230,7 +230,7 @@ impl Running {
             return;
         };
 
-        // Whatever the terminal does to the command, it would have done to the whole job of the shell.
+        // Without its own process group, the terminal's signal would have stopped the shell's whole job.
         if matches!(cause, Signal::TTIN | Signal::TTOU) {
             self.needs_terminal = true;
             if terminal.lend(self.group) {
@@ -266,12 +266,12 @@ impl Running {
         // A paused process gets a signal only after it continues.
         self.signal(Signal::CONT);
         self.is_terminated |= signal == Signal::TERM;
-        // Many daemons take SIGHUP as the order to reload.
+        // Many daemons treat SIGHUP as a request to reload.
         self.is_asked_to_end |= signal != Signal::HUP;
     }
 
     /// Ends all processes of the command.
-    async fn end_all(&mut self, grace: Duration) {
+    async fn terminate_all(&mut self, grace: Duration) {
         if !self.is_terminated {
             self.ask_to_end(Signal::TERM);
         }
@@ -285,7 +285,7 @@ impl Running {
             // An error means that the process is gone.
             let _ = self.child.wait().await;
             while groups.iter().any(|group| test_kill_process_group(*group).is_ok()) {
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(grace, all_ended).await.is_err() {
@@ -306,8 +306,8 @@ impl Running {
             return Ok(code);
         }
 
-        // A script that was told to end leaves its children behind, and they must not outlive the lock.
-        self.end_all(grace).await;
+        // A terminated script leaves its children behind, and they must not outlive the lock.
+        self.terminate_all(grace).await;
         if let (true, Some(terminal)) = (had_terminal, &self.terminal) {
             terminal.restore_modes();
         }
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_has_its_facts_and_gives_its_exit_code() {
+    async fn a_command_gets_its_environment_and_input_and_returns_its_exit_code() {
         let code = async |script| match end(script, pending(), Duration::ZERO).await {
             End::Exited(code) => code,
             End::Stopped(error) => panic!("{error}"),
@@ -380,7 +380,7 @@ mod tests {
         let started = async {
             // Before the process has opened the pipe, a read finds its end.
             while !matches!(output.read(&mut [0; 8]).await, Ok(read) if read > 0) {
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
             Error::Lost { why: String::new() }
         };

@@ -1,5 +1,5 @@
-//! The signals to this process. Every command that waits for the cluster hears them here, so that all commands
-//! treat SIGINT and SIGTERM alike.
+//! Signal handling. Every command that waits for the cluster receives signals here, so that all commands treat SIGINT
+//! and SIGTERM alike.
 //!
 //! A process that listens for a signal is no longer ended by it. A command that is blocked, for example by a pipe
 //! that nobody reads, would then never end. So a second thread listens too, and ends the process if the command does
@@ -20,13 +20,13 @@ use crate::cli::Failure;
 use crate::cli::connect::endpoints;
 
 /// Ctrl-C, and the request of a container engine or of systemd.
-const ENDING: [Signal; 2] = [Signal::INT, Signal::TERM];
-/// The other signals that a user's command gets, too.
-const PASSED_ON: [Signal; 4] = [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+const TERMINATION_SIGNALS: [Signal; 2] = [Signal::INT, Signal::TERM];
+/// The other signals that are forwarded to a user's command.
+const FORWARDED_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The time in which a command must notice a signal. An fsync takes less, and a container engine waits longer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the command knows that it was asked to end.
+/// Whether the command has received the termination signal.
 static IS_NOTICED: AtomicBool = AtomicBool::new(false);
 
 /// The signals to this process. All functions need a runtime.
@@ -43,7 +43,7 @@ impl Signals {
         let mut signals = Self::ending()?;
         // To listen for SIGHUP would undo `nohup`, also for the command.
         let wanted = |signal: &Signal| *signal != Signal::HUP || !platform::ignores_hangup();
-        signals.add(&PASSED_ON.into_iter().filter(wanted).collect::<Vec<_>>())?;
+        signals.add(&FORWARDED_SIGNALS.into_iter().filter(wanted).collect::<Vec<_>>())?;
         Ok(signals)
     }
 
@@ -51,9 +51,9 @@ impl Signals {
     pub fn ending() -> Result<Self, Failure> {
         static WATCHDOG: Once = Once::new();
         let mut signals = Self::default();
-        signals.add(&ENDING)?;
+        signals.add(&TERMINATION_SIGNALS)?;
         // Without the thread, only a blocked command misses a signal.
-        WATCHDOG.call_once(|| drop(std::thread::Builder::new().spawn(end_if_blocked)));
+        WATCHDOG.call_once(|| drop(std::thread::Builder::new().spawn(exit_if_blocked)));
         Ok(signals)
     }
 
@@ -82,7 +82,7 @@ impl Signals {
 
     pub(super) async fn next(&mut self) -> Signal {
         let signal = self.receive().await;
-        if ENDING.contains(&signal) {
+        if TERMINATION_SIGNALS.contains(&signal) {
             IS_NOTICED.store(true, Ordering::Relaxed);
         }
         if matches!(signal, Signal::INT | Signal::TERM | Signal::HUP | Signal::QUIT) {
@@ -92,7 +92,7 @@ impl Signals {
     }
 
     /// Waits until this process is asked to end, and returns the signal.
-    pub async fn asked_to_end(&mut self) -> Signal {
+    pub async fn wait_for_termination(&mut self) -> Signal {
         loop {
             if let Some(signal) = self.end {
                 return signal;
@@ -105,7 +105,7 @@ impl Signals {
 
     /// Waits until this process is asked to end.
     pub async fn until_end(&mut self) -> Failure {
-        Failure::passed(exit_code(self.asked_to_end().await.as_raw()))
+        Failure::passed(exit_code(self.wait_for_termination().await.as_raw()))
     }
 
     /// Waits for `work`, or fails when this process is asked to end.
@@ -122,19 +122,19 @@ impl Signals {
     }
 }
 
-/// The exit code for the end by a signal, as shells have it.
+/// The exit code of a process that a signal has terminated, by the convention of shells.
 pub(super) fn exit_code(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-fn end_if_blocked() -> Result<(), Failure> {
+fn exit_if_blocked() -> Result<(), Failure> {
     let signal = endpoints::runtime()?.block_on(async {
         let mut signals = Signals::default();
-        signals.add(&ENDING)?;
+        signals.add(&TERMINATION_SIGNALS)?;
         Ok::<_, Failure>(signals.receive().await)
     })?;
 
-    std::thread::sleep(PATIENCE);
+    std::thread::sleep(WATCHDOG_TIMEOUT);
     if !IS_NOTICED.load(Ordering::Relaxed) {
         std::process::exit(exit_code(signal.as_raw()).into());
     }

@@ -27,7 +27,7 @@ impl Terminal {
 
     /// Whether this process is a whole job of an interactive shell, so that no pipeline or script around it needs the
     /// terminal.
-    pub fn is_only_ours(&self) -> bool {
+    pub fn is_exclusive(&self) -> bool {
         getpgrp() == getpid() && io::stdin().is_terminal() && io::stdout().is_terminal()
     }
 

@@ -33,13 +33,13 @@ enum AlarmAction {
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct AlarmResponse {
     #[serde(default)]
-    alarms: Vec<Raised>,
+    alarms: Vec<AlarmMember>,
 }
 
 #[derive(Deserialize)]
-struct Raised {
+struct AlarmMember {
     /// In decimal, and absent if the alarm names no member.
     #[serde(rename = "memberID")]
     member: Option<String>,
@@ -55,8 +55,8 @@ struct ActiveAlarm {
     member_id: Option<String>,
 }
 
-impl From<Raised> for ActiveAlarm {
-    fn from(Raised { member, alarm }: Raised) -> Self {
+impl From<AlarmMember> for ActiveAlarm {
+    fn from(AlarmMember { member, alarm }: AlarmMember) -> Self {
         let id = member.and_then(|id| id.parse::<u64>().ok());
         Self { alarm, member_id: id.map(|id| format!("{id:016x}")) }
     }
@@ -77,14 +77,14 @@ impl Alarm {
             return output::records(format.format(), &alarms, ["ALARM", "MEMBER"], ActiveAlarm::cells);
         }
 
-        for Raised { member, alarm } in &active {
+        for AlarmMember { member, alarm } in &active {
             let body =
                 json!({"action": "DEACTIVATE", "memberID": member.as_deref().unwrap_or("0"), "alarm": alarm});
             endpoints::request(Call::Write, client.call(PATH, body.to_string()))?;
         }
         match list(&client)?.first() {
             None => output::done("no alarm is active"),
-            Some(Raised { alarm, .. }) => {
+            Some(AlarmMember { alarm, .. }) => {
                 Err(Failure::error(format!("the alarm {} is still active", output::cell(alarm)))
                     .hint("it ends with its cause, which `bellwether doctor` shows"))
             }
@@ -92,7 +92,7 @@ impl Alarm {
     }
 }
 
-fn list(client: &Client) -> Result<Vec<Raised>, Failure> {
+fn list(client: &Client) -> Result<Vec<AlarmMember>, Failure> {
     let reply = endpoints::request(Call::Read, client.call(PATH, json!({"action": "GET"}).to_string()))?;
-    Ok(serde_json::from_slice::<Listed>(&reply).map_err(Failure::error)?.alarms)
+    Ok(serde_json::from_slice::<AlarmResponse>(&reply).map_err(Failure::error)?.alarms)
 }

@@ -17,7 +17,7 @@ use crate::cli::{Exit, Failure};
 /// The nodes of `bellwether up`. The load goes to all nodes in the list.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:4002,http://127.0.0.1:4003";
 /// The largest number of keys in one reply of our HTTP API.
-const MOST_KEYS_IN_A_RANGE: i64 = 10_000;
+const MAX_RANGE_KEYS: i64 = 10_000;
 
 const EXAMPLE: &str = "\
 Example:
@@ -81,7 +81,7 @@ pub struct Bench {
     value_size: u32,
 
     /// The number of keys in one range
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=MOST_KEYS_IN_A_RANGE))]
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=MAX_RANGE_KEYS))]
     range_size: u32,
 
     /// The number of watchers, each with its own stream
@@ -153,7 +153,7 @@ impl Bench {
         }
     }
 
-    /// Checks that neither clap nor a server would report as clearly.
+    /// Checks for mistakes that neither clap nor a server would report as clearly.
     fn check(&self) -> Result<(), Failure> {
         if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
             return Err(Failure::usage("--rate must be more than 0 requests per second"));
@@ -187,14 +187,14 @@ impl Bench {
                 let target = EtcdTarget::of(nodes, connections);
                 self.prepare(&target, &access).await?;
                 match self.workload {
-                    Workload::Watch => ended(watch::run(&target, &load, &self.pids, "watch").await),
-                    _ => self.put_on(&target, &load).await,
+                    Workload::Watch => map_load_error(watch::run(&target, &load, &self.pids, "watch").await),
+                    _ => self.run_load(&target, &load).await,
                 }
             }
             None => {
                 let target = HttpTarget::of(nodes, self.target.body, connections);
                 self.prepare(&target, &access).await?;
-                self.put_on(&target, &load).await
+                self.run_load(&target, &load).await
             }
         }
     }
@@ -212,14 +212,14 @@ impl Bench {
         }
         if self.fill {
             let (keys, bytes, clients) = (self.keys, self.value_size as usize, self.clients.into());
-            ended(bellwether_load::fill(target, keys, bytes, clients).await)?;
+            map_load_error(bellwether_load::fill(target, keys, bytes, clients).await)?;
         }
         Ok(())
     }
 
-    async fn put_on<T: Target>(&self, target: &T, load: &Load) -> Result<Outcome, Failure> {
+    async fn run_load<T: Target>(&self, target: &T, load: &Load) -> Result<Outcome, Failure> {
         let title = format!("{:?}, {} clients", self.workload, self.clients);
-        ended(bellwether_load::run(target, load, &self.pids, &title).await)
+        map_load_error(bellwether_load::run(target, load, &self.pids, &title).await)
     }
 
     fn load(&self) -> Load {
@@ -244,17 +244,17 @@ impl Bench {
 
 /// The failure when no leader is found. If no node can be reached, the failure says that instead.
 async fn without_leader(access: &Access, error: &anyhow::Error) -> Failure {
-    let answers = match access.client() {
+    let responses = match access.client() {
         Ok(client) => client.status().await,
         Err(error) => return error,
     };
-    match answers.into_iter().map(|(_, answer)| answer).reduce(Result::or) {
+    match responses.into_iter().map(|(_, response)| response).reduce(Result::or) {
         Some(Err(nobody @ Error::Unreachable { .. })) => nobody.into(),
         _ => Failure::new(Exit::NoLeader, format!("{error:#}")),
     }
 }
 
-fn ended<T>(outcome: anyhow::Result<T>) -> Result<T, Failure> {
+fn map_load_error<T>(outcome: anyhow::Result<T>) -> Result<T, Failure> {
     outcome.map_err(|error| Failure::error(format!("{error:#}")))
 }
 
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_possible_is_accepted() {
+    fn valid_arguments_are_accepted() {
         for fine in [
             "",
             "put --endpoints http://a:1,http://b:1 --body bytes",
@@ -310,8 +310,8 @@ mod tests {
             ("put --timeout 0s", "at least 1ms"),
             ("read", "possible values"),
         ] {
-            let told = refusal(arguments);
-            assert!(told.contains(fix), "{arguments}: {told}");
+            let message = refusal(arguments);
+            assert!(message.contains(fix), "{arguments}: {message}");
         }
     }
 

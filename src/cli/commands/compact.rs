@@ -40,7 +40,7 @@ pub struct Compact {
 }
 
 #[derive(Deserialize)]
-struct Newest {
+struct RevisionResponse {
     revision: u64,
 }
 
@@ -81,7 +81,7 @@ impl Compact {
                 Err(error) => return Err(error.into()),
             },
         };
-        if !self.yes && !input::agrees(&format!("Delete the history before revision {revision}?")).await? {
+        if !self.yes && !input::confirm(&format!("Delete the history before revision {revision}?")).await? {
             return Err(Failure::error("nothing was deleted"));
         }
         Ok(Some(revision))
@@ -98,5 +98,5 @@ async fn is_compacted(client: &Client, revision: u64) -> bool {
 
 async fn newest_revision(client: &Client) -> Result<u64, Failure> {
     let page = client.request(http::Method::GET, FIRST_KEY, String::new()).await?;
-    Ok(serde_json::from_slice::<Newest>(&page).map_err(Failure::error)?.revision)
+    Ok(serde_json::from_slice::<RevisionResponse>(&page).map_err(Failure::error)?.revision)
 }

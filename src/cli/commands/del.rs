@@ -84,7 +84,7 @@ impl Del {
 async fn confirm(client: &Client, range: &KeyRange) -> Result<(), Failure> {
     let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
     let keys = ranges::count(client, range, &options).await?;
-    if keys == 0 || input::agrees(&format!("Delete {}?", output::keys(keys))).await? {
+    if keys == 0 || input::confirm(&format!("Delete {}?", output::keys(keys))).await? {
         return Ok(());
     }
     Err(Failure::error("nothing was deleted"))

@@ -11,7 +11,7 @@ use bellwether_client::{Key, encode_key};
 use bellwether_http::part_end;
 
 use crate::cli::Failure;
-use crate::cli::backups::{self, FromArgs, Keys, Wanted};
+use crate::cli::backups::{self, FromArgs, Keys, KeyFilter};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output::{self, FormatArgs};
@@ -64,9 +64,9 @@ impl Du {
     pub fn run(self) -> Result<(), Failure> {
         let usage = match self.from.open(self.at.at, backups::History::Short)? {
             Some(backup) => {
-                self.add_up(&backup.keys(Wanted { value: &|_| false, ..Wanted::prefix(&self.prefix) })?)
+                self.usage_of_backup(&backup.keys(KeyFilter { value: &|_| false, ..KeyFilter::prefix(&self.prefix) })?)
             }
-            None => self.ask()?,
+            None => self.fetch_usage()?,
         };
         if self.format.format().is_json() {
             return output::json(&usage);
@@ -95,7 +95,7 @@ impl Du {
         Ok(())
     }
 
-    fn ask(&self) -> Result<Usage, Failure> {
+    fn fetch_usage(&self) -> Result<Usage, Failure> {
         let client = self.endpoints.client()?;
         let path = match self.prefix.as_str() {
             "" => "/v1/usage".to_owned(),
@@ -105,7 +105,7 @@ impl Du {
         serde_json::from_slice(&body).map_err(Failure::error)
     }
 
-    fn add_up(&self, keys: &Keys) -> Usage {
+    fn usage_of_backup(&self, keys: &Keys) -> Usage {
         let mut sums = BTreeMap::<&[u8], (u64, u64)>::new();
         for (key, value_bytes) in keys.sizes() {
             let (keys, bytes) = sums.entry(&key[..part_end(key, self.prefix.len())]).or_default();

@@ -53,7 +53,7 @@ impl Etcd {
     }
 }
 
-/// Says what a start would do, and changes nothing.
+/// Describes what starting the node would do, and changes nothing.
 fn describe(mut settings: WrittenSettings, remarks: &[String]) -> Result<(), Failure> {
     crate::cli::local::settings::complete(&mut settings);
     let (_, config) = settings.resolve().map_err(Failure::usage)?;

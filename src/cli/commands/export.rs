@@ -8,10 +8,10 @@ use bellwether_client::{Key, ReadOptions};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
-use crate::cli::backups::{FromArgs, Wanted};
+use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::connect::ranges::is_place;
+use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::connect::source::{Pages, Selection, Source};
 use crate::cli::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
 use crate::cli::ui::output;
@@ -73,7 +73,7 @@ pub struct Export {
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
-        let selection = Selection { wanted: Wanted::prefix(&self.prefix), at: self.at, options };
+        let selection = Selection { wanted: KeyFilter::prefix(&self.prefix), at: self.at, options };
         let mut source = Source::open(&self.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             self.export(source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?).await
@@ -86,15 +86,15 @@ impl Export {
     }
 
     async fn export(&self, mut pages: Pages<'_>) -> Result<(), Failure> {
-        let mut out = Out::open(self.file.as_deref())?;
+        let mut out = Destination::open(self.file.as_deref())?;
         let (mut writer, mut text) = (Writer::new(self.format(), self.flat), String::new());
         let mut losses = Losses::new(self.format(), self.flat);
         let (mut count, mut leases, mut revision, mut bar) = (0, 0, 0, None);
-        let (mut places, mut left_out) = (0, 0);
+        let (mut queue_entries, mut left_out) = (0, 0);
         while let Some(mut page) = pages.next().await? {
             let bar = bar.get_or_insert_with(|| out.progress(page.count as u64));
             bar.inc(page.entries.len() as u64);
-            places += page.entries.extract_if(.., |entry| is_place(entry)).count() as u64;
+            queue_entries += page.entries.extract_if(.., |entry| is_queue_entry(entry)).count() as u64;
             left_out +=
                 page.entries.extract_if(.., |entry| self.skip_leased && entry.lease.is_some()).count() as u64;
             for entry in &page.entries {
@@ -116,10 +116,10 @@ impl Export {
         }
 
         losses.notes().iter().for_each(|loss| output::note(format_args!("note: {loss}")));
-        if places > 0 {
+        if queue_entries > 0 {
             output::note(format_args!(
-                "note: left out, as places in the queue of a lock or an election: {}",
-                output::keys(places)
+                "note: left out, as entries in the queue of a lock or an election: {}",
+                output::keys(queue_entries)
             ));
         }
         if left_out > 0 {
@@ -177,10 +177,10 @@ fn left_out(prefix: &str) -> &str {
     &prefix[..prefix.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
-/// The place of an export.
-struct Out<'a>(Option<(Target, &'a Path)>);
+/// The destination of an export: a file, or standard output.
+struct Destination<'a>(Option<(Target, &'a Path)>);
 
-impl<'a> Out<'a> {
+impl<'a> Destination<'a> {
     fn open(file: Option<&'a Path>) -> Result<Self, Failure> {
         let open = |path: &'a Path| -> Result<_, Failure> {
             Ok((Target::open(path).map_err(cannot("write to", path))?, path))

@@ -3,8 +3,8 @@
 use bellwether_client::{Client, Entry, KeyValue, Value};
 
 use crate::cli::Failure;
-use crate::cli::backups::Wanted;
-use crate::cli::connect::aside::Expiring;
+use crate::cli::backups::KeyFilter;
+use crate::cli::connect::aside::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::source::{Pages, Source};
 use crate::cli::formats::PAGE_ROWS;
@@ -16,7 +16,7 @@ Examples:
   bellwether get config/ --prefix           print all keys below config/ with their values
   bellwether get name --at '1 hour ago'     print an earlier value
   bellwether get name --from backup.db      print the value in a backup
-  name=$(bellwether get name --raw)         use a text in a script, without its quotes";
+  name=$(bellwether get name --raw)         use a string in a script, without its quotes";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -47,7 +47,7 @@ pub struct Get {
 impl Get {
     pub fn run(self) -> Result<(), Failure> {
         let format = if self.raw { Format::Raw } else { self.format.format() };
-        let wanted = Wanted { is_prefix: self.prefix, ..Wanted::key(&self.key) };
+        let wanted = KeyFilter { is_prefix: self.prefix, ..KeyFilter::key(&self.key) };
         let selection = self.read.selection(wanted, format == Format::Raw && !self.prefix);
         let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
         let client = source.client();
@@ -58,7 +58,7 @@ impl Get {
             }
             let entry = source.get(&selection).await?.ok_or_else(|| Failure::not_a_key(&self.key))?;
             output::bytes(&shown(&self.key, &entry, format))?;
-            let mut expiring = Expiring::for_format(format);
+            let mut expiring = ExpiringKeys::for_format(format);
             expiring.add(&self.key, entry.lease);
             expiring.note(client.as_ref()).await;
             Ok(())
@@ -67,7 +67,7 @@ impl Get {
 }
 
 async fn print_all(client: Option<&Client>, mut pages: Pages<'_>, format: Format) -> Result<(), Failure> {
-    let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
+    let (mut list, mut expiring) = (List::new(format), ExpiringKeys::for_format(format));
     while let Some(page) = pages.next().await? {
         list.add(page.entries.iter().map(|entry| item(entry, format)))?;
         page.entries.iter().for_each(|entry| expiring.add(&entry.key, entry.lease));

@@ -1,4 +1,4 @@
-//! `bellwether healthcheck`: the health check of a container, which judges only the node inside it.
+//! `bellwether healthcheck`: the health check of a container, which checks only the node inside it.
 //!
 //! It finds that node by the node's own settings, and sends no credentials. A learner is healthy, too.
 
@@ -33,7 +33,7 @@ impl Healthcheck {
             }
         };
 
-        // The certificate names the node as others reach it, and the answer is no secret.
+        // The certificate has the node's external name, and the response is not confidential.
         let tls = Tls { trusts_anybody: url.starts_with("https:"), ..Tls::default() };
         let client = Client::with([url], None, &tls)?;
         let asking = client.exchange(&client.endpoints()[0], Method::GET, "/readyz/replica", String::new());

@@ -92,7 +92,7 @@ fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
 /// The version as the HTTP API shows it, in one line.
 fn as_json(version: &KeyVersion) -> String {
     let KeyVersion { revision, create_revision, version: number, .. } = version;
-    let time = version.time.map(|time| format!(",\"time\":\"{}\"", clock(time))).unwrap_or_default();
+    let time = version.time.map(|time| format!(",\"time\":\"{}\"", format_time(time))).unwrap_or_default();
     match &version.value {
         None => format!("{{\"revision\":{revision}{time},\"deleted\":true}}"),
         Some(value) => {
@@ -104,14 +104,14 @@ fn as_json(version: &KeyVersion) -> String {
     }
 }
 
-fn clock(time: SystemTime) -> String {
+fn format_time(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-/// Versions behind the limit are only compared with.
+/// Versions beyond the limit serve only for comparison.
 fn table(versions: &[KeyVersion], limit: usize) -> String {
     let line = |(index, version): (usize, &KeyVersion)| {
-        let time = version.time.map_or_else(|| "-".to_owned(), clock);
+        let time = version.time.map_or_else(|| "-".to_owned(), format_time);
         [version.revision.to_string(), time, change(version, versions.get(index + 1))]
     };
     output::table(["REVISION", "TIME", "CHANGE"], versions.iter().enumerate().take(limit).map(line))

@@ -12,13 +12,13 @@ use bellwether_client::{Client, KeyRange, ReadOptions, WriteOptions};
 use futures::StreamExt;
 use indicatif::ProgressBar;
 
-use self::etcd::Copying;
+use self::etcd::Mirror;
 use self::source::{Names, Source};
 use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
-use crate::cli::connect::ranges::is_place;
+use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::formats::{Entry, FileFormat, Objects, PAGE_ROWS};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
@@ -26,10 +26,9 @@ use crate::cli::{Exit, Failure};
 use bellwether_api::limits::MAX_TXN_OPS;
 use bellwether_api::limits::MAX_VALUE_BYTES;
 
-/// The batches that are on their way at once. Each has at most one value of the largest size, or several smaller
-/// ones.
-const BATCHES_AT_ONCE: usize = 8;
-/// The time in which a batch is written. It is longer than any election.
+/// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
+const MAX_CONCURRENT_BATCHES: usize = 8;
+/// The timeout for writing a batch. It is longer than any election.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
@@ -99,7 +98,7 @@ pub struct Import {
     #[arg(long, requires = "delete", conflicts_with = "etcd")]
     all: bool,
 
-    /// Also import the keys that had a lease, or are named like the place of a lock, and then stay forever
+    /// Also import the keys that had a lease, or are named like a lock's queue entry. They will never expire
     #[arg(long, conflicts_with = "etcd")]
     permanent: bool,
 
@@ -113,7 +112,7 @@ pub struct Import {
 
 impl Import {
     pub fn run(self) -> Result<(), Failure> {
-        self.check_reach()?;
+        self.check_delete_scope()?;
         if let Some(etcd) = &self.etcd {
             return endpoints::run_to_the_end(self.copy(etcd));
         }
@@ -156,8 +155,8 @@ impl Import {
         }
     }
 
-    /// An empty prefix is more often an unset variable than a wish.
-    fn check_reach(&self) -> Result<(), Failure> {
+    /// An empty prefix is more often an unset variable than intended.
+    fn check_delete_scope(&self) -> Result<(), Failure> {
         match (self.delete && self.prefix.as_deref() == Some(""), self.all) {
             (true, false) => {
                 Err(Failure::usage("the prefix is empty, so --delete would remove all other keys")
@@ -173,9 +172,9 @@ impl Import {
         let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
         let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
         let signals = &mut Signals::ending()?;
-        let copying =
-            endpoints::until_end(signals, Call::Read, Copying::new(&from, &to, prefix, self.delete));
-        copying.await?.run(signals, self.until_caught_up).await
+        let mirror =
+            endpoints::until_end(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
+        mirror.await?.run(signals, self.until_caught_up).await
     }
 
     /// `etcd` is the name of a context, or a list of nodes.
@@ -198,13 +197,13 @@ impl Import {
             options,
             since: self.since,
             is_dry: self.dry_run,
-            takes_leased: self.permanent,
+            includes_leased: self.permanent,
             bar,
         };
         let (writes, mut tally) = (&writes, Tally::default());
         let put = |batch: Result<_, Failure>| async move { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
-        let at_once = if self.dry_run { 1 } else { BATCHES_AT_ONCE };
+        let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
         let mut written = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
         while let Some(written) = written.next().await {
             tally.add(written?);
@@ -222,10 +221,10 @@ impl Import {
         let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
         let mut tally = Tally::default();
         while let Some(page) = pages.next().await? {
-            // No file has the places of locks and elections, and their holders are still at work.
-            let mut others = page.entries.into_iter().filter(|entry| !is_place(entry)).filter_map(|entry| {
+            // No file has the queue entries of locks and elections, and their holders are still running.
+            let mut others = page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
                 // Only clients of etcd can delete a key that is not text.
-                let key = entry.key.as_str().filter(|key| !names.contain(key))?.to_owned();
+                let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
                 Some(Change { key, before: Some(entry), after: None })
             });
             loop {
@@ -233,13 +232,13 @@ impl Import {
                 if batch.is_empty() {
                     break;
                 }
-                tally.add(writes.make(batch).await?);
+                tally.add(writes.apply(batch).await?);
             }
         }
         Ok(tally)
     }
 
-    /// Says how to go on after an error that came in the middle.
+    /// Adds a hint on how to continue after an import has failed partway.
     fn incomplete(&self, failure: Failure) -> Failure {
         if self.dry_run || matches!(failure.exit(), Exit::Usage | Exit::Authentication) {
             return failure;
@@ -248,7 +247,7 @@ impl Import {
     }
 }
 
-/// Parts of the file that fit into one transaction each.
+/// Splits the entries into batches that fit into one transaction each.
 fn batches(
     entries: impl Iterator<Item = Result<Entry, Failure>>,
 ) -> impl Iterator<Item = Result<Vec<Entry>, Failure>> {

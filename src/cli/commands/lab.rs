@@ -133,7 +133,7 @@ fn find(lesson: &str) -> Result<Lesson, Failure> {
     Lesson::parse(&text).map_err(|why| Failure::usage(format!("{lesson}: {why}")))
 }
 
-/// For whom a lesson is played.
+/// The audience for which a lesson is played.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Audience {
     /// Only the outcome matters.
@@ -142,7 +142,7 @@ enum Audience {
     Reader { requests: bool },
 }
 
-/// Tells a lesson to its audience and to the recording.
+/// Prints a lesson for its audience, and adds it to the recording.
 struct Narrator<'a> {
     audience: Audience,
     recording: Option<&'a Recording>,
@@ -169,7 +169,7 @@ impl<'a> Narrator<'a> {
         self.print(line)
     }
 
-    fn tell(&self, event: &Event) -> Result<(), Failure> {
+    fn report_event(&self, event: &Event) -> Result<(), Failure> {
         self.say(&format!("  {}", event.text))?;
         match (&event.exchange, self.audience) {
             (Some(exchange), Audience::Reader { requests: true }) => self.print(&format!("    {exchange}")),
@@ -259,7 +259,7 @@ async fn play_steps(
         if !step.acts.is_empty() {
             narrator.prompt("Press Enter to do it.").await?;
         }
-        play(step).await?.iter().try_for_each(|event| narrator.tell(event))?;
+        play(step).await?.iter().try_for_each(|event| narrator.report_event(event))?;
         if let Some(question) = &step.ask {
             narrator.ask(question).await?;
         }
@@ -269,7 +269,7 @@ async fn play_steps(
     if !lesson.takeaway.is_empty() {
         narrator.say(&lesson.takeaway)?;
     }
-    // Some lessons break a promise on purpose, and have already checked that.
+    // Some lessons violate a guarantee on purpose, and have already checked that.
     let breaks = |expect: &Expect| matches!(expect, Expect::Verdict(verdict) if verdict == "broken");
     if !lesson.steps.iter().flat_map(|step| &step.expect).any(breaks) {
         let (acts, expect) = (vec![Act::Heal(true)], vec![Expect::Verdict("holds".to_owned())]);

@@ -36,8 +36,8 @@ impl Leader {
             Some(name) => format!("/v1/leader?to={}", encode_key(&name).map_err(Failure::usage)?),
             None => "/v1/leader".to_owned(),
         };
-        let answer = endpoints::request(Call::Write, client.call_leader(&path, String::new()))?;
-        let answer: Value = serde_json::from_slice(&answer).map_err(Failure::error)?;
-        output::done(format_args!("{} leads now", answer["leaderId"].as_str().unwrap_or("nobody")))
+        let response = endpoints::request(Call::Write, client.call_leader(&path, String::new()))?;
+        let response: Value = serde_json::from_slice(&response).map_err(Failure::error)?;
+        output::done(format_args!("{} leads now", response["leaderId"].as_str().unwrap_or("nobody")))
     }
 }

@@ -42,7 +42,7 @@ pub struct Lock {
     #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl"])]
     list: bool,
 
-    /// A text that others see beside this machine's name and the id of this process, such as the name of a job
+    /// A label that others see next to this machine's name and the id of this process, such as the name of a job
     #[arg(long, value_name = "TEXT", requires = "command")]
     label: Option<String>,
 
@@ -109,7 +109,7 @@ async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(
     output::done(format_args!("Released the lock {name:?} with fencing token {token}{}", about(&holder)))
 }
 
-/// Says whom this process is waiting for, once it is clear that it has to wait.
+/// Prints the lock's holder, once it is clear that this process has to wait.
 async fn note_holder(client: &Client, name: &str) -> Infallible {
     loop {
         tokio::time::sleep(NOTE_AFTER).await;
@@ -117,7 +117,7 @@ async fn note_holder(client: &Client, name: &str) -> Infallible {
         if let Ok((status @ LockStatus { fencing_token: Some(_), waiting: 1.., .. }, holder)) =
             client.lock_holder(name).await
         {
-            output::note(format_args!("waiting for the lock {name:?}: {}", sentence(&status, &holder)));
+            output::note(format_args!("waiting for the lock {name:?}: {}", describe_status(&status, &holder)));
             return std::future::pending().await;
         }
     }
@@ -125,12 +125,12 @@ async fn note_holder(client: &Client, name: &str) -> Infallible {
 
 #[derive(Deserialize)]
 struct Listing {
-    locks: Vec<Listed>,
+    locks: Vec<ListedLock>,
     more: bool,
 }
 
 #[derive(Deserialize)]
-struct Listed {
+struct ListedLock {
     name: String,
     holder: Contender,
     waiting: u64,
@@ -154,7 +154,7 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
     }
 
     if format == Format::Table {
-        let row = |Listed { name, holder, waiting }: &Listed| {
+        let row = |ListedLock { name, holder, waiting }: &ListedLock| {
             let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
             [
                 output::cell(name).into_owned(),
@@ -162,7 +162,7 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
                 holder.fencing_token.to_string(),
                 waiting.to_string(),
                 or_dash(holder.about.age.map(age)),
-                or_dash(who(&holder.about)),
+                or_dash(describe_holder(&holder.about)),
             ]
         };
         return output::print(output::table(
@@ -170,7 +170,7 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
             locks.iter().map(row),
         ));
     }
-    let item = |Listed { name, holder, waiting }: Listed| match format {
+    let item = |ListedLock { name, holder, waiting }: ListedLock| match format {
         Format::Raw => name.into_bytes(),
         _ => {
             let status =
@@ -197,11 +197,11 @@ fn show(name: &str, status: &LockStatus, holder: &Holder, format: Format) -> Res
     match format {
         Format::Json | Format::Jsonl => output::line(to_json(name, status, holder)),
         Format::Raw => output::line(status.fencing_token.map(|token| token.to_string()).unwrap_or_default()),
-        Format::Table => output::line(sentence(status, holder)),
+        Format::Table => output::line(describe_status(status, holder)),
     }
 }
 
-fn sentence(status: &LockStatus, holder: &Holder) -> String {
+fn describe_status(status: &LockStatus, holder: &Holder) -> String {
     let Some(token) = status.fencing_token else { return "free".to_owned() };
     let lease = status.lease.map(|lease| lease.to_string()).unwrap_or_default();
     format!("held by lease {lease}, fencing token {token}, {} waiting{}", status.waiting, about(holder))
@@ -210,10 +210,10 @@ fn sentence(status: &LockStatus, holder: &Holder) -> String {
 /// Such as ` (web-1 pid 4711 "nightly", for 3m)`, or nothing if the holder has not described itself.
 fn about(holder: &Holder) -> String {
     let since = holder.age.map(|seconds| format!(", for {}", age(seconds))).unwrap_or_default();
-    who(holder).map(|who| format!(" ({who}{since})")).unwrap_or_default()
+    describe_holder(holder).map(|name| format!(" ({name}{since})")).unwrap_or_default()
 }
 
-fn who(Holder { host, pid, label, .. }: &Holder) -> Option<String> {
+fn describe_holder(Holder { host, pid, label, .. }: &Holder) -> Option<String> {
     let parts = [
         host.clone(),
         pid.map(|pid| format!("pid {pid}")),

@@ -18,14 +18,14 @@ pub struct Login {
 impl Login {
     pub fn run(self) -> Result<(), Failure> {
         if self.out {
-            let file = Logins::read()?.keep(&self.endpoints.urls()?, None)?;
+            let file = Logins::read()?.save(&self.endpoints.urls()?, None)?;
             return output::done(format_args!("Logged out: the token was deleted from {}", file.display()));
         }
         let access = self.endpoints.access()?;
         let Some((user, token)) = endpoints::run(Call::Read, access.log_in())? else {
             return Err(Failure::usage("the user name is missing").hint("bellwether login --user NAME"));
         };
-        let file = Logins::read()?.keep(&access.urls, Some(SavedLogin { user: user.clone(), token }))?;
+        let file = Logins::read()?.save(&access.urls, Some(SavedLogin { user: user.clone(), token }))?;
         output::done(format_args!("Logged in as {user}; the token is in {}", file.display()))
     }
 }

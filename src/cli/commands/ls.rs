@@ -1,15 +1,15 @@
 //! `bellwether ls`: lists keys by their prefixes, as `ls` lists files by their directories.
 //!
-//! `config/color` and `config/size` are two keys below the prefix `config/`. A list shows such a prefix in one
-//! line, with the number of its keys. Once a page ends below a prefix, the next page begins behind this prefix.
-//! So a list costs one request for each 1000 keys that it shows, and one for each long prefix.
+//! `config/color` and `config/size` are two keys below the prefix `config/`. A list shows such a prefix in one line,
+//! with the number of its keys. Once a page ends below a prefix, the next page begins after this prefix. So a list
+//! costs one request for each 1000 keys that it shows, and one for each long prefix.
 
 use bellwether_client::{KeyValue, Page, Pages};
 use serde_json::json;
 
 use crate::cli::Failure;
-use crate::cli::backups::Wanted;
-use crate::cli::connect::aside::Expiring;
+use crate::cli::backups::KeyFilter;
+use crate::cli::connect::aside::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::source::{Selection, Source};
 use crate::cli::formats::PAGE_ROWS;
@@ -57,7 +57,7 @@ impl Ls {
         let keys_only = self.keys_only || self.format.format() == Format::Raw;
         let is_listed = |key: &[u8]| self.all || !key[self.prefix.len()..].contains(&b'/');
         let value = &|key: &[u8]| !keys_only && !self.count && is_listed(key);
-        let selection = self.read.selection(Wanted { value, ..Wanted::prefix(&self.prefix) }, false);
+        let selection = self.read.selection(KeyFilter { value, ..KeyFilter::prefix(&self.prefix) }, false);
         let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             if self.count {
@@ -80,7 +80,7 @@ impl Ls {
         };
         let mut pages = source.pages(selection, shape).await?;
         let mut level = Level { depth: (!self.all).then_some(self.prefix.len()), open: None, left: 0 };
-        let (mut list, mut expiring) = (List::new(format), Expiring::for_format(format));
+        let (mut list, mut expiring) = (List::new(format), ExpiringKeys::for_format(format));
         while let Some(page) = pages.next().await? {
             let items = level.add(page);
             list.add(items.iter().map(|item| item.shown(format, keys_only)))?;
@@ -89,7 +89,7 @@ impl Ls {
                     expiring.add(&entry.key, entry.lease);
                 }
             }
-            if let Some(start) = level.behind_open_prefix() {
+            if let Some(start) = level.after_open_prefix() {
                 pages.skip_to(start);
             }
         }
@@ -162,7 +162,7 @@ struct Level {
     depth: Option<usize>,
     /// The prefix of the last key. The next page may have more of its keys.
     open: Option<Prefix>,
-    /// The number of keys behind the last page.
+    /// The number of keys after the last page.
     left: usize,
 }
 
@@ -198,8 +198,8 @@ impl Level {
         Some(&key[..key.len() - rest.len() + end + 1])
     }
 
-    /// The first possible key behind the prefix of the last key.
-    fn behind_open_prefix(&self) -> Option<String> {
+    /// The first possible key after the prefix of the last key.
+    fn after_open_prefix(&self) -> Option<String> {
         let name = std::str::from_utf8(&self.open.as_ref()?.name).ok()?;
         // 0 follows / in the order of bytes.
         Some(format!("{}0", name.strip_suffix('/')?))
@@ -231,8 +231,8 @@ mod tests {
     fn a_prefix_has_one_line_however_many_pages_it_has() {
         let mut level = Level { depth: Some(0), open: None, left: 0 };
         assert_eq!(lines(level.add(page(500, &["a", "b/1", "b/2/3", "c/1"]))), ["a", "b/ (2 keys)"]);
-        assert_eq!(level.behind_open_prefix().as_deref(), Some("c0"));
-        // 496 keys were left, and 3 of them are behind c/.
+        assert_eq!(level.after_open_prefix().as_deref(), Some("c0"));
+        // 496 keys were left, and 3 of them come after c/.
         assert_eq!(
             lines(level.add(page(3, &["c0", "d/1", "e"]))),
             ["c/ (494 keys)", "c0", "d/ (1 key)", "e"]

@@ -69,7 +69,7 @@ enum MemberAction {
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Known {
+struct MemberInfo {
     node_id: String,
     member_id: String,
     url: String,
@@ -77,24 +77,24 @@ struct Known {
     peer_url: Option<String>,
     voter: bool,
     started: bool,
-    /// `None` until the member has told its version to the node that answers.
+    /// `None` until the member has reported its version to the responding node.
     version: Option<String>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
+struct MembersResponse {
     member_id: Option<String>,
-    members: Vec<Known>,
+    members: Vec<MemberInfo>,
 }
 
-impl Answer {
+impl MembersResponse {
     fn voters(&self) -> usize {
         self.members.iter().filter(|member| member.voter).count()
     }
 
     /// The number of voters that may fail while the others continue.
-    fn safety(&self) -> String {
+    fn fault_tolerance(&self) -> String {
         let voters = self.voters();
         format!("The cluster has {voters} voters and tolerates the loss of {}", voters.saturating_sub(1) / 2)
     }
@@ -109,7 +109,7 @@ impl Member {
         | MemberAction::Replace { url, .. }
         | MemberAction::Update { url, .. } = &mut action
         {
-            // Without a scheme in its address, a member speaks as the nodes that are asked.
+            // An address without a scheme gets the scheme of the endpoints.
             let is_secure = access.urls.iter().any(|url| url.starts_with("https:"));
             *url = parse_endpoint(url, is_secure)?;
         }
@@ -132,17 +132,17 @@ impl Member {
                 (Method::PUT, path(member, format!("?url={}", encoded(at)?))?)
             }
         };
-        let answer = ask(&client, method, &path)?;
+        let response = request_members(&client, method, &path)?;
         let done = match &action {
             MemberAction::List { .. } => return Ok(()),
             MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
-                let id = answer.member_id.as_deref().unwrap_or_default();
-                let any = answer.members.iter().find(|member| member.started);
+                let id = response.member_id.as_deref().unwrap_or_default();
+                let any = response.members.iter().find(|member| member.started);
                 let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
                 format!("Member {id} was added at {url}. {}", how_to_start(url, any))
             }
-            MemberAction::Promote { member } => format!("{member} is a voter now. {}", answer.safety()),
-            MemberAction::Remove { member } => format!("{member} was removed. {}", answer.safety()),
+            MemberAction::Promote { member } => format!("{member} is a voter now. {}", response.fault_tolerance()),
+            MemberAction::Remove { member } => format!("{member} was removed. {}", response.fault_tolerance()),
             MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
         };
         output::done(done)
@@ -163,15 +163,15 @@ fn how_to_start(url: &str, member: &str) -> String {
     format!("Start it there with: {command}")
 }
 
-fn ask(client: &Client, method: Method, path: &str) -> Result<Answer, Failure> {
-    let answer = endpoints::request(Call::Write, client.request(method, path, String::new()))?;
-    serde_json::from_slice(&answer).map_err(Failure::error)
+fn request_members(client: &Client, method: Method, path: &str) -> Result<MembersResponse, Failure> {
+    let response = endpoints::request(Call::Write, client.request(method, path, String::new()))?;
+    serde_json::from_slice(&response).map_err(Failure::error)
 }
 
 fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let answer = ask(client, Method::GET, "/v1/members")?;
+    let response = request_members(client, Method::GET, "/v1/members")?;
     let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"];
-    let line = |member: &Known| {
+    let line = |member: &MemberInfo| {
         let votes = match (member.voter, member.started) {
             (true, _) => "yes",
             (false, true) => "no",
@@ -181,5 +181,5 @@ fn list(client: &Client, format: Format) -> Result<(), Failure> {
         [&member.node_id, &member.member_id, votes, &version, &member.url]
             .map(|text| output::cell(text).into_owned())
     };
-    output::records(format, &answer.members, head, line)
+    output::records(format, &response.members, head, line)
 }

@@ -12,7 +12,7 @@ use bellwether_http::without_mark;
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether put color --string red         store a text
+  bellwether put color --string red         store a string
   bellwether put limits '{\"cpu\": 2}'       store JSON
   bellwether put job --string ready --ttl 30s";
 

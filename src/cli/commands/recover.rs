@@ -1,4 +1,4 @@
-//! `bellwether recover`: makes a new cluster from the remaining nodes when a majority is lost for good.
+//! `bellwether recover`: creates a new cluster from the remaining nodes after a permanent quorum loss.
 
 use std::path::{Path, PathBuf};
 
@@ -77,15 +77,15 @@ impl Recover {
                 "With --apply, the first node of a new cluster is created in {}, with this data",
                 config.data_dir.display()
             ))?;
-            return stopped::require_whole(newest);
+            return stopped::require_no_gaps(newest);
         }
         let file = tempfile::tempfile_in(&temporary);
         let mut file = file.map_err(cannot("create a temporary file in", &temporary))?;
         stopped::write_backup((dir, newest), &mut file, &temporary).await?;
         let backup = BackupFile::open(file, false);
         let backup = backup.map_err(cannot("read a temporary file in", &temporary))?;
-        self.new.found(&config, self.new.prepare(backup)?).await?;
-        stopped::require_whole(newest)
+        self.new.bootstrap(&config, self.new.prepare(backup)?).await?;
+        stopped::require_no_gaps(newest)
     }
 }
 

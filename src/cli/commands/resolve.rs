@@ -1,7 +1,7 @@
 //! `bellwether resolve`: ends a conflict between nodes with different histories, in favour of one of them.
 //!
-//! Each node gives up its data only if its own root says so, so the command tells every node by itself. It calls only
-//! the endpoints that the user has named, because the login must go nowhere else.
+//! A node gives up its data only at the request of its own root user, so the command calls every node separately. It
+//! calls only the endpoints that the user has named, because the credentials must go nowhere else.
 
 use std::io::{self, IsTerminal};
 
@@ -40,7 +40,7 @@ pub struct Resolve {
     endpoints: Endpoints,
 }
 
-/// An endpoint that has answered.
+/// An endpoint that has responded.
 struct Node {
     client: Client,
     facts: Facts,
@@ -49,7 +49,7 @@ struct Node {
 impl Resolve {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        let (nodes, failures) = endpoints::run(Call::Read, ask_all(&client))?;
+        let (nodes, failures) = endpoints::run(Call::Read, fetch_all_facts(&client))?;
         let conflict = self.conflict(&nodes)?;
         let (kept, name) = conflict.find(&self.keep).map_err(|why| Failure::usage(cell(&why)))?;
         let order = plan(&nodes, conflict, kept, name).inspect_err(|_| {
@@ -57,26 +57,26 @@ impl Resolve {
         })?;
 
         for side in &conflict.sides {
-            let fate = match (side == kept, side.is_silent) {
+            let disposition = match (side == kept, side.is_silent) {
                 (true, _) => "kept",
                 (false, false) => "set aside",
                 (false, true) => "given up",
             };
-            output::line(cell(&format!("{fate}: {} ({})", side.names(), side.summary())))?;
+            output::line(cell(&format!("{disposition}: {} ({})", side.names(), side.summary())))?;
         }
         if !kept.has_quorum {
             output::line(cell(&format!(
                 "{name} starts a new cluster with its data, as a voter. Writes that only members which are down have are lost"
             )))?;
         }
-        if !self.yes && io::stdin().is_terminal() && !endpoints::run(Call::Read, input::agrees("Continue?"))?
+        if !self.yes && io::stdin().is_terminal() && !endpoints::run(Call::Read, input::confirm("Continue?"))?
         {
             return Err(Failure::error("nothing was changed"));
         }
-        endpoints::run(Call::Write, self.tell(&order, kept))
+        endpoints::run(Call::Write, self.send_resolution(&order, kept))
     }
 
-    /// The conflict as the node that sees most of it reports it.
+    /// The conflict as reported by the node that has the most complete view of it.
     fn conflict<'a>(&self, nodes: &'a [Node]) -> Result<&'a Conflict, Failure> {
         let size = |conflict: &&Conflict| {
             (conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent), conflict.answering())
@@ -88,19 +88,19 @@ impl Resolve {
         })
     }
 
-    async fn tell(&self, nodes: &[&Node], kept: &Side) -> Result<(), Failure> {
+    async fn send_resolution(&self, nodes: &[&Node], kept: &Side) -> Result<(), Failure> {
         let recovers = !kept.has_quorum;
         let mut failure = None;
-        for (place, node) in nodes.iter().enumerate() {
+        for (index, node) in nodes.iter().enumerate() {
             let name = cell(&node.facts.node_id);
             let known = node.facts.conflict.as_ref().filter(|_| !recovers).and_then(|it| it.translate(kept));
             let keep = encode_key(known.as_ref().unwrap_or(&self.keep)).map_err(Failure::usage)?;
             let path = format!("/v1/resolve?keep={keep}&recover={recovers}");
             let reply = match node.client.call(&path, String::new()).await {
                 Ok(reply) => reply,
-                // Nobody must give up its data for a cluster that has not started.
-                Err(error) if recovers && place == 0 => return Err(error.into()),
-                // It may not know the kept node yet, but it meets that cluster when the others have joined.
+                // No node must give up its data for a cluster that has not started.
+                Err(error) if recovers && index == 0 => return Err(error.into()),
+                // This node may not know the kept node yet, but it finds that cluster when the others have joined.
                 Err(error) => {
                     output::note(cell(&format!("{name} has not followed: {error}")));
                     failure =
@@ -109,7 +109,7 @@ impl Resolve {
                 }
             };
             let reply: serde_json::Value = serde_json::from_slice(&reply).map_err(Failure::error)?;
-            let step = match (reply["setsAside"] == true, recovers && place == 0) {
+            let step = match (reply["setsAside"] == true, recovers && index == 0) {
                 (false, _) => "continues",
                 (true, true) => "starts a new cluster",
                 (true, false) => "sets its data aside, and joins",
@@ -121,8 +121,8 @@ impl Resolve {
     }
 }
 
-/// The nodes to tell. The one that is kept comes first. So whenever the command is interrupted, a cluster with its data
-/// exists, and the remaining nodes are still in conflict with it.
+/// The nodes to call, beginning with the one that is kept. So whenever the command is interrupted, a cluster with its
+/// data exists, and the remaining nodes are still in conflict with it.
 fn plan<'a>(
     nodes: &'a [Node],
     conflict: &Conflict,
@@ -142,7 +142,7 @@ fn plan<'a>(
         .hint("`bellwether doctor` says what to do instead"));
     }
 
-    // A cluster that serves needs no word.
+    // If the kept cluster is already serving, its nodes need no request.
     let answering = conflict.sides.iter().filter(|side| !side.is_silent);
     let sides = answering.filter(|side| *side != kept || !side.is_serving);
     let mut listed: Vec<(&Side, &SideNode)> =
@@ -175,8 +175,8 @@ fn plan<'a>(
     ))))
 }
 
-/// Returns the nodes that answer, and the failure of each other endpoint. Fails only if none answers.
-async fn ask_all(client: &Client) -> Result<(Vec<Node>, Vec<(String, Failure)>), Failure> {
+/// Returns the nodes that respond, and the failure of each other endpoint. Fails only if none responds.
+async fn fetch_all_facts(client: &Client) -> Result<(Vec<Node>, Vec<(String, Failure)>), Failure> {
     let ask = async |url: &String| -> Result<Node, Failure> {
         let client = client.of([url])?;
         let facts = client.request(Method::GET, "/v1/facts", String::new()).await?;
@@ -185,8 +185,8 @@ async fn ask_all(client: &Client) -> Result<(Vec<Node>, Vec<(String, Failure)>),
     let urls = client.endpoints();
     let mut nodes = Vec::new();
     let mut failures = Vec::new();
-    for (url, answer) in urls.iter().zip(join_all(urls.iter().map(ask)).await) {
-        match answer {
+    for (url, response) in urls.iter().zip(join_all(urls.iter().map(ask)).await) {
+        match response {
             Ok(node) => nodes.push(node),
             Err(failure) => failures.push((url.clone(), failure)),
         }

@@ -7,10 +7,10 @@ mod prefix;
 use bellwether_client::{Client, Condition, Entry, ReadOptions, Ttl, Value, WriteOptions};
 use bellwether_http::at::At;
 
-use self::from_backup::FromBackup;
-use self::prefix::Reverting;
+use self::from_backup::BackupRevert;
+use self::prefix::PrefixRevert;
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, Keys, Wanted};
+use crate::cli::backups::{FromArgs, History, Keys, KeyFilter};
 use crate::cli::child::Signals;
 use crate::cli::connect::aside;
 use crate::cli::connect::at::{self, AtArgs};
@@ -76,8 +76,8 @@ pub struct Revert {
     endpoints: Endpoints,
 }
 
-/// The state that one key gets back.
-struct Earlier {
+/// The state to which one key is reverted.
+struct EarlierState {
     /// `None` if the key did not exist.
     value: Option<Value>,
     had_ttl: bool,
@@ -86,7 +86,7 @@ struct Earlier {
     revision: u64,
 }
 
-impl Earlier {
+impl EarlierState {
     fn in_backup(mut keys: Keys) -> Result<Self, Failure> {
         let (old, revision) = (keys.next_raw()?, keys.revision);
         let had_ttl = old.as_ref().is_some_and(|old| old.lease.is_some());
@@ -110,7 +110,7 @@ impl Revert {
             return self.revert_prefix();
         }
         let client = self.endpoints.client()?;
-        let backup = self.read_backup(Wanted::key(&self.key))?;
+        let backup = self.read_backup(KeyFilter::key(&self.key))?;
         output::done(endpoints::run(Call::Write, self.revert(&client, backup))?)
     }
 
@@ -118,7 +118,7 @@ impl Revert {
         self.at.at.or(self.revision.map(At::Revision))
     }
 
-    fn read_backup(&self, wanted: Wanted<'_>) -> Result<Option<Keys>, Failure> {
+    fn read_backup(&self, wanted: KeyFilter<'_>) -> Result<Option<Keys>, Failure> {
         self.from.open(self.at(), History::Short)?.map(|backup| backup.keys(wanted)).transpose()
     }
 
@@ -137,8 +137,8 @@ impl Revert {
         }
 
         let client = self.endpoints.client()?;
-        let backup = self.read_backup(Wanted::prefix(&self.key))?;
-        let reverting = |revision| Reverting { revision, is_dry: self.dry_run, is_confirmed: self.yes };
+        let backup = self.read_backup(KeyFilter::prefix(&self.key))?;
+        let reverting = |revision| PrefixRevert { revision, is_dry: self.dry_run, is_confirmed: self.yes };
         endpoints::run_to_the_end(async {
             let mut signals = Signals::ending()?;
             if let Some(old) = backup {
@@ -148,7 +148,7 @@ impl Revert {
                     );
                 }
                 return reverting(old.revision)
-                    .run(FromBackup::new(client, &self.key, old, self.since), &mut signals)
+                    .run(BackupRevert::new(client, &self.key, old, self.since), &mut signals)
                     .await;
             }
             let finding =
@@ -161,7 +161,7 @@ impl Revert {
     }
 
     /// Reads the key's earlier state from the cluster.
-    async fn earlier(&self, client: &Client, present: Option<&Entry>) -> Result<Earlier, Failure> {
+    async fn earlier(&self, client: &Client, present: Option<&Entry>) -> Result<EarlierState, Failure> {
         let named = self.at.apply(client, newest()).await?.revision.or(self.revision);
         let revision = match (named, present) {
             (Some(revision), _) => revision,
@@ -179,15 +179,15 @@ impl Revert {
                 old.as_ref().and_then(|old| old.revision).unwrap_or(revision),
             ),
         };
-        Ok(Earlier { value: old.map(|old| old.value), had_ttl, when, revision })
+        Ok(EarlierState { value: old.map(|old| old.value), had_ttl, when, revision })
     }
 
     /// Returns a sentence about what was done.
     async fn revert(&self, client: &Client, backup: Option<Keys>) -> Result<String, Failure> {
         let key = &self.key;
         let present = client.get(key, &newest()).await?;
-        let Earlier { value: old, had_ttl, when, revision } = match backup {
-            Some(keys) => Earlier::in_backup(keys)?,
+        let EarlierState { value: old, had_ttl, when, revision } = match backup {
+            Some(keys) => EarlierState::in_backup(keys)?,
             None => self.earlier(client, present.as_ref()).await?,
         };
         let options = WriteOptions {
@@ -230,7 +230,7 @@ impl Revert {
         let history = client.history(&self.key, 1, None).await?;
         let last = history.and_then(|history| history.versions.into_iter().next());
         let last = last.ok_or_else(|| Failure::not_a_key(&self.key))?;
-        // The node that answers may not have the deletion yet.
+        // The responding node may not have applied the deletion yet.
         Ok(if last.value.is_some() { last.revision } else { last.revision - 1 })
     }
 }

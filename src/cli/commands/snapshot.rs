@@ -12,7 +12,7 @@ use std::time::Duration;
 use bellwether_client::{Client, Download};
 use clap::{ArgGroup, Subcommand};
 
-use self::download::{Place, name_of, write_to};
+use self::download::{Destination, name_of, write_to};
 use crate::cli::backups::{self, History, PARTIAL, POSSIBLY_STALE};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
@@ -27,10 +27,11 @@ use bellwether_server::serve::{RestorePlan, plan_restore};
 
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";
-/// How long a node that is gone is waited for while another one may send the backup.
-const SHORT_PATIENCE: Duration = Duration::from_secs(2);
-/// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention that.
-const OPEN_IN_ETCD: &str = "note: etcd restores this backup with authentication off and without passwords, so keep \
+/// How long to wait for an unresponsive node while another one could send the backup.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention
+/// that.
+const AUTH_OFF_IN_ETCD: &str = "note: etcd restores this backup with authentication off and without passwords, so keep \
     clients away from it until you have set them and run `etcdctl auth enable`. `bellwether snapshot restore` keeps both";
 
 #[derive(Debug, clap::Args)]
@@ -147,33 +148,33 @@ impl Save {
         }
         let client = access.client()?;
         let saving = async {
-            let received = download::receive(&client, self.max_rate, |download| self.place(download)).await?;
+            let received = download::receive(&client, self.max_rate, |download| self.destination(download)).await?;
             if received.is_possibly_stale {
                 output::note(format_args!("warning: {}: {POSSIBLY_STALE}", name_of(&self.file).display()));
             }
             let saved = received.finish()?;
-            note_if_open_in_etcd(&access, &client).await;
+            note_if_auth_off_in_etcd(&access, &client).await;
             Ok(saved)
         };
         self.report(endpoints::run(Call::Read, saving)?)
     }
 
-    /// A backup that is in doubt replaces no other one, which may be the better.
-    fn require_new_file(&self, doubt: &str, exit: Exit) -> Result<(), Failure> {
+    /// A backup that may be stale or partial never replaces an existing file, which may be the better backup.
+    fn require_new_file(&self, reason: &str, exit: Exit) -> Result<(), Failure> {
         if !self.file.metadata().is_ok_and(|old| old.is_file() && old.len() > 0) {
             return Ok(());
         }
         let message =
-            format!("{} is not replaced, because the new backup is in doubt: {doubt}", self.file.display());
+            format!("{} is not replaced, because the new backup is in doubt: {reason}", self.file.display());
         Err(Failure::new(exit, message).hint("save this backup under a new name"))
     }
 
-    fn place(&self, download: &Download) -> Result<Place, Failure> {
+    fn destination(&self, download: &Download) -> Result<Destination, Failure> {
         if download.may_be_older() {
             let hint = "name all members with --endpoint, or save this backup under a new name";
             self.require_new_file(POSSIBLY_STALE, Exit::NoLeader).map_err(|failure| failure.hint(hint))?;
         }
-        Ok(Place { path: self.file.clone(), label: Vec::new() })
+        Ok(Destination { path: self.file.clone(), label: Vec::new() })
     }
 
     /// Saves the data of the stopped node whose log is the newest.
@@ -197,7 +198,7 @@ impl Save {
             .await?;
         target.finish().map_err(cannot("write to", name))?;
         if node.auth_enabled() {
-            output::note(OPEN_IN_ETCD);
+            output::note(AUTH_OFF_IN_ETCD);
         }
         let last = node.last.map_or_else(|| "no entry".to_owned(), |last| format!("entry {last}"));
         self.report(format!(
@@ -206,7 +207,7 @@ impl Save {
             node.revision,
             dir.display()
         ))?;
-        stopped::require_whole(node)
+        stopped::require_no_gaps(node)
     }
 
     /// Prints the line about a backup, but not into the backup.
@@ -220,16 +221,16 @@ impl Save {
 }
 
 /// Warns if authentication is on in the cluster that has just sent a backup.
-async fn note_if_open_in_etcd(access: &Access, client: &Client) {
+async fn note_if_auth_off_in_etcd(access: &Access, client: &Client) {
     if access.password.is_none() && access.token.is_none() && access.tls.certificate.is_none() {
         return;
     }
-    // The question needs a quorum, which a backup does not. Without an answer, the credentials decide.
-    let status = tokio::time::timeout(SHORT_PATIENCE, client.call("/v3/auth/status", "{}".to_owned())).await;
+    // The request needs a quorum, which a backup does not. Without a response, the credentials decide.
+    let status = tokio::time::timeout(FAILOVER_TIMEOUT, client.call("/v3/auth/status", "{}".to_owned())).await;
     let status =
         status.ok().and_then(|status| serde_json::from_slice::<serde_json::Value>(&status.ok()?).ok());
     if status.is_none_or(|status| status["enabled"] == true) {
-        output::note(OPEN_IN_ETCD);
+        output::note(AUTH_OFF_IN_ETCD);
     }
 }
 
@@ -246,7 +247,7 @@ impl RestoreFile {
         };
 
         let backup = backups::open(&path, self.at.at, History::Short, self.check.skip_hash_check)?;
-        endpoints::run(Call::Write, self.new.found(&config, self.new.prepare(backup.file)?))?;
+        endpoints::run(Call::Write, self.new.bootstrap(&config, self.new.prepare(backup.file)?))?;
         record.map_or(Ok(()), |record| record.save()).map_err(|error| Failure::error(format!("{error:#}")))
     }
 }

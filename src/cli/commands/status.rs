@@ -22,7 +22,7 @@ use crate::cli::ui::findings::{flags, paragraph};
 use crate::cli::ui::{log_format, output};
 use crate::cli::{Exit, Failure};
 
-/// The time for the verdict, for which a node asks the other members.
+/// The timeout for the verdict, for which a node queries the other members.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The address of a member for a user who has not logged in.
 const HIDDEN: &str = "-";
@@ -33,7 +33,7 @@ pub struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Fail if a node that answers is not ready
+    /// Fail if a node that responds is not ready
     #[arg(long)]
     ready: bool,
 
@@ -51,7 +51,7 @@ struct Row {
     /// A client whose only endpoint leads to this node.
     client: Client,
     status: NodeStatus,
-    /// The members that the node misses, if it does not list its members.
+    /// The members that the node cannot reach, if it does not list its members.
     hidden_silent: Vec<String>,
     /// Whether the node reports that it is ready, and otherwise why not.
     ready: Result<String, String>,
@@ -151,7 +151,7 @@ async fn readiness(node: &Client, endpoint: &str) -> Result<String, String> {
     }
 }
 
-/// Returns all nodes that answer, and the errors of the other endpoints.
+/// Returns all nodes that respond, and the errors of the other endpoints.
 async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
     let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
     for asked in every_member::ask(client).await {
@@ -183,7 +183,7 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
     (rows, unreachable)
 }
 
-/// `None` if the node does not answer in time, or runs a version without it.
+/// `None` if the node does not respond in time, or runs a version without this route.
 async fn get<T: DeserializeOwned>(node: &Client, path: &str) -> Option<T> {
     let asking = tokio::time::timeout(VERDICT_TIMEOUT, node.request(Method::GET, path, String::new()));
     serde_json::from_slice(&asking.await.ok()?.ok()?).ok()
@@ -200,26 +200,26 @@ async fn hidden_silent(node: &Client) -> Vec<String> {
 
 /// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
 async fn health(rows: &[Row]) -> Option<Health> {
-    let mut judges: Vec<&Row> =
-        rows.iter().filter(|row| !row.status.members.is_empty() || row.is_held()).collect();
-    judges.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
+    let mut candidates: Vec<&Row> =
+        rows.iter().filter(|row| !row.status.members.is_empty() || row.is_in_conflict()).collect();
+    candidates.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
     // A node of an older version has no verdict.
-    for judge in judges {
-        if let Some(health) = get(&judge.client, "/v1/diagnosis").await {
+    for candidate in candidates {
+        if let Some(health) = get(&candidate.client, "/v1/diagnosis").await {
             return Some(health);
         }
     }
     None
 }
 
-/// Members that other nodes know, but that did not answer.
+/// Members that other nodes know, but that did not respond.
 fn silent(rows: &[Row]) -> Vec<MemberStatus> {
     let mut silent: Vec<MemberStatus> = Vec::new();
     let hidden = rows.iter().flat_map(|row| &row.hidden_silent);
     let hidden = hidden.map(|name| MemberStatus { node_id: name.clone(), url: HIDDEN.to_owned() });
     for member in rows.iter().flat_map(|row| row.status.members.clone()).chain(hidden) {
-        let heard = rows.iter().any(|row| row.status.node_id == member.node_id);
-        if !heard && silent.iter().all(|known| known.node_id != member.node_id) {
+        let has_responded = rows.iter().any(|row| row.status.node_id == member.node_id);
+        if !has_responded && silent.iter().all(|known| known.node_id != member.node_id) {
             silent.push(member);
         }
     }
@@ -267,7 +267,7 @@ impl Row {
     }
 
     /// Whether the node refuses clients because of a conflict.
-    fn is_held(&self) -> bool {
+    fn is_in_conflict(&self) -> bool {
         self.ready.as_ref().is_err_and(|why| why.contains(CHOOSE_A_HISTORY))
     }
 
@@ -292,7 +292,7 @@ impl Row {
             status.total_keys.to_string(),
             or_dash(status.disk_bytes.map(size)),
             or_dash(status.free_disk_bytes.map(size)),
-            or_dash(status.uptime_seconds.map(span)),
+            or_dash(status.uptime_seconds.map(format_duration)),
             or_dash(status.version.as_ref()),
             self.endpoint.clone(),
             self.readiness(),
@@ -306,8 +306,8 @@ impl Row {
                 let detail = words.strip_prefix("ok").or_else(|| words.strip_prefix("ready"));
                 format!("yes{}", detail.unwrap_or_default())
             }
-            // The sides follow below the table, once for all nodes.
-            Err(why) if self.is_held() => format!("no: {}", why.split(": ").nth(1).unwrap_or(why)),
+            // The sides of the conflict are printed below the table, once for all nodes.
+            Err(why) if self.is_in_conflict() => format!("no: {}", why.split(": ").nth(1).unwrap_or(why)),
             Err(why) => format!("no: {}", why.trim_start_matches("not ready: ")),
         }
     }
@@ -318,7 +318,7 @@ fn or_dash(cell: Option<impl ToString>) -> String {
 }
 
 /// A duration in its two largest units.
-fn span(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86400);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
@@ -334,8 +334,8 @@ const HEAD: [&str; COLUMNS] = [
     "ENDPOINT", "READY",
 ];
 
-/// The table of nodes, then the errors of endpoints that did not answer. Refused connections are left out,
-/// because the default list has more ports than most clusters use.
+/// The table of nodes, then the errors of endpoints that did not respond. Refused connections are left out, because the
+/// default list has more ports than most clusters use.
 fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[(String, String)]) -> String {
     let mut text = output::table(HEAD, rows.iter().map(Row::cells).chain(silent.iter().map(silent_cells)));
     for (_, why) in
@@ -351,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_lines_up_and_names_the_silent() {
+    fn the_table_is_aligned_and_lists_silent_members() {
         let member = |name: &str| MemberStatus { node_id: name.into(), url: "http://c:1".into() };
         let status = NodeStatus {
             node_id: "node-1".into(),
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_short() {
-        assert_eq!([59, 60, 3_600, 90_000].map(span), ["59s", "1m0s", "1h0m", "1d1h"]);
+    fn durations_are_short() {
+        assert_eq!([59, 60, 3_600, 90_000].map(format_duration), ["59s", "1m0s", "1h0m", "1d1h"]);
     }
 }

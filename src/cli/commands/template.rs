@@ -13,8 +13,8 @@ use bellwether_client::{Client, Error, Watch};
 use futures::future::{select_all, try_join_all};
 use tokio::time::sleep;
 
-use self::pending::Pending;
-use self::render::{Keys, Renderer, Unrendered};
+use self::pending::PendingMarker;
+use self::render::{Keys, Renderer, RenderError};
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};
@@ -22,8 +22,8 @@ use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
 
-/// The pause before the next attempt, when no node answers.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The pause before the next attempt, when no node responds.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -92,7 +92,7 @@ impl Template {
         let (mut last, mut problem) = (None, String::new());
         loop {
             let (text, keys) = signals.or_end(renderer.render(client)).await?;
-            let is_answered = !matches!(text, Err(Unrendered::Cluster(_)));
+            let has_response = !matches!(text, Err(RenderError::Cluster(_)));
             match text {
                 Ok(text) => {
                     if last.as_ref() != Some(&text) {
@@ -101,21 +101,21 @@ impl Template {
                     last = Some(text);
                     problem.clear();
                 }
-                Err(Unrendered::Cluster(error)) if !error.is_temporary() => return Err(error.into()),
+                Err(RenderError::Cluster(error)) if !error.is_temporary() => return Err(error.into()),
                 Err(error) if last.is_none() => return Err(error.into()),
-                // The last version stays until the cluster answers and all keys exist again.
-                Err(error) => tell(error, &mut problem),
+                // The last version stays until the cluster responds and all keys exist again.
+                Err(error) => report_once(error, &mut problem),
             }
             if !self.watch {
                 return Ok(());
             }
             tokio::select! {
-                changed = next_change(client, &keys, &self.debounce), if is_answered => match changed {
+                changed = next_change(client, &keys, &self.debounce), if has_response => match changed {
                     Ok(()) | Err(Error::Compacted { .. }) => {}
-                    Err(error) if error.is_temporary() => tell(Unrendered::Cluster(error), &mut problem),
+                    Err(error) if error.is_temporary() => report_once(RenderError::Cluster(error), &mut problem),
                     Err(error) => return Err(error.into()),
                 },
-                () = sleep(PAUSE), if !is_answered => {}
+                () = sleep(RETRY_INTERVAL), if !has_response => {}
                 end = signals.until_end() => return Err(end),
             }
         }
@@ -131,15 +131,15 @@ impl Template {
         let is_new = !(path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes()));
         let target = is_new.then(|| Target::open(path)).transpose().map_err(cannot("write to", path))?;
         let needs_marker = !self.command.is_empty() && target.as_ref().is_none_or(Target::is_file);
-        let pending = needs_marker.then(|| Pending::of(path));
+        let pending = needs_marker.then(|| PendingMarker::of(path));
         if let Some(target) = target {
-            pending.iter().try_for_each(Pending::set).map_err(cannot("write to", path))?;
+            pending.iter().try_for_each(PendingMarker::set).map_err(cannot("write to", path))?;
             target.write(text.as_bytes()).map_err(cannot("write to", path))?;
         }
 
-        if is_new || pending.as_ref().is_some_and(Pending::is_set) {
+        if is_new || pending.as_ref().is_some_and(PendingMarker::is_set) {
             self.run_command(signals).await?;
-            pending.iter().for_each(Pending::clear);
+            pending.iter().for_each(PendingMarker::clear);
         }
         Ok(())
     }
@@ -153,7 +153,7 @@ impl Template {
 }
 
 /// Reports an error, but not a second time in a row.
-fn tell(error: Unrendered, last: &mut String) {
+fn report_once(error: RenderError, last: &mut String) {
     let problem = Failure::from(error).to_string();
     if *last != problem {
         output::note(format_args!("{problem}; the last version stays"));
@@ -161,7 +161,7 @@ fn tell(error: Unrendered, last: &mut String) {
     }
 }
 
-/// Waits until one of the keys changes after the template has read them, and then for quiet.
+/// Waits until one of the keys changes after the template has read them, and then for the debounce period.
 async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
     let open = |range| async move { client.watch(&range, keys.revision).await };
     let mut watches = try_join_all(keys.ranges().map(open)).await?;

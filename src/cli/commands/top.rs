@@ -33,14 +33,14 @@ pub struct Top {
 #[derive(Deserialize)]
 struct NodeTop {
     seconds: f64,
-    total: Counted,
-    clients: Vec<Counted>,
-    prefixes: Vec<Counted>,
+    total: RequestCounts,
+    clients: Vec<RequestCounts>,
+    prefixes: Vec<RequestCounts>,
     #[serde(default)]
     usage: Vec<Usage>,
 }
 
-/// What one address holds.
+/// The resources that one client address uses.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Usage {
@@ -54,7 +54,7 @@ struct Usage {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Counted {
+struct RequestCounts {
     #[serde(flatten)]
     name: Name,
     reads: f64,
@@ -85,7 +85,7 @@ struct Row {
 
 #[derive(Serialize)]
 struct Report {
-    /// The members whose requests are included, and those that did not answer.
+    /// The members whose requests are included, and those that did not respond.
     nodes: Vec<String>,
     missing: Vec<String>,
     total: Row,
@@ -102,7 +102,7 @@ impl Top {
     }
 }
 
-/// Asks every member once, even if several endpoints lead to it. Fails only if none of them answers.
+/// Queries every member once, even if several endpoints lead to it. Fails only if none of them responds.
 async fn collect(client: &Client) -> Result<Report, Failure> {
     let statuses = every_member::ask(client).await;
     let mut members = BTreeMap::new();
@@ -114,10 +114,10 @@ async fn collect(client: &Client) -> Result<Report, Failure> {
         }
     }
 
-    let answers = join_all(members.values().map(|node| ask(*node))).await;
+    let responses = join_all(members.values().map(|node| fetch_top(*node))).await;
     let (mut nodes, mut tops, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-    for (node, answer) in members.into_keys().zip(answers) {
-        match answer {
+    for (node, response) in members.into_keys().zip(responses) {
+        match response {
             Ok(top) => {
                 nodes.push(node);
                 tops.push(top);
@@ -126,7 +126,7 @@ async fn collect(client: &Client) -> Result<Report, Failure> {
         }
     }
     if tops.is_empty() {
-        // A refusal says more than the silence of another member.
+        // An error response is more informative than an unreachable member.
         let errors = failed.into_iter().map(|(_, error)| error);
         let errors = errors.chain(statuses.into_iter().filter_map(|asked| asked.status.err()));
         let error = errors.min_by_key(|error| matches!(error, Error::Unreachable { .. }));
@@ -150,13 +150,13 @@ fn silent() -> Error {
     Error::Unreachable { why: "it does not answer".to_owned() }
 }
 
-async fn ask(node: Option<&Client>) -> Result<NodeTop, Error> {
+async fn fetch_top(node: Option<&Client>) -> Result<NodeTop, Error> {
     let body = node.ok_or_else(silent)?.request(Method::GET, "/v1/top", String::new()).await?;
     serde_json::from_slice(&body).map_err(|error| Error::Refused { message: error.to_string(), hint: None })
 }
 
 /// Adds up one list of all nodes. Returns the rows with the most requests.
-fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> {
+fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[RequestCounts]) -> Vec<Row> {
     let mut sums = BTreeMap::<&Name, [f64; 3]>::new();
     for top in tops {
         for counted in list(top) {
@@ -181,7 +181,7 @@ fn busiest(tops: &[NodeTop], list: impl Fn(&NodeTop) -> &[Counted]) -> Vec<Row> 
     rows
 }
 
-/// Adds up what each address holds on all nodes.
+/// Adds up the resources that each address uses on all nodes.
 fn largest_holders(tops: &[NodeTop]) -> Vec<Usage> {
     let mut sums = BTreeMap::<&String, Usage>::new();
     for usage in tops.iter().flat_map(|top| &top.usage) {

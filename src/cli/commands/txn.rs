@@ -105,7 +105,7 @@ fn operation(list: &'static str, name: &str, key: &str) -> Part {
     Part { list, json: json!({ name: key }).to_string() }
 }
 
-/// Splits a text at its first `=`.
+/// Splits a string at its first `=`.
 fn split(text: &str) -> Result<(&str, &str), String> {
     text.split_once('=').ok_or_else(|| "write the key, = and the value".to_owned())
 }
@@ -114,7 +114,7 @@ fn with_value(text: &str) -> Result<(&str, Value), String> {
     let (key, json) = split(text)?;
     let not_json = |error| {
         let example = format!("{key}=\"text\"");
-        format!("the value is {error}; a text needs quotes: {}", shell::word(&example))
+        format!("the value is {error}; a string needs quotes: {}", shell::word(&example))
     };
     Ok((key, Value::json(json).map_err(not_json)?))
 }
@@ -168,8 +168,8 @@ impl Txn {
         endpoints::run(Call::Write, async {
             let reply = client.txn(&txn, &WriteOptions::default()).await?;
             print(&reply, self.format.format())?;
-            if let Ok(asked) = serde_json::from_str(&text) {
-                explain(&client, &asked, &reply).await;
+            if let Ok(request) = serde_json::from_str(&text) {
+                explain(&client, &request, &reply).await;
             }
             match reply.succeeded {
                 true => Ok(()),
@@ -213,7 +213,7 @@ fn read(file: &Path) -> Result<String, Failure> {
 /// The parts of a transaction that notes are about.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Asked {
+struct TxnRequest {
     r#if: Vec<Box<RawValue>>,
     then: Vec<Operation>,
     r#else: Vec<Operation>,
@@ -227,12 +227,12 @@ struct Operation {
 }
 
 /// Prints what the reply does not say: the conditions that failed, and the keys that lost their time to live.
-async fn explain(client: &Client, asked: &Asked, reply: &TxnReply) {
+async fn explain(client: &Client, request: &TxnRequest, reply: &TxnReply) {
     if !reply.succeeded {
-        conditions::failed(client, &asked.r#if, reply).await.iter().for_each(output::note);
+        conditions::failed(client, &request.r#if, reply).await.iter().for_each(output::note);
     }
 
-    let branch = if reply.succeeded { &asked.then } else { &asked.r#else };
+    let branch = if reply.succeeded { &request.then } else { &request.r#else };
     let lost_ttl = async |operation: &Operation| {
         let key = operation.put.as_ref().filter(|_| operation.lease.is_none() && operation.ttl.is_none())?;
         aside::had_ttl(client, key, reply.revision?).await.then(|| aside::removed_ttl(key))
@@ -259,7 +259,7 @@ fn print(reply: &TxnReply, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// The results that say something, and after a success the revision.
+/// The lines for all results except puts, and after a success the revision.
 fn lines(reply: &TxnReply) -> Vec<String> {
     let mut lines = Vec::new();
     for result in &reply.results {
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_told_in_their_order() {
+    fn results_are_printed_in_order() {
         let entry = KeyValue {
             key: "a".into(),
             value: Value::Json("1".to_owned()),

@@ -58,10 +58,10 @@ impl Upgrade {
     }
 }
 
-/// The name of a member, or its URL if it does not answer, and the newest format that it says it reads.
+/// The name of a member, or its URL if it does not respond, and the newest format that it can read.
 type Reader = (String, Option<u32>);
 
-async fn ask_members(client: &Client) -> Vec<Reader> {
+async fn query_members(client: &Client) -> Vec<Reader> {
     join_all(every_member::ask(client).await.into_iter().map(async |asked| {
         let format = asked.client.log_format_of(asked.endpoint()).await.ok().flatten();
         (asked.status.map_or(asked.url, |status| status.node_id), format.map(|format| format.newest))
@@ -74,7 +74,7 @@ async fn format(client: &Client) -> Result<(LogFormat, Vec<Reader>), Failure> {
     let older = || Failure::error("the leader runs an older version").hint("upgrade all members first");
     let mut format = client.log_format().await?.ok_or_else(older)?;
 
-    let members = ask_members(client).await;
+    let members = query_members(client).await;
     format.newest = members.iter().filter_map(|(_, newest)| *newest).fold(format.newest, u32::max);
     format.rollback_possible = format.in_use < format.newest;
     Ok((format, members))

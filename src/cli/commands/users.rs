@@ -178,8 +178,8 @@ impl Keys {
 /// Sends a call to the Auth service.
 fn call(client: &Client, path: &str, body: &Value) -> Result<Value, Failure> {
     let (path, body) = (format!("/v3/auth/{path}"), body.to_string());
-    let answer = endpoints::request(Call::Write, client.call(&path, body))?;
-    serde_json::from_slice(&answer)
+    let response = endpoints::request(Call::Write, client.call(&path, body))?;
+    serde_json::from_slice(&response)
         .map_err(|error| Failure::error(format!("the reply is not valid JSON: {error}")))
 }
 
@@ -189,9 +189,9 @@ fn change(client: &Client, path: &str, body: &Value, done: &str) -> Result<(), F
     output::done(done)
 }
 
-/// Prints the strings of a field, one per line. An answer leaves out a field that is empty.
-fn print_all(answer: &Value, field: &str) -> Result<(), Failure> {
-    let mut all = answer[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+/// Prints the strings of a field, one per line. A response omits a field that is empty.
+fn print_all(response: &Value, field: &str) -> Result<(), Failure> {
+    let mut all = response[field].as_array().into_iter().flatten().filter_map(Value::as_str);
     all.try_for_each(|name| output::line(output::cell(name)))
 }
 
@@ -200,8 +200,8 @@ impl Auth {
         let client = &self.endpoints.client()?;
         match self.action {
             AuthAction::Enable => {
-                let has_root = |answer: &Value, field: &str| {
-                    answer[field].as_array().into_iter().flatten().any(|name| name == ROOT)
+                let has_root = |response: &Value, field: &str| {
+                    response[field].as_array().into_iter().flatten().any(|name| name == ROOT)
                 };
                 if !has_root(&call(client, "user/list", &json!({}))?, "users") {
                     let password = new_password(ROOT)?;
@@ -290,9 +290,9 @@ impl Role {
         match self.action {
             RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles")?,
             RoleAction::Get { role } => {
-                let mut answer = call(client, "role/get", &json!({"role": role}))?;
+                let mut response = call(client, "role/get", &json!({"role": role}))?;
                 let permissions: Vec<Permission> =
-                    serde_json::from_value(answer["perm"].take()).unwrap_or_default();
+                    serde_json::from_value(response["perm"].take()).unwrap_or_default();
                 permissions
                     .iter()
                     .try_for_each(|permission| output::line(output::cell(&permission.line())))?;
@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn permissions_are_said_in_words() {
+    fn permissions_are_described_in_words() {
         let line = |key: &str, end: &[u8]| {
             Permission { kind: None, key: BASE64.encode(key), range_end: BASE64.encode(end) }.line()
         };

@@ -25,7 +25,7 @@ Examples:
   bellwether watch config/ --debounce 2s -- ./reload  run it once after a burst of changes
 
 The command gets the change in BELLWETHER_TYPE (put or delete), BELLWETHER_CHANGED_KEY, BELLWETHER_VALUE and \
-BELLWETHER_REVISION, and as JSON on standard input. BELLWETHER_VALUE has no quotes around a text, and is not \
+BELLWETHER_REVISION, and as JSON on standard input. BELLWETHER_VALUE has no quotes around a string, and is not \
 set if the value is longer than 100 KiB or contains a zero byte. If the command fails, the watch ends with its \
 exit code, and says which flag continues it without a gap. The command may then get a change a second time. With --debounce, \
 the variables have the last change, and standard input has all of them, one in each line.";
@@ -76,7 +76,7 @@ impl Watch {
         })
     }
 
-    /// `resume` is always the place from which another watch would miss nothing, if there is one.
+    /// `resume` is always the position from which another watch would miss nothing, if there is one.
     async fn follow(
         &self,
         client: &Client,
@@ -97,18 +97,18 @@ impl Watch {
                 (after, *resume) = (Some(page.revision), Some(Resume::Initial));
                 pending.extend(page.entries.into_iter().map(Change::Put));
                 if !self.debounce.is_set() {
-                    self.tell(&mut pending, signals).await?;
+                    self.deliver(&mut pending, signals).await?;
                 }
             }
-            self.tell(&mut pending, signals).await?;
+            self.deliver(&mut pending, signals).await?;
         }
 
         let mut watch = signals.or_end(client.watch(&range, after)).await?.map_err(failed)?;
         watch.set_patience(STALE_AFTER);
-        self.greet(client, is_prefix).await;
+        self.note_start(client, is_prefix).await;
         let mut outage = Outage::default();
         loop {
-            // One revision may have several changes, so the place moves only after the last of them.
+            // One revision may have several changes, so the position advances only after the last of them.
             *resume = Some(Resume::From(watch.revision() + 1));
             let mut next = Some(signals.or_end(watch.next()).await?);
             let debounce = self.debounce.begin();
@@ -122,7 +122,7 @@ impl Watch {
                     None => None,
                 };
             }
-            self.tell(&mut pending, signals).await?;
+            self.deliver(&mut pending, signals).await?;
 
             match next.and_then(Result::err) {
                 None => outage = Outage::default(),
@@ -136,7 +136,7 @@ impl Watch {
     }
 
     /// Tells a person that the watch has begun. Many forget the slash at the end of a prefix.
-    async fn greet(&self, client: &Client, is_prefix: bool) {
+    async fn note_start(&self, client: &Client, is_prefix: bool) {
         let key = &self.key;
         if io::stderr().is_terminal() {
             output::note(match (key.is_empty(), is_prefix) {
@@ -155,8 +155,8 @@ impl Watch {
         }
     }
 
-    /// Hands on the changes, and empties the list.
-    async fn tell(&self, pending: &mut Vec<Change>, signals: &mut Signals) -> Result<(), Failure> {
+    /// Prints the changes or passes them to the command, and empties the list.
+    async fn deliver(&self, pending: &mut Vec<Change>, signals: &mut Signals) -> Result<(), Failure> {
         let changes = std::mem::take(pending);
         if self.command.is_empty() {
             return changes.iter().try_for_each(|change| print(change, self.format.format()));

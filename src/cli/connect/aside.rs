@@ -1,6 +1,6 @@
-//! Reads that only serve a note on standard error, such as the time to live of a key.
+//! Best-effort reads that only serve a note on standard error, such as the time to live of a key.
 //!
-//! A note must not make a command fail or wait. So these reads have little time, and if one fails, for example for
+//! A note must not make a command fail or wait. So these reads have a short timeout, and if one fails, for example for
 //! lack of a permission, there is no note.
 
 use std::time::Duration;
@@ -11,13 +11,13 @@ use futures::future::join_all;
 use crate::cli::connect::ranges;
 use crate::cli::ui::output::{self, Format};
 
-/// A cluster without a majority cannot say how long a lease has left, but still answers a local read.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// A cluster without a quorum cannot report how long a lease has left, but still serves a local read.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// The keys whose time to live is shown. More lines would push a list off the screen.
 const MAX_NOTES: usize = 10;
 
 async fn read<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
-    tokio::time::timeout(PATIENCE, call).await.ok()?.ok()
+    tokio::time::timeout(READ_TIMEOUT, call).await.ok()?.ok()
 }
 
 /// The key as it was at this revision. The inner `None` means that it did not exist.
@@ -54,14 +54,14 @@ pub fn removed_ttl(key: &str) -> String {
 }
 
 /// The keys with a time to live among those that a command shows.
-pub struct Expiring {
+pub struct ExpiringKeys {
     /// The output is for people. Programs find the lease in the JSON.
     is_wanted: bool,
     first: Vec<(String, LeaseId)>,
     others: u64,
 }
 
-impl Expiring {
+impl ExpiringKeys {
     pub fn for_format(format: Format) -> Self {
         Self { is_wanted: format == Format::Table, first: Vec::new(), others: 0 }
     }

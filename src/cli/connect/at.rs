@@ -28,7 +28,7 @@ fn parse(text: &str) -> Result<At, String> {
         _ => return At::parse(text, now, Some(&Local)),
     };
 
-    // Only a local time needs the zone, and the mistakes of any other text come first.
+    // Only a local time needs the zone, and errors in any other input are reported first.
     At::parse(text, now, Some(&Utc))?;
     At::parse(text, now, None::<&Utc>).map_err(|_| {
         format!("the time zone TZ={zone:?} is unknown; correct it, or add Z or an offset such as +01:00 to the time")

@@ -168,11 +168,11 @@ impl Logins {
             text => text.map_err(cannot("read", &file))?,
         };
         let logins: Self = serde_json::from_slice(&text).map_err(cannot("read", &file))?;
-        Ok(logins.with_whole_urls())
+        Ok(logins.with_full_urls())
     }
 
     /// Older versions saved the URLs as the user wrote them, for example without the port.
-    fn with_whole_urls(self) -> Self {
+    fn with_full_urls(self) -> Self {
         let whole = |name: String| parse_endpoints([&name], false).map_or(name, |urls| name_of(&urls));
         Self(self.0.into_iter().map(|(name, login)| (whole(name), login)).collect())
     }
@@ -186,11 +186,11 @@ impl Logins {
         let logins = Self::read()?;
         let Some(saved) = logins.find(endpoints).filter(|saved| saved.token == old) else { return Ok(()) };
         let renewed = SavedLogin { user: saved.user.clone(), token: new.to_owned() };
-        logins.keep(endpoints, Some(renewed)).map(drop)
+        logins.save(endpoints, Some(renewed)).map(drop)
     }
 
     /// Saves a login, or with `None` deletes it. Returns the path of the file.
-    pub fn keep(mut self, endpoints: &[String], login: Option<SavedLogin>) -> Result<PathBuf, Failure> {
+    pub fn save(mut self, endpoints: &[String], login: Option<SavedLogin>) -> Result<PathBuf, Failure> {
         let name = name_of(endpoints);
         match login {
             Some(login) => drop(self.0.insert(name, login)),
@@ -237,6 +237,6 @@ mod tests {
         let typed = r#"{"https://b,http://a:4001/": {"user": "alice", "token": "t"}}"#;
         let logins: Logins = serde_json::from_str(typed).expect("logins");
         let whole = endpoints(&["http://a:4001", "https://b:443"]);
-        assert!(logins.with_whole_urls().find(&whole).is_some(), "saved by an older version");
+        assert!(logins.with_full_urls().find(&whole).is_some(), "saved by an older version");
     }
 }

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::cli::backups::{FromArgs, Wanted};
+use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::context::{Context, Logins, nodes_of_up};
@@ -110,9 +110,9 @@ impl Access {
         let Some((user, password)) = &self.password else { return Ok(None) };
         let nobody = Client::with(&self.urls, None, &self.tls)?;
         let body = json!({"name": user, "password": password}).to_string();
-        let answer: Value = serde_json::from_slice(&nobody.call("/v3/auth/authenticate", body).await?)
+        let response: Value = serde_json::from_slice(&nobody.call("/v3/auth/authenticate", body).await?)
             .map_err(Failure::error)?;
-        let token = answer["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
+        let token = response["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
         Ok(Some((user.clone(), token.to_owned())))
     }
 }
@@ -161,7 +161,7 @@ impl Identity {
         Ok(Access { urls, password, password_file, token, tls })
     }
 
-    /// The URLs of the nodes, the way to connect to them, and the context that says who the user is there.
+    /// The URLs of the nodes, the TLS settings, and the context with the user's credentials for them.
     fn nodes(
         &self,
         endpoints: Option<&str>,
@@ -230,7 +230,7 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn selection<'a>(&self, wanted: Wanted<'a>, raw: bool) -> Selection<'a> {
+    pub fn selection<'a>(&self, wanted: KeyFilter<'a>, raw: bool) -> Selection<'a> {
         let options = ReadOptions {
             linearizable: self.linearizable,
             min_revision: self.min_revision,
@@ -319,7 +319,7 @@ pub async fn until_end<T>(
     tokio::select! {
         biased;
         outcome = work => outcome,
-        signal = signals.asked_to_end() => Err(interrupted(call, signal)),
+        signal = signals.wait_for_termination() => Err(interrupted(call, signal)),
     }
 }
 

@@ -1,8 +1,8 @@
-//! Finds a way to every member, for the commands that show them all.
+//! Finds a route to every member, for the commands that show them all.
 //!
-//! Through a tunnel or a load balancer, the advertised address of a member leads nowhere, or to a stranger. So a member
-//! that is no endpoint is first asked through a node that has answered, and only then at its own address, if the
-//! user's login may go there.
+//! Through a tunnel or a load balancer, the advertised address of a member is unreachable, or belongs to an unrelated
+//! node. So a member that is not an endpoint is first queried through a node that has responded, and only then at its
+//! own address, if the user's credentials may be sent there.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
 
-pub struct Asked {
+pub struct MemberResponse {
     /// The endpoint, or the member's advertised address.
     pub url: String,
     /// A client whose only endpoint leads to this node.
@@ -18,30 +18,30 @@ pub struct Asked {
     pub status: Result<NodeStatus, Error>,
 }
 
-impl Asked {
+impl MemberResponse {
     pub fn endpoint(&self) -> &str {
         &self.client.endpoints()[0]
     }
 }
 
 /// Asks the endpoints for their status, and then the other members that they name.
-pub async fn ask(client: &Client) -> Vec<Asked> {
+pub async fn ask(client: &Client) -> Vec<MemberResponse> {
     let asked = |(url, status): (String, Result<NodeStatus, Error>)| {
         // A load balancer may lead to another node next time. Only a user who sees the members may name one.
         let node = match status.as_ref().ok().filter(|status| !status.members.is_empty()) {
             Some(status) => client.through(&url, &status.node_id),
             None => client.of([&url]),
         };
-        Some(Asked { client: node.ok()?, url, status })
+        Some(MemberResponse { client: node.ok()?, url, status })
     };
-    let mut answers: Vec<Asked> = client.status().await.into_iter().filter_map(asked).collect();
+    let mut responses: Vec<MemberResponse> = client.status().await.into_iter().filter_map(asked).collect();
 
-    let heard = || answers.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
+    let responders = || responses.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
     let mut others = BTreeMap::new();
-    for (endpoint, status) in heard() {
+    for (endpoint, status) in responders() {
         for member in &status.members {
-            let has_answered = heard().any(|(_, status)| status.node_id == member.node_id);
-            if !has_answered && answers.iter().all(|asked| asked.url != member.url) {
+            let has_responded = responders().any(|(_, status)| status.node_id == member.node_id);
+            if !has_responded && responses.iter().all(|asked| asked.url != member.url) {
                 others.entry(&member.node_id).or_insert((&member.url, endpoint, status));
             }
         }
@@ -49,13 +49,13 @@ pub async fn ask(client: &Client) -> Vec<Asked> {
 
     let others = others
         .into_iter()
-        .map(|(name, (url, endpoint, known))| ask_member(client, name, url, endpoint, known));
+        .map(|(name, (url, endpoint, known))| query_member(client, name, url, endpoint, known));
     let others = join_all(others).await;
-    answers.extend(others.into_iter().flatten());
-    answers
+    responses.extend(others.into_iter().flatten());
+    responses
 }
 
-/// Whether a node lists the one that has named it, or lists nobody yet.
+/// Whether a node lists the member that referred to it, or has no members yet.
 fn is_of_same_cluster(status: &NodeStatus, known: &NodeStatus) -> bool {
     let witness = known.members.iter().find(|member| member.node_id == known.node_id);
     let is_witness = |member: &MemberStatus| {
@@ -65,32 +65,32 @@ fn is_of_same_cluster(status: &NodeStatus, known: &NodeStatus) -> bool {
 }
 
 /// `endpoint` is a node that knows the member, and `known` is its status.
-async fn ask_member(
+async fn query_member(
     client: &Client,
     name: &str,
     url: &str,
     endpoint: &str,
     known: &NodeStatus,
-) -> Option<Asked> {
+) -> Option<MemberResponse> {
     let relayed = client.through(endpoint, name).ok()?;
     match relayed.status_of(endpoint).await {
-        // An older version ignores the name, and answers itself.
+        // An older version ignores the name, and responds itself.
         Ok(status) if status.node_id == name => {
-            Some(Asked { url: url.to_owned(), client: relayed, status: Ok(status) })
+            Some(MemberResponse { url: url.to_owned(), client: relayed, status: Ok(status) })
         }
         _ if !client.trusts(url) => {
             let why = format!(
                 "{name} does not answer through {endpoint}; to ask it at {url}, add that to --endpoint"
             );
-            Some(Asked { url: url.to_owned(), client: relayed, status: Err(Error::Unreachable { why }) })
+            Some(MemberResponse { url: url.to_owned(), client: relayed, status: Err(Error::Unreachable { why }) })
         }
         _ => {
             let direct = client.of([url]).ok()?;
-            let stranger = || Error::Unreachable { why: format!("{url} belongs to another cluster") };
+            let foreign = || Error::Unreachable { why: format!("{url} belongs to another cluster") };
             let status = direct.status_of(url).await;
             let status = status
-                .and_then(|status| is_of_same_cluster(&status, known).then_some(status).ok_or_else(stranger));
-            Some(Asked { url: url.to_owned(), status, client: direct })
+                .and_then(|status| is_of_same_cluster(&status, known).then_some(status).ok_or_else(foreign));
+            Some(MemberResponse { url: url.to_owned(), status, client: direct })
         }
     }
 }

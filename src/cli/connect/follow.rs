@@ -1,4 +1,4 @@
-//! What the commands share that follow changes for a long time.
+//! Shared helpers for the commands that follow changes for a long time.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use crate::cli::connect::endpoints;
 use crate::cli::ui::output;
 
-/// A command says that it is stale if no node has answered for this long. It is longer than an election.
+/// A command reports that it is stale if no node has responded for this long. It is longer than an election.
 pub const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The time between two notes about one outage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// Keys that never come to rest delay the work by this many periods of quiet.
+/// Keys that change constantly delay the work by at most this many debounce periods.
 const MAX_DEBOUNCES: u32 = 10;
 
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ impl DebounceArgs {
         self.debounce.is_some()
     }
 
-    /// Begins to wait for quiet, after a first change.
+    /// Starts the debounce period, after a first change.
     pub fn begin(&self) -> Option<Debounce> {
         self.debounce.map(|quiet| Debounce { quiet, latest: Instant::now() + quiet * MAX_DEBOUNCES })
     }
@@ -48,7 +48,7 @@ impl Debounce {
     }
 }
 
-/// Reports errors that pass, without filling the log.
+/// Reports transient errors, without flooding the log.
 #[derive(Default)]
 pub struct Outage(Option<Instant>);
 

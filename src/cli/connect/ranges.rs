@@ -8,7 +8,7 @@ pub async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> 
     Ok(page.map_or(0, |page| page.count as u64))
 }
 
-/// Whether the key is a place in the queue of a lock or an election. It says who works now, and is no data.
-pub fn is_place(entry: &KeyValue) -> bool {
+/// Whether the key is an entry in the queue of a lock or an election. Such a key is coordination state, not data.
+pub fn is_queue_entry(entry: &KeyValue) -> bool {
     entry.lease.is_some_and(|lease| bellwether_node::queue_of(entry.key.as_bytes(), lease.number()).is_some())
 }

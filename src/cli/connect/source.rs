@@ -1,9 +1,9 @@
-//! Where a command reads keys: from the cluster, or with `--from` from a backup.
+//! The source from which a command reads keys: the cluster, or with `--from` a backup.
 
 use bellwether_client::{Client, Entry, KeyRange, Page, ReadOptions};
 
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, Keys, Wanted};
+use crate::cli::backups::{FromArgs, History, Keys, KeyFilter};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::Endpoints;
 use crate::cli::connect::ranges;
@@ -15,7 +15,7 @@ pub enum Source {
 
 /// Some keys at one revision.
 pub struct Selection<'a> {
-    pub wanted: Wanted<'a>,
+    pub wanted: KeyFilter<'a>,
     pub at: AtArgs,
     pub options: ReadOptions,
 }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_or_damaged_dump_is_refused() {
+    fn a_partial_or_corrupt_dump_is_refused() {
         for (dump, cause) in [
             (of_etcd(r#","count":2"#), "--count-only"),
             (of_etcd(r#","kvs":[{"key":"YQ==","create_revision":2,"value":"MQ=="}],"more":true"#), "--limit"),

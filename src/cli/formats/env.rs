@@ -1,7 +1,7 @@
 //! `.env` files, as shells, containers and many libraries read them.
 //!
-//! A name has only capital letters, digits and `_`, so the key `db/host` becomes `DB_HOST`. An import cannot know
-//! the key from that, and makes the key `DB_HOST`. Quotes tell the text `'5'` from the number `5`.
+//! A name has only capital letters, digits and `_`, so the key `db/host` becomes `DB_HOST`. An import cannot recover
+//! the key from that, and creates the key `DB_HOST`. Quotes distinguish the string `'5'` from the number `5`.
 
 use std::collections::BTreeMap;
 
@@ -80,12 +80,12 @@ pub fn read(text: &str) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
-/// The first line of a text, and the others.
+/// The first line of a string, and the remaining lines.
 fn next_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// The value at the beginning of a text, and the lines after it.
+/// The value at the beginning of a string, and the lines after it.
 fn read_value(text: &str) -> Result<(Value, &str), &'static str> {
     let start = text.trim_start_matches([' ', '\t']);
     let Some(quote @ ('"' | '\'')) = start.chars().next() else {

@@ -53,7 +53,7 @@ pub enum Part<'a> {
     Other(&'a str),
 }
 
-/// Splits JSON at its strings. An error means that a string has half a character, such as `"\ud800"`.
+/// Splits JSON at its strings. An error means that a string has an unpaired surrogate, such as `"\ud800"`.
 pub fn parts(json: &str) -> Result<Vec<Part<'_>>, serde_json::Error> {
     let (mut parts, mut rest) = (Vec::new(), json);
     while let Some(start) = rest.find('"') {
@@ -66,7 +66,7 @@ pub fn parts(json: &str) -> Result<Vec<Part<'_>>, serde_json::Error> {
     Ok(parts)
 }
 
-/// Whether two texts differ at most in white space and escapes. Numbers must have the same digits.
+/// Whether two JSON documents differ at most in white space and escapes. Numbers must have the same digits.
 pub fn is_same(one: &str, other: &str) -> bool {
     let plain = |json| {
         let plain = |part| match part {

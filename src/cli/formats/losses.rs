@@ -1,4 +1,4 @@
-//! Finds what an import would not give back from an export.
+//! Finds the information that is lost when an export is imported again.
 //!
 //! No list of cases decides that, because it would miss one. Instead, each key is written to a file of its own, which
 //! the code of `import` then reads. For example, `db/host` comes back from `.env` as `DB_HOST`, so its name is lost.

@@ -143,7 +143,7 @@ impl Writer {
 
 fn to_line(name: &Key, value: &Value, lease: Option<LeaseId>) -> String {
     let fields = match value {
-        // As a text, the value keeps its line ends.
+        // As a string, the value keeps its line breaks.
         Value::Json(json) if json.contains(['\n', '\r']) => Value::bytes(json.clone()).to_fields(),
         value => value.to_fields(),
     };
@@ -173,7 +173,7 @@ fn is_string(value: &Value) -> bool {
 pub struct Entry {
     pub key: String,
     pub value: Value,
-    /// The line of the file, if the format tells.
+    /// The line of the file, if the format provides it.
     pub line: Option<usize>,
     /// Whether the file says that the key had a lease.
     pub is_leased: bool,
@@ -292,8 +292,8 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     Ok(Some(Entry { is_leased: read.lease.is_some(), ..Entry::new(key.to_owned(), read.value, line) }))
 }
 
-/// The JSON value of a text without quotes, as in YAML: numbers, `true`, `false` and `null` stand for
-/// themselves, and all other text is a string.
+/// The JSON value of an unquoted scalar, as in YAML: numbers, `true`, `false` and `null` stand for themselves, and
+/// everything else is a string.
 fn unquoted(text: &str) -> Value {
     let is_number = text.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     match Value::json(text) {
@@ -302,7 +302,7 @@ fn unquoted(text: &str) -> Value {
     }
 }
 
-/// The value of a text in a format that has only text. It is a number only if programs get the same text back.
+/// The value of a string in an untyped format. It is a number only if programs print it with the same digits.
 fn typed(text: &str) -> Value {
     let value = unquoted(text);
     if is_inexact(&value) { Value::string(text) } else { value }

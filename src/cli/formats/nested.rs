@@ -120,7 +120,7 @@ fn indent(depth: usize) -> String {
     "  ".repeat(depth)
 }
 
-/// The lines of a file for the places in its JSON: each offset with the line that applies from there on.
+/// Maps offsets in the JSON to lines of the source file: each offset with the line that applies from there on.
 #[derive(Default)]
 pub struct Lines(pub Vec<(usize, usize)>);
 
@@ -162,7 +162,7 @@ pub fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
 }
 
 /// The reason for refusing a name that an object has already. Most readers would silently drop the first value.
-pub fn twice(name: &str, first_line: usize) -> String {
+pub fn duplicate_name(name: &str, first_line: usize) -> String {
     format!(
         "the name {:?} appears twice, first in line {first_line}; merge the two, or remove one",
         output::excerpt(name)
@@ -196,7 +196,7 @@ pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, Str
                 .map_err(|_| format!("line {line}: the name {name} has half a character"))?;
             let key = format!("{prefix}{name}");
             if let Some(first) = names.insert(name, line) {
-                return Err(format!("line {line}: {}", twice(&key, first)));
+                return Err(format!("line {line}: {}", duplicate_name(&key, first)));
             }
             // No server accepts a longer key. Without this limit, a deep object would take forever.
             let is_parent =

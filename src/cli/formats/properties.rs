@@ -1,10 +1,11 @@
-//! Java's `.properties` files, as Spring uses them. Names keep their dots, so `server.port=80` is the key `server.port`.
+//! Java's `.properties` files, as Spring uses them. Names keep their dots, so `server.port=80` is the key
+//! `server.port`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use super::nested::twice;
+use super::nested::duplicate_name;
 use super::{Entry, decode_file, no_such_document, typed};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
@@ -86,7 +87,7 @@ pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
         let (name, value) = split(&whole);
         let (key, value) = (unescaped(name).map_err(at_line)?, unescaped(value).map_err(at_line)?);
         if let Some(first) = names.insert(key.clone(), number) {
-            return Err(at_line(&twice(&key, first)));
+            return Err(at_line(&duplicate_name(&key, first)));
         }
         entries.push(Entry::new(key, typed(&value), number));
     }

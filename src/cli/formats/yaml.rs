@@ -1,4 +1,5 @@
-//! YAML. Its values are written as JSON, which is YAML, too. `yaml_documents` reads a file, with the scalars and tags of this module.
+//! YAML. Its values are written as JSON, which is YAML, too. `yaml_documents` reads a file, with the scalars and tags
+//! of this module.
 
 use bellwether_client::Value;
 use saphyr_parser::{ScalarStyle, ScanError, Tag};
@@ -40,8 +41,8 @@ pub fn value(json: &str) -> Result<String, serde_json::Error> {
     Ok(yaml)
 }
 
-/// Some programs refuse control characters, or take other characters for line ends. YAML has no pairs of escapes
-/// for one character, which JSON has.
+/// Quotes a string. Some programs refuse control characters, or take other characters for line breaks. Unlike JSON,
+/// YAML has no surrogate pairs.
 fn string(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
     output::cell(&json)
@@ -129,8 +130,8 @@ fn decimal(text: &str) -> Option<Value> {
     Value::json(&format!("{sign}{whole:0>1}{point}{fraction}{exponent}")).ok()
 }
 
-/// The value of a text without quotes. Unlike in the core schema, a number that JSON cannot write with the same
-/// characters is text: `007` and `+49301234` are more often a code than a number.
+/// The value of an unquoted scalar. Unlike in the core schema, a number that JSON cannot write with the same characters
+/// is a string: `007` and `+49301234` are more often a code than a number.
 pub fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "Null" | "NULL" => unquoted("null"),
@@ -139,8 +140,8 @@ pub fn plain(text: &str) -> Value {
     }
 }
 
-/// Why a value without quotes may not mean what its author thinks, as the rest of a sentence about it.
-pub fn doubt(text: &str) -> Option<&'static str> {
+/// Explains why an unquoted value may not mean what its author thinks, as the rest of a sentence about it.
+pub fn ambiguity(text: &str) -> Option<&'static str> {
     let is_octal =
         text.len() > 1 && text.starts_with('0') && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'));
     // `1.0` is no id.

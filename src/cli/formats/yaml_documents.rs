@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
-use super::nested::{Lines, fields_of, twice};
+use super::nested::{Lines, fields_of, duplicate_name};
 use super::{json, no_such_document, yaml};
 use crate::cli::ui::output;
 
@@ -83,9 +83,9 @@ fn end_without_line_feed(file: &str, events: &mut [(Event<'_>, Span)]) {
     }
 }
 
-/// An array or object that has begun.
+/// An array or object that has not been closed yet.
 #[derive(Default)]
-struct Open {
+struct OpenCollection {
     is_object: bool,
     /// Its offset in the JSON.
     start: usize,
@@ -105,10 +105,10 @@ struct Open {
 struct Converter {
     json: String,
     lines: Lines,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     anchors: BTreeMap<usize, String>,
     copied_bytes: usize,
-    /// By their advice.
+    /// The notes, keyed by their advice.
     notes: BTreeMap<&'static str, String>,
 }
 
@@ -120,11 +120,11 @@ impl Converter {
             Event::DocumentStart(_) => Ok(()),
             event if is_name => self.add_name(event, line),
             Event::Scalar(text, style, anchor, tag) => {
-                if let Some(doubt) =
-                    yaml::doubt(&text).filter(|_| style == ScalarStyle::Plain && tag.is_none())
+                if let Some(ambiguity) =
+                    yaml::ambiguity(&text).filter(|_| style == ScalarStyle::Plain && tag.is_none())
                 {
-                    let note = || format!("line {line}: {} {doubt}", output::excerpt(&text));
-                    self.notes.entry(doubt).or_insert_with(note);
+                    let note = || format!("line {line}: {} {ambiguity}", output::excerpt(&text));
+                    self.notes.entry(ambiguity).or_insert_with(note);
                 }
                 let start = self.write(&yaml::scalar(&text, style, tag.as_deref())?.to_json().0, line);
                 self.complete(start, anchor)
@@ -136,12 +136,12 @@ impl Converter {
             }
             Event::SequenceStart(anchor, tag) => {
                 let start = self.write(&yaml::collection("[", "seq", tag.as_deref())?, line);
-                self.open.push(Open { start, anchor, ..Open::default() });
+                self.open.push(OpenCollection { start, anchor, ..OpenCollection::default() });
                 Ok(())
             }
             Event::MappingStart(anchor, tag) => {
                 let start = self.write(&yaml::collection("{", "map", tag.as_deref())?, line);
-                self.open.push(Open { is_object: true, start, anchor, ..Open::default() });
+                self.open.push(OpenCollection { is_object: true, start, anchor, ..OpenCollection::default() });
                 Ok(())
             }
             other => unreachable!("{other:?} is not in a document"),
@@ -169,13 +169,13 @@ impl Converter {
             _ => return Err("a name must be text".to_owned()),
         };
         if let Some(first) = self.innermost().names.insert(name.clone(), line) {
-            return Err(twice(&name, first));
+            return Err(duplicate_name(&name, first));
         }
         let start = self.write(&serde_json::Value::from(name).to_string(), line);
         self.complete(start, anchor)
     }
 
-    fn innermost(&mut self) -> &mut Open {
+    fn innermost(&mut self) -> &mut OpenCollection {
         self.open.last_mut().expect("a name is in an object")
     }
 

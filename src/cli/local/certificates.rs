@@ -10,7 +10,7 @@ use crate::cli::{Failure, cannot};
 use bellwether_base::env::tls::issue::{Authority, Issued};
 
 /// Names by which every node can be reached on its own machine.
-const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const AUTHORITY: &str = "ca";
 const PEER_AUTHORITY: &str = "peer-ca";
 
@@ -22,27 +22,27 @@ pub fn make(
     clients: &[String],
 ) -> Result<Vec<PathBuf>, Failure> {
     fs::create_dir_all(dir).map_err(cannot("create", dir))?;
-    let mut maker = Maker { dir, made: Vec::new() };
-    let authority = maker.authority(AUTHORITY)?;
-    let peers = maker.authority(PEER_AUTHORITY)?;
+    let mut writer = CertificateWriter { dir, made: Vec::new() };
+    let authority = writer.authority(AUTHORITY)?;
+    let peers = writer.authority(PEER_AUTHORITY)?;
     for node in nodes {
-        let own = [node.as_str()].into_iter().chain(HERE).chain(hosts.iter().map(String::as_str));
+        let own = [node.as_str()].into_iter().chain(LOOPBACK_NAMES).chain(hosts.iter().map(String::as_str));
         let own: Vec<String> = own.map(str::to_owned).collect();
-        maker.issue(&authority, node, node, &own)?;
-        maker.issue(&peers, &format!("{node}.peer"), node, &own)?;
+        writer.issue(&authority, node, node, &own)?;
+        writer.issue(&peers, &format!("{node}.peer"), node, &own)?;
     }
     for client in clients {
-        maker.issue(&authority, client, client, &[])?;
+        writer.issue(&authority, client, client, &[])?;
     }
-    Ok(maker.made)
+    Ok(writer.made)
 }
 
-struct Maker<'a> {
+struct CertificateWriter<'a> {
     dir: &'a Path,
     made: Vec<PathBuf>,
 }
 
-impl Maker<'_> {
+impl CertificateWriter<'_> {
     fn files(&self, name: &str) -> (PathBuf, PathBuf) {
         (self.dir.join(format!("{name}.crt")), self.dir.join(format!("{name}.key")))
     }

@@ -19,7 +19,7 @@ pub const SOCKET: &str = "control.sock";
 const MAX_LINE_BYTES: u64 = 4096;
 
 /// A request for the supervisor, with the channel for its reply.
-pub struct Asked {
+pub struct ControlRequest {
     pub request: Request,
     pub reply: oneshot::Sender<Reply>,
 }
@@ -41,17 +41,17 @@ fn no_socket(path: &Path, error: &std::io::Error) -> Failure {
 }
 
 /// Accepts requests until the supervisor is gone.
-pub async fn serve(listener: UnixListener, asked: mpsc::UnboundedSender<Asked>) {
-    while !asked.is_closed() {
+pub async fn serve(listener: UnixListener, requests: mpsc::UnboundedSender<ControlRequest>) {
+    while !requests.is_closed() {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(handle_connection(stream, asked.clone()))),
+            Ok((stream, _)) => drop(tokio::spawn(handle_connection(stream, requests.clone()))),
             // This can mean that no file descriptor is free. The pause avoids a busy loop.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-async fn handle_connection(mut stream: UnixStream, asked: mpsc::UnboundedSender<Asked>) {
+async fn handle_connection(mut stream: UnixStream, requests: mpsc::UnboundedSender<ControlRequest>) {
     let (reader, mut writer) = stream.split();
     let mut line = String::new();
     let mut reader = tokio::io::BufReader::new(reader.take(MAX_LINE_BYTES));
@@ -62,20 +62,20 @@ async fn handle_connection(mut stream: UnixStream, asked: mpsc::UnboundedSender<
         Err(error) => {
             Err(format!("invalid request: {error}; use the same version of bellwether as the running `up`"))
         }
-        Ok(request) => pass_on(request, &asked).await,
+        Ok(request) => forward(request, &requests).await,
     };
     if let Ok(mut line) = serde_json::to_string(&reply) {
         line.push('\n');
-        // The client may have disconnected. The order is carried out anyway.
+        // The client may have disconnected. The request is executed anyway.
         let _ = writer.write_all(line.as_bytes()).await;
     }
 }
 
-async fn pass_on(request: Request, asked: &mpsc::UnboundedSender<Asked>) -> Reply {
-    let (reply, answer) = oneshot::channel();
+async fn forward(request: Request, requests: &mpsc::UnboundedSender<ControlRequest>) -> Reply {
+    let (reply, response) = oneshot::channel();
     let gone = || "`bellwether up` is stopping".to_owned();
-    asked.send(Asked { request, reply }).map_err(|_| gone())?;
-    answer.await.unwrap_or_else(|_| Err(gone()))
+    requests.send(ControlRequest { request, reply }).map_err(|_| gone())?;
+    response.await.unwrap_or_else(|_| Err(gone()))
 }
 
 /// Sends a request to the `up` that runs in `dir`.
@@ -103,15 +103,15 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_request_reaches_the_supervisor_and_its_word_comes_back() {
+    async fn a_request_reaches_the_supervisor_and_its_reply_comes_back() {
         let dir = tempfile::tempdir().expect("a directory");
-        // A file of a killed `up` is in the way.
+        // A killed `up` has left its socket file behind.
         std::fs::write(dir.path().join(SOCKET), "").expect("written");
-        let (sender, mut asked) = mpsc::unbounded_channel();
+        let (sender, mut requests) = mpsc::unbounded_channel();
         tokio::spawn(serve(open(dir.path()).expect("opens"), sender));
         let path = dir.path().to_owned();
         let asking = tokio::task::spawn_blocking(move || ask(&path, &request()));
-        let Asked { request, reply } = asked.recv().await.expect("asked");
+        let ControlRequest { request, reply } = requests.recv().await.expect("asked");
         assert_eq!((request.action, request.node.as_str()), (NodeAction::Kill, "node-1"));
         reply.send(Ok("node-1 was killed".to_owned().into())).expect("waits");
         assert_eq!(asking.await.expect("no panic").expect("done").text, "node-1 was killed");

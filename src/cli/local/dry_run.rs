@@ -1,4 +1,5 @@
-//! `serve --check` and `etcd --dry-run`: says what a start would do, or fails as the start would. Changes nothing.
+//! `serve --check` and `etcd --dry-run`: describes what starting the node would do, or fails as it would. Changes
+//! nothing.
 
 use std::io::ErrorKind;
 

@@ -50,8 +50,8 @@ impl Restore {
             output::note(format_args!("{name} has no effect: the setting is called BELLWETHER_{name}"));
         }
 
-        // A service that runs with this file may get its directory from its unit. It would not find the restored
-        // data, and found an empty cluster.
+        // A service that runs with this file may get its directory from its unit. It would not find the restored data,
+        // and would bootstrap an empty cluster.
         if let Some(file) = file.filter(|_| !names_dir) {
             let problem = format!("{} does not set data_dir", file.display());
             if is_same_file(&file, Path::new(SERVICE_CONFIG)) {
@@ -84,7 +84,7 @@ impl Restore {
     }
 
     /// Creates the new node's directory, and prints what it contains.
-    pub async fn found<R: ReadAt + Sync>(
+    pub async fn bootstrap<R: ReadAt + Sync>(
         &self,
         config: &Config,
         backup: BackupFile<R>,
@@ -98,7 +98,7 @@ impl Restore {
             self.bump_revision.unwrap_or(REVISIONS_AHEAD),
         )
         .await;
-        // Its bar goes before anything is printed.
+        // Clears the progress bar before anything is printed.
         drop(backup);
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;

@@ -20,7 +20,7 @@ pub fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
     }
 }
 
-/// Without `NODE_ID`, a node keeps the name in its directory. The default may have changed since its first start,
+/// Without `NODE_ID`, a node keeps the name in its directory. The default may have changed since its first boot,
 /// because it depends on `JOIN`, the port and the host name.
 pub fn keep_name(written: &mut WrittenSettings) {
     if written.is_set("node-id") {

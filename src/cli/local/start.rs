@@ -1,4 +1,5 @@
-//! Starts a node, for `serve` and `etcd`: prepares settings, logging and the runtime. `bellwether_server::serve` does the rest.
+//! Starts a node, for `serve` and `etcd`: prepares settings, logging and the runtime. `bellwether_server::serve` does
+//! the rest.
 
 use std::io::Read;
 use std::net::IpAddr;

@@ -12,8 +12,8 @@ use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_node::Survivor;
 use bellwether_node::config::Config;
 
-/// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory.
-/// `temporary` gets files without names.
+/// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory. Anonymous
+/// temporary files are created in `temporary`.
 pub async fn read<'a>(
     dirs: &'a [PathBuf],
     temporary: &Path,
@@ -39,7 +39,7 @@ pub async fn read<'a>(
 /// Only the user can choose between two histories, because the longer log may be the one that was given up.
 fn require_one_history(nodes: &[(&Path, Survivor)]) -> Result<(), Failure> {
     let mut histories: Vec<Vec<&(&Path, Survivor)>> = Vec::new();
-    // A short log may be the beginning of both histories, so the long ones found the groups.
+    // A short log may be a prefix of both histories, so the longest logs start the groups.
     let mut longest_first: Vec<_> = nodes.iter().collect();
     longest_first.sort_by_key(|(_, node)| std::cmp::Reverse(node.last.map(|last| last.index)));
     for entry @ (dir, node) in longest_first {
@@ -72,7 +72,7 @@ fn require_one_history(nodes: &[(&Path, Survivor)]) -> Result<(), Failure> {
     Err(Failure::error(cause).hint("choose one of the histories above, and name only its directories"))
 }
 
-/// Gives the best node the last writes of a node that has lost its table, but has a longer log.
+/// Gives the best node the last writes of a node that has lost its database, but has a longer log.
 pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), Failure> {
     let Some(((dir, best), others)) = nodes.split_last_mut() else { return Ok(()) };
     // Without an identity, equal entry ids would prove nothing, because the log may be from another cluster.
@@ -91,8 +91,8 @@ pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), 
     Ok(())
 }
 
-/// The end of a command that has used this node's data. A script must not take a salvage for a whole copy.
-pub fn require_whole(node: &Survivor) -> Result<(), Failure> {
+/// Fails if this node's data has gaps, because a script must not mistake salvaged data for a complete copy.
+pub fn require_no_gaps(node: &Survivor) -> Result<(), Failure> {
     if !node.has_gaps {
         return Ok(());
     }

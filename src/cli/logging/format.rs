@@ -15,8 +15,8 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::line::{LogLine, harmless, harmless_json};
-use super::repeats::Repeats;
+use super::line::{LogLine, sanitize, sanitize_json};
+use super::repeats::WarningLimiter;
 use super::targets;
 use bellwether_node::config::{LogFormat, LogSettings};
 use bellwether_node::{SLOW_LOG_TARGET, WRITES_LOG_TARGET};
@@ -29,12 +29,12 @@ pub struct NodeFormat {
     format: LogFormat,
     time: bool,
     colours: bool,
-    repeats: Repeats,
+    repeats: WarningLimiter,
 }
 
 impl NodeFormat {
     pub fn new(settings: &LogSettings, node: &str, colours: bool) -> Self {
-        let (format, time, repeats) = (settings.log_format, settings.log_time, Repeats::default());
+        let (format, time, repeats) = (settings.log_format, settings.log_time, WarningLimiter::default());
         Self { node: node.to_owned(), format, time, colours, repeats }
     }
 
@@ -42,7 +42,7 @@ impl NodeFormat {
         if self.colours { style } else { Style::new() }
     }
 
-    /// `level` is `None` for lines that belong to the node's story.
+    /// `level` is `None` for lines that are printed without it: `info` lines and the log of writes.
     fn human(&self, level: Option<Level>, line: &LogLine, out: &mut Writer<'_>) -> fmt::Result {
         if self.time {
             SystemTime.format_time(out)?;
@@ -54,11 +54,11 @@ impl NodeFormat {
             let style = self.style(level_style(level));
             write!(out, "{style}{}:{style:#} ", level.as_str().to_ascii_lowercase())?;
         }
-        out.write_str(&harmless(&line.message))?;
+        out.write_str(&sanitize(&line.message))?;
         let dim = self.style(Style::new().dimmed());
         for (name, value) in line.fields.iter().filter(|(name, _)| !CONTEXT.contains(name)) {
             let value = match value {
-                serde_json::Value::String(text) => harmless(text),
+                serde_json::Value::String(text) => sanitize(text),
                 other => other.to_string(),
             };
             write!(out, " {dim}{name}={dim:#}{value}")?;
@@ -81,7 +81,7 @@ impl NodeFormat {
         object.insert("node".to_owned(), self.node.clone().into());
         object.insert(target_key.to_owned(), target.into());
         object.insert(message_key.to_owned(), line.message.into());
-        writeln!(out, "{}", harmless_json(&object.into()))
+        writeln!(out, "{}", sanitize_json(&object.into()))
     }
 }
 
@@ -109,8 +109,8 @@ where
         }
         match self.format {
             LogFormat::Human => {
-                let is_story = level == Level::INFO || target == WRITES_LOG_TARGET;
-                self.human((!is_story).then_some(level), &line, &mut out)
+                let hides_level = level == Level::INFO || target == WRITES_LOG_TARGET;
+                self.human((!hides_level).then_some(level), &line, &mut out)
             }
             LogFormat::Json | LogFormat::Etcd => self.json(level, target, line, &mut out),
         }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     fn format(format: LogFormat, level: Level, colours: bool) -> String {
-        let repeats = Repeats::default();
+        let repeats = WarningLimiter::default();
         let format = NodeFormat { node: "node-1".to_owned(), format, time: false, colours, repeats };
         let mut text = String::new();
         let mut out = Writer::new(&mut text);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn no_format_passes_on_what_a_terminal_would_obey() {
+    fn every_format_escapes_terminal_control_characters() {
         let key = "\u{1b}]0;x\u{7}\u{9b}2J\u{7f}\r\u{202e}\u{2028}";
         for format in [LogFormat::Human, LogFormat::Json, LogFormat::Etcd] {
             let node = NodeFormat {
@@ -165,7 +165,7 @@ mod tests {
                 format,
                 time: false,
                 colours: false,
-                repeats: Repeats::default(),
+                repeats: WarningLimiter::default(),
             };
             let (line, mut text) =
                 (LogLine { message: key.to_owned(), fields: vec![("key", key.into())] }, String::new());

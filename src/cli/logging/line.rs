@@ -67,12 +67,12 @@ fn is_harmful(c: char) -> bool {
 
 /// Escapes such characters in `text`. A line end in a key must not forge a log line, and an escape
 /// sequence must not rewrite the terminal.
-pub fn harmless(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     escaped(text, |c| c.escape_default().to_string())
 }
 
 /// JSON that is safe for a terminal. The encoder alone escapes only the characters below the space.
-pub fn harmless_json(value: &serde_json::Value) -> String {
+pub fn sanitize_json(value: &serde_json::Value) -> String {
     escaped(&value.to_string(), |c| format!("\\u{:04x}", u32::from(c)))
 }
 

@@ -1,8 +1,8 @@
 //! Completion in the shell, also of names that only the cluster knows: keys, members and contexts.
 //!
-//! The script of `bellwether completions` runs this program with the variable `COMPLETE`, and gets the words that
-//! fit. The nodes are those of the environment or of the default context. If they do not answer at once, there are
-//! no words, and no error: people expect nothing else from the Tab key.
+//! The script of `bellwether completions` runs this program with the variable `COMPLETE`, and gets the matching
+//! candidates. The nodes are those of the environment or of the default context. If they do not respond at once, there
+//! are no candidates and no error, as users expect from the Tab key.
 
 mod shells;
 
@@ -22,11 +22,11 @@ use crate::cli::{Cli, Failure};
 const VARIABLE: &str = "COMPLETE";
 const PROGRAM: &str = "bellwether";
 /// The longest wait after the Tab key.
-const PATIENCE: Duration = Duration::from_millis(500);
+const COMPLETION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The keys that are read for one completion. They are in one page.
 const ROWS: usize = 1000;
 
-/// Answers the shell and ends the process, if a shell asks for words.
+/// Prints the candidates and exits, if a shell has requested a completion.
 pub fn answer_shell() {
     shells::recognize();
     CompleteEnv::with_factory(Cli::command).var(VARIABLE).shells(SHELLS).complete();
@@ -46,8 +46,8 @@ pub fn script(shell: &str) -> Result<Vec<u8>, Failure> {
 pub fn keys() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
         let prefix = typed.to_string_lossy().into_owned();
-        let keys = ask(async |client| {
-            let options = ReadOptions { timeout: PATIENCE, ..ReadOptions::default() };
+        let keys = query_cluster(async |client| {
+            let options = ReadOptions { timeout: COMPLETION_TIMEOUT, ..ReadOptions::default() };
             let page = client
                 .pages(&KeyRange::prefix(&prefix), &options)
                 .with_rows(ROWS)
@@ -64,9 +64,9 @@ pub fn keys() -> ArgValueCompleter {
 
 pub fn members() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let names = ask(async |client| {
-            let answers = client.status().await;
-            let status = answers.into_iter().find_map(|(_, answer)| answer.ok())?;
+        let names = query_cluster(async |client| {
+            let responses = client.status().await;
+            let status = responses.into_iter().find_map(|(_, response)| response.ok())?;
             Some(status.members.into_iter().map(|member| member.node_id).collect::<Vec<_>>())
         });
         candidates(names.unwrap_or_default())
@@ -81,11 +81,11 @@ fn candidates(names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidat
     names.into_iter().filter(|name| shells::can_insert(name)).map(CompletionCandidate::new).collect()
 }
 
-fn ask<T>(question: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
+fn query_cluster<T>(query: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
     let endpoints = Endpoints { endpoint: std::env::var("BELLWETHER_ENDPOINT").ok(), ..Endpoints::default() };
     let client = endpoints.client().ok()?;
-    let answer = async { Ok(tokio::time::timeout(PATIENCE, question(client)).await.ok().flatten()) };
-    run_to_the_end(answer).ok().flatten()
+    let response = async { Ok(tokio::time::timeout(COMPLETION_TIMEOUT, query(client)).await.ok().flatten()) };
+    run_to_the_end(response).ok().flatten()
 }
 
 /// The keys up to their next `/` after the prefix, as shells complete paths.

@@ -26,7 +26,7 @@ pub enum Exit {
     DirectoryLost = 8,
     /// The command has done its work, but on data of which a part is lost.
     DataLost = 9,
-    /// 128 and the number of the signal, as shells have it.
+    /// 128 plus the number of the signal, by the convention of shells.
     Interrupted = 130,
     Terminated = 143,
 }
@@ -36,7 +36,7 @@ pub struct Failure {
     exit: Exit,
     message: String,
     hint: Option<String>,
-    /// The exit code of another program, which has said itself why it failed.
+    /// The exit code of another program, which has already reported its own failure.
     passed: Option<u8>,
 }
 
@@ -121,7 +121,7 @@ pub fn cannot<E: Display>(tried: &str, path: &Path) -> impl FnOnce(E) -> Failure
     move |error| Failure::error(format!("cannot {tried} {}: {error}", path.display()))
 }
 
-/// A node with TLS answers a plain request with these words.
+/// A node with TLS responds to a plaintext request with this message.
 const SPEAKS_TLS: &str = "This port speaks TLS";
 const USE_HTTPS: &str = "write https:// in --endpoint, and add --cacert for a private CA";
 

@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal, Read};
 use crate::cli::Failure;
 use crate::cli::ui::output;
 
-/// Limit of the bytes that are read from standard input. It is far above what a server accepts, so users see
-/// the server's answer with its real limit.
+/// Limit of the bytes that are read from standard input. It is far above what a server accepts, so users see the
+/// server's response with its real limit.
 const MAX_STDIN_BYTES: u64 = 64 * 1024 * 1024;
 
 pub fn read_stdin() -> Result<Vec<u8>, Failure> {
@@ -19,8 +19,8 @@ pub fn read_stdin() -> Result<Vec<u8>, Failure> {
     Ok(bytes)
 }
 
-/// Asks the user a question on the terminal.
-pub async fn agrees(question: &str) -> Result<bool, Failure> {
+/// Asks the user a yes/no question on the terminal.
+pub async fn confirm(question: &str) -> Result<bool, Failure> {
     output::note(format_args!("{question} [y/N]"));
     // On a thread of its own, so that Ctrl-C can interrupt it.
     let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;

@@ -1,9 +1,9 @@
 //! The output of the commands. A full disk is an error, which is reported once. A reader that closes its pipe
 //! early, as `head` does, is no error.
 //!
-//! Keys, values and names are other people's text, and a terminal would obey their control characters. So the
-//! functions here escape them, except [`line()`], [`print()`] and [`row`]. These pass on colours, and need a user's text as
-//! a [`cell`].
+//! Keys, values and names are untrusted input, and a terminal would interpret their control characters. So the
+//! functions here escape them, except [`line()`], [`print()`] and [`row`]. These pass on colours, and need untrusted
+//! text to be escaped with [`cell`].
 
 pub mod shell;
 
@@ -69,18 +69,18 @@ pub fn line(text: impl Display) -> Result<(), Failure> {
 pub fn print(text: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout();
     let printed = write!(out, "{text}").and_then(|()| out.flush());
-    complete(printed)
+    ignore_broken_pipe(printed)
 }
 
 /// Writes bytes to standard output, unchanged. A terminal would obey control characters, so they are escaped there.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
-    complete(write_data(bytes))
+    ignore_broken_pipe(write_data(bytes))
 }
 
 /// Moves the cursor of a terminal, or erases. Unlike a colour, such a sequence is also needed with `NO_COLOR`.
 pub fn control(sequence: &str) -> Result<(), Failure> {
     let mut out = io::stdout();
-    complete(out.write_all(sequence.as_bytes()).and_then(|()| out.flush()))
+    ignore_broken_pipe(out.write_all(sequence.as_bytes()).and_then(|()| out.flush()))
 }
 
 fn write_data(bytes: &[u8]) -> io::Result<()> {
@@ -116,7 +116,7 @@ pub fn written(written: &Written, key: &str, json: bool) -> Result<(), Failure> 
 
 /// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
 pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
-    more(write_data(&[line.as_ref(), b"\n"].concat()))
+    stop_on_broken_pipe(write_data(&[line.as_ref(), b"\n"].concat()))
 }
 
 /// Prints a value as one line of JSON.
@@ -143,13 +143,13 @@ pub fn records<T: Serialize, const N: usize>(
 /// error.
 pub fn row(line: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout();
-    more(writeln!(out, "{line}").and_then(|()| out.flush()))
+    stop_on_broken_pipe(writeln!(out, "{line}").and_then(|()| out.flush()))
 }
 
-fn more(printed: io::Result<()>) -> Result<(), Failure> {
+fn stop_on_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
     match printed {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::passed(0)),
-        printed => complete(printed),
+        printed => ignore_broken_pipe(printed),
     }
 }
 
@@ -171,12 +171,12 @@ pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [St
     text
 }
 
-/// A text of a user for a cell of a table: all its control characters are escaped.
+/// Escapes all control characters in an untrusted string, for a cell of a table.
 pub fn cell(text: &str) -> Cow<'_, str> {
     escaped(text, &[])
 }
 
-/// A text of several lines, without other control characters.
+/// Escapes all control characters except line feeds and tabs.
 fn message(text: &str) -> Cow<'_, str> {
     escaped(text, &['\n', '\t'])
 }
@@ -201,7 +201,7 @@ pub fn key_value(entry: &KeyValue) -> String {
     format!("{}  {}", cell(&entry.key.to_string()), value_cell(&entry.value))
 }
 
-/// The beginning of a long text.
+/// The beginning of a long string.
 pub fn excerpt(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(EXCERPT_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]).into(),
@@ -275,7 +275,7 @@ pub fn error(text: &str) {
     let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(&suggestions::completed(text)));
 }
 
-fn complete(printed: io::Result<()>) -> Result<(), Failure> {
+fn ignore_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
     match printed {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(Failure::error(format!("cannot write to standard output: {error}")))

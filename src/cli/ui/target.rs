@@ -1,4 +1,4 @@
-//! The place to which a command writes a file.
+//! Writes a command's output file, atomically where possible.
 //!
 //! The file is written to a temporary file beside its target, and gets its name when it is complete. The
 //! process locks its temporary file until then. If a process is killed, the kernel releases the lock. So the
@@ -18,16 +18,16 @@ use bellwether_base::env::platform;
 use rustix::fs::Access;
 use tempfile::NamedTempFile;
 
-/// The beginning of every temporary file's name, also of files that are no backups.
-const TEMPORARY: &str = ".bellwether-backup-";
-/// The most links in a row, as in Linux.
+/// The prefix of every temporary file's name, including files that are not backups.
+const TEMPORARY_PREFIX: &str = ".bellwether-backup-";
+/// The limit of symbolic links in a chain, as in Linux.
 const MAX_LINKS: usize = 40;
 const PRIVATE: u32 = 0o600;
 
 pub enum Target {
-    /// The file gets its name when it is whole, and is removed if that never happens.
-    Whole { file: NamedTempFile, path: PathBuf },
-    /// The file has no name. When it is whole, it is copied into `old`.
+    /// A temporary file that is renamed when it is complete, and removed if that never happens.
+    Atomic { file: NamedTempFile, path: PathBuf },
+    /// An anonymous temporary file that is copied into `old` when it is complete.
     InPlace { file: File, old: File },
     /// A device, a pipe or standard output gets the parts as they come.
     Stream(File),
@@ -59,8 +59,8 @@ impl Target {
         }
 
         let target = Self::of_file(path, new_mode)?;
-        if let (Self::Whole { file, .. }, Ok(known)) = (&target, fs::metadata(path)) {
-            // Only root may change the owner. For other users, the file has their name after this.
+        if let (Self::Atomic { file, .. }, Ok(known)) = (&target, fs::metadata(path)) {
+            // Only root may change the owner. Any other user becomes the owner of the file.
             let _ = fchown(file.as_file(), Some(known.uid()), Some(known.gid()));
             set_permissions(file.as_file(), known.permissions())?;
         }
@@ -81,7 +81,7 @@ impl Target {
         let dir = directory_of(&path);
         remove_abandoned(dir);
         match temporary_in(dir, mode) {
-            Ok(file) => Ok(Self::Whole { file, path }),
+            Ok(file) => Ok(Self::Atomic { file, path }),
             Err(error)
                 if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) =>
             {
@@ -106,7 +106,7 @@ impl Target {
 
     pub fn file(&self) -> &File {
         match self {
-            Self::Whole { file, .. } => file.as_file(),
+            Self::Atomic { file, .. } => file.as_file(),
             Self::InPlace { file, .. } | Self::Stream(file) => file,
         }
     }
@@ -117,10 +117,10 @@ impl Target {
         self.finish()
     }
 
-    /// Gives the file its name. Both are durable when this function returns.
+    /// Moves the file into place. Its content and name are durable when this function returns.
     pub fn finish(self) -> io::Result<()> {
         let (file, path) = match self {
-            Self::Whole { file, path } => (file, path),
+            Self::Atomic { file, path } => (file, path),
             Self::InPlace { file, old } => return overwrite(&old, &file),
             Self::Stream(_) => return Ok(()),
         };
@@ -136,8 +136,8 @@ impl Target {
     }
 }
 
-/// Some shares refuse `chmod`, and give all files the same permissions. That is an error only if the file would be
-/// open to more users than it should.
+/// Some network file systems refuse `chmod`, and give all files the same permissions. That is an error only if the file
+/// would be open to more users than it should.
 fn set_permissions(file: &File, wanted: Permissions) -> io::Result<()> {
     const OTHERS: u32 = 0o077;
     let is_narrow_enough = file.metadata()?.mode() & OTHERS & !wanted.mode() == 0;
@@ -205,7 +205,7 @@ pub fn directory_of(path: &Path) -> &Path {
 fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
     let mode = Permissions::from_mode(mode);
     loop {
-        let file = tempfile::Builder::new().prefix(TEMPORARY).permissions(mode.clone()).tempfile_in(dir)?;
+        let file = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).permissions(mode.clone()).tempfile_in(dir)?;
         // A file system without locks gives an error here, and also to the processes that remove files.
         let _ = file.as_file().lock();
         // Another process may have removed the file before it was locked.
@@ -219,7 +219,7 @@ fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
 /// the new file, so errors are ignored.
 fn remove_abandoned(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(TEMPORARY)
+        if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
             && let Ok(file) = File::options().write(true).open(entry.path())
             && file.try_lock().is_ok()
         {
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     fn only_abandoned_files_are_removed() {
         let dir = tempfile::tempdir().expect("a directory");
-        let abandoned = dir.path().join(format!("{TEMPORARY}1"));
+        let abandoned = dir.path().join(format!("{TEMPORARY_PREFIX}1"));
         fs::write(&abandoned, "half a backup").expect("written");
         let (east, west) = (dir.path().join("backup.east"), dir.path().join("backup.west"));
         let first = Target::open(&east).expect("a target");

@@ -14,31 +14,31 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::cli::Failure;
 
-/// The time for the facts of all members from one node, even if some of them hang.
-const GATHER_PATIENCE: Duration = Duration::from_millis(9500);
-/// The time for one node's own facts, with its probe.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// The time that the other endpoints have after the first one has answered for all members that it reaches.
+/// The timeout for one node to gather the facts of all members, even if some of them hang.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(9500);
+/// The timeout for one node's own facts, including its probe.
+const FACTS_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long to wait for the other endpoints once the first one has responded for all members that it reaches.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// Asks the endpoints, which gather the facts of the other members. A member that none of them reaches is then asked
 /// at its own address, because it may be on the other side of a partition.
 ///
-/// `are_named` is false for the usual ports, which are only a guess: nothing need listen there.
+/// `are_named` is false for the default ports, which are only a guess and may have no listener.
 pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure> {
     let (mut survey, mut refusal) = (Survey { probed: true, ..Survey::default() }, None);
     let mut members = Vec::new();
-    let (answers, statuses) = tokio::join!(ask_endpoints(client), client.status());
-    for ((url, answer), (_, status)) in answers.into_iter().zip(statuses) {
-        match answer {
-            Ok((answer, named)) => {
+    let (responses, statuses) = tokio::join!(query_endpoints(client), client.status());
+    for ((url, response), (_, status)) in responses.into_iter().zip(statuses) {
+        match response {
+            Ok((response, named)) => {
                 members.extend(named);
-                survey.facts.extend(answer.facts);
-                survey.outdated.extend(answer.outdated);
-                survey.unanswered.extend(answer.unanswered);
+                survey.facts.extend(response.facts);
+                survey.outdated.extend(response.outdated);
+                survey.unanswered.extend(response.unanswered);
             }
             Err(error) => {
-                // An endpoint that tells its status may be late only because it waits for another member.
+                // An endpoint that reports its status may be late only because it waits for another member.
                 let is_only_late = status.is_ok() && matches!(error, Error::Unreachable { .. });
                 if are_named && !is_only_late {
                     survey.unusable.push(unanswered(url.clone(), &error));
@@ -55,19 +55,19 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
     members.sort();
     members.dedup();
     let cluster = survey.facts.iter().find_map(|facts| facts.cluster_id.clone());
-    for ((name, url), answer) in
-        members.iter().zip(join_all(members.iter().map(|(_, url)| ask_alone(client, url))).await)
+    for ((name, url), response) in
+        members.iter().zip(join_all(members.iter().map(|(_, url)| fetch_node_facts(client, url))).await)
     {
-        match answer {
-            Ok((answer, _)) => {
+        match response {
+            Ok((response, _)) => {
                 // Behind a tunnel, the advertised address may lead to another cluster on this machine.
                 let is_ours = |facts: &Facts| {
                     cluster.is_none() || facts.cluster_id.is_none() || facts.cluster_id == cluster
                 };
                 survey.facts.extend(
-                    answer.facts.into_iter().filter(|facts| facts.node_id == *name && is_ours(facts)),
+                    response.facts.into_iter().filter(|facts| facts.node_id == *name && is_ours(facts)),
                 );
-                survey.outdated.extend(answer.outdated);
+                survey.outdated.extend(response.outdated);
             }
             Err(error) => note_failure(&mut survey, &mut refusal, url.clone(), error),
         }
@@ -78,7 +78,7 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
     outdated.sort();
     outdated.dedup();
     survey.outdated = outdated;
-    // Even without any answer, an expired certificate is a finding.
+    // Even without any response, an expired certificate is a finding.
     if survey.facts.is_empty() && survey.outdated.is_empty() && diagnose(&survey, &[]).findings.is_empty() {
         let why = survey.unanswered.iter().map(|it| it.why.as_str()).collect::<Vec<_>>().join("; ");
         return Err(refusal.unwrap_or(Error::Unreachable { why }).into());
@@ -105,37 +105,37 @@ fn unanswered(url: String, error: &Error) -> Unanswered {
 }
 
 /// The facts that one node has sent, and the names and URLs of the members that it knows.
-type Answer = Result<(Survey, Vec<(String, String)>), Error>;
+type FactsResponse = Result<(Survey, Vec<(String, String)>), Error>;
 
-/// The answers in the order of the endpoints. A paused node delays them only by [`GRACE`].
-async fn ask_endpoints(client: &Client) -> Vec<(String, Answer)> {
+/// The responses in the order of the endpoints. A paused node delays them only by [`GRACE`].
+async fn query_endpoints(client: &Client) -> Vec<(String, FactsResponse)> {
     let late = |url: &String| {
         (url.clone(), Err(Error::Unreachable { why: format!("{url} did not answer in time") }))
     };
-    let mut answers: Vec<(String, Answer)> = client.endpoints().iter().map(late).collect();
-    let numbered = async |(place, url): (usize, &String)| (place, ask_for_all(client, url).await);
+    let mut responses: Vec<(String, FactsResponse)> = client.endpoints().iter().map(late).collect();
+    let numbered = async |(index, url): (usize, &String)| (index, fetch_cluster_facts(client, url).await);
     let mut asking: FuturesUnordered<_> = client.endpoints().iter().enumerate().map(numbered).collect();
 
-    let mut deadline = Instant::now() + GATHER_PATIENCE;
-    while let Ok(Some((place, answer))) = timeout_at(deadline, asking.next()).await {
-        // A node that has lost its disk answers at once, but knows nobody. The others need longer without a quorum.
-        if answer.as_ref().is_ok_and(|(_, members)| !members.is_empty()) {
+    let mut deadline = Instant::now() + GATHER_TIMEOUT;
+    while let Ok(Some((index, response))) = timeout_at(deadline, asking.next()).await {
+        // A wiped node responds at once, but knows no members. The others need longer without a quorum.
+        if response.as_ref().is_ok_and(|(_, members)| !members.is_empty()) {
             deadline = deadline.min(Instant::now() + GRACE);
         }
-        answers[place].1 = answer;
+        responses[index].1 = response;
     }
-    answers
+    responses
 }
 
-async fn ask_for_all(client: &Client, url: &str) -> Answer {
+async fn fetch_cluster_facts(client: &Client, url: &str) -> FactsResponse {
     match get(client, url, "/v1/diagnosis?probe=true").await? {
         Some(survey) => Ok(with_members(survey)),
-        None => ask_alone(client, url).await,
+        None => fetch_node_facts(client, url).await,
     }
 }
 
-/// Asks a node for its own facts, in the newest way that its version knows.
-async fn ask_alone(client: &Client, url: &str) -> Answer {
+/// Asks a node for its own facts, through the newest route that its version supports.
+async fn fetch_node_facts(client: &Client, url: &str) -> FactsResponse {
     let asking = async {
         for path in ["/v1/facts?probe=true", "/v1/facts"] {
             if let Some(facts) = get(client, url, path).await? {
@@ -147,8 +147,8 @@ async fn ask_alone(client: &Client, url: &str) -> Answer {
         let members = status.members.into_iter().map(|member| (member.node_id, member.url));
         Ok((Survey { outdated: vec![status.node_id], ..Survey::default() }, members.collect()))
     };
-    let late = |_| Error::Unreachable { why: format!("{url} did not answer within {PATIENCE:?}") };
-    timeout(PATIENCE, asking).await.map_err(late)?
+    let late = |_| Error::Unreachable { why: format!("{url} did not answer within {FACTS_TIMEOUT:?}") };
+    timeout(FACTS_TIMEOUT, asking).await.map_err(late)?
 }
 
 fn with_members(survey: Survey) -> (Survey, Vec<(String, String)>) {

@@ -32,21 +32,22 @@ const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
 const FIRST_ROWS: i64 = 16;
-const MOST_ROWS: i64 = 5000;
+const MAX_ROWS: i64 = 5000;
 const PAGE_BYTES: i64 = 4 << 20;
 /// A transaction of several keys has at most this size. It is well below the limit of a request.
 const BATCH_BYTES: usize = 512 << 10;
-const BATCHES_AT_ONCE: usize = 8;
-/// How often a call is tried again after an error that may pass, such as a change of the leader.
+const MAX_CONCURRENT_BATCHES: usize = 8;
+/// How often a call is retried after a transient error, such as a leader change.
 const RETRIES: u32 = 30;
-const PAUSE: Duration = Duration::from_secs(1);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The wait for the figure in the last line. A container engine kills the process 10 seconds after SIGTERM.
-const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for reading the revision in the last line. A container engine kills the process 10 seconds after
+/// SIGTERM.
+const FINAL_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often etcd is asked whether all changes have arrived, and leases are renewed.
 const TICK: Duration = Duration::from_secs(1);
-/// The time between two lines that say how far the copy is behind.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+/// The time between two reports of the copy's lag.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The nodes of a cluster, and a connection to one of them.
 #[derive(Clone)]
@@ -70,7 +71,7 @@ impl Cluster {
 
     /// Connects to the next node after a pause. If that fails, the next call fails, and tries another one.
     async fn try_next(&mut self) {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
         self.nodes.rotate_left(1);
         if let Some(node) = self.nodes.first()
             && let Ok(channel) = Channel::open(node, Driver::Runtime).await
@@ -79,11 +80,11 @@ impl Cluster {
         }
     }
 
-    async fn may_pass(&mut self, error: &anyhow::Error) -> bool {
-        error.to_string().starts_with("Unavailable") || !self.channel.lives().await
+    async fn is_transient(&mut self, error: &anyhow::Error) -> bool {
+        error.to_string().starts_with("Unavailable") || !self.channel.is_alive().await
     }
 
-    /// Every call here may be repeated: a copy that is written twice is the same.
+    /// Every call here may be retried, because writing a copy twice is idempotent.
     async fn call<Q: Message, R: Message + Default>(
         &mut self,
         path: &'static str,
@@ -91,9 +92,9 @@ impl Cluster {
     ) -> Result<R, Failure> {
         let mut why = "no answer in time".to_owned();
         for _ in 0..RETRIES {
-            match tokio::time::timeout(ANSWER_TIMEOUT, self.channel.call(path, message)).await {
+            match tokio::time::timeout(RESPONSE_TIMEOUT, self.channel.call(path, message)).await {
                 Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) if self.may_pass(&error).await => why = error.to_string(),
+                Ok(Err(error)) if self.is_transient(&error).await => why = error.to_string(),
                 Ok(Err(error)) => return Err(Failure::error(error)),
                 Err(_) => {}
             }
@@ -109,7 +110,7 @@ struct CopiedLease {
     renewed: Instant,
 }
 
-pub struct Copying {
+pub struct Mirror {
     from: Cluster,
     to: Cluster,
     /// The first key, and the key after the last one.
@@ -119,7 +120,7 @@ pub struct Copying {
     leases: BTreeMap<i64, CopiedLease>,
 }
 
-impl Copying {
+impl Mirror {
     pub async fn new(from: &Access, to: &Access, prefix: &str, deletes: bool) -> Result<Self, Failure> {
         let everything = || Bytes::from_static(&[0]);
         let end = KeyRange::end_of_prefix(prefix.as_bytes()).unwrap_or_else(everything);
@@ -140,19 +141,19 @@ impl Copying {
         } else {
             tokio::select! {
                 followed = following => followed?,
-                _ = signals.asked_to_end() => {}
+                _ = signals.wait_for_termination() => {}
             }
         }
 
         // The user may have stopped etcd already.
-        let now = tokio::time::timeout(LAST_ANSWER_TIMEOUT, self.present_revision()).await;
+        let now = tokio::time::timeout(FINAL_REVISION_TIMEOUT, self.current_revision()).await;
         output::done(match now {
             Ok(Ok(now)) => format!("copied up to revision {revision}; etcd is at revision {now}"),
             _ => format!("copied up to revision {revision}; etcd does not answer"),
         })
     }
 
-    async fn present_revision(&mut self) -> Result<i64, Failure> {
+    async fn current_revision(&mut self) -> Result<i64, Failure> {
         let (key, _) = self.range.clone();
         let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
         let reply: RangeResponse = self.from.call(RANGE, &request).await?;
@@ -177,7 +178,7 @@ impl Copying {
                 revision = page.header.unwrap_or_default().revision;
             }
             let (rows, bytes) = (page.kvs.len() as i64, page.encoded_len() as i64);
-            limit = (PAGE_BYTES * rows / bytes.max(1)).clamp(1, MOST_ROWS);
+            limit = (PAGE_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS);
             let mut operations = Vec::new();
             for row in page.kvs {
                 if self.deletes {
@@ -218,7 +219,7 @@ impl Copying {
             async move { write(&mut to, batch).await }
         };
         let writes = futures::stream::iter(batches(operations)).map(write);
-        writes.buffer_unordered(BATCHES_AT_ONCE).try_collect().await
+        writes.buffer_unordered(MAX_CONCURRENT_BATCHES).try_collect().await
     }
 
     /// Whether the lease exists in etcd. Copies it if necessary.
@@ -260,7 +261,7 @@ impl Copying {
                 let _: LeaseRevokeResponse = self.to.call(REVOKE, &LeaseRevokeRequest { id }).await?;
                 continue;
             }
-            let renewing = tokio::time::timeout(ANSWER_TIMEOUT, renew(&mut self.to.channel, id));
+            let renewing = tokio::time::timeout(RESPONSE_TIMEOUT, renew(&mut self.to.channel, id));
             // After an error, the lease stays due.
             let Ok(Ok(is_there)) = renewing.await else { return Ok(()) };
             if !is_there {
@@ -281,7 +282,7 @@ impl Copying {
         loop {
             match self.from.channel.stream(WATCH, &request).await {
                 Ok(streams) => return Ok(streams),
-                Err(error) if self.from.may_pass(&error).await => self.from.try_next().await,
+                Err(error) if self.from.is_transient(&error).await => self.from.try_next().await,
                 Err(error) => return Err(Failure::error(error)),
             }
         }
@@ -289,13 +290,13 @@ impl Copying {
 
     /// Copies the changes after `revision`, which always is a revision up to which everything is copied.
     async fn follow(&mut self, revision: &mut i64, until_caught_up: bool) -> Result<(), Failure> {
-        let mut report = Report { is_caught_up: false, told: Instant::now() };
+        let mut report = LagReporter { is_caught_up: false, reported_at: Instant::now() };
         loop {
             let (mut requests, mut replies) = self.watch(*revision + 1).await?;
             let mut ticks = tokio::time::interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            // Old versions of etcd answer a request for the progress before they have sent all changes. So an
-            // answer counts only when the next one comes without a change in between.
+            // Old versions of etcd respond to a progress request before they have sent all changes. So a response
+            // counts only when the next one arrives without a change in between.
             let (mut goal, mut answered) = (None, None);
             let lost = loop {
                 let reply = tokio::select! {
@@ -328,9 +329,9 @@ impl Copying {
                 if until_caught_up && goal.is_some_and(|goal| *revision >= goal) {
                     return Ok(());
                 }
-                report.tell(*revision, newest - *revision, reply.created);
+                report.update(*revision, newest - *revision, reply.created);
             };
-            if !self.from.may_pass(&lost).await {
+            if !self.from.is_transient(&lost).await {
                 return Err(Failure::error(lost));
             }
             self.from.try_next().await;
@@ -354,20 +355,20 @@ impl Copying {
     }
 }
 
-/// Says how far the copy is behind, now and then.
-struct Report {
+/// Periodically reports the copy's lag.
+struct LagReporter {
     is_caught_up: bool,
-    told: Instant,
+    reported_at: Instant,
 }
 
-impl Report {
-    fn tell(&mut self, revision: i64, behind: i64, is_first: bool) {
+impl LagReporter {
+    fn update(&mut self, revision: i64, behind: i64, is_first: bool) {
         let is_caught_up = behind <= 0 && !is_first;
         if is_caught_up && !self.is_caught_up {
             output::note(format_args!("caught up at revision {revision}; Ctrl-C ends the import"));
-        } else if !is_caught_up && !is_first && self.told.elapsed() > TELL_EVERY {
+        } else if !is_caught_up && !is_first && self.reported_at.elapsed() > REPORT_INTERVAL {
             output::note(format_args!("at revision {revision}, {behind} revisions behind"));
-            self.told = Instant::now();
+            self.reported_at = Instant::now();
         }
         self.is_caught_up = is_caught_up;
     }
@@ -411,7 +412,7 @@ async fn write(to: &mut Cluster, success: Vec<RequestOp>) -> Result<(), Failure>
     Ok(())
 }
 
-/// Parts that fit into one transaction each. A transaction can change a key only once.
+/// Splits operations into batches that fit into one transaction each. A transaction can change a key only once.
 fn batches(operations: Vec<RequestOp>) -> Vec<Vec<RequestOp>> {
     let (mut batches, mut batch, mut bytes, mut keys) = (Vec::new(), Vec::new(), 0, BTreeSet::new());
     for operation in operations {

@@ -186,7 +186,7 @@ fn is_utf16(start: &[u8]) -> bool {
     matches!(start, [0xff, 0xfe] | [0xfe, 0xff])
 }
 
-/// Copies a file to one without a name. UTF-16 becomes UTF-8.
+/// Copies the input to an anonymous temporary file, and converts UTF-16 to UTF-8.
 fn copy(mut from: impl Read) -> io::Result<File> {
     let (mut start, mut copied) = (start_of(&mut from)?, tempfile::tempfile()?);
     if is_utf16(&start) {
@@ -203,7 +203,7 @@ fn copy(mut from: impl Read) -> io::Result<File> {
 pub struct Names(BTreeSet<u64>);
 
 impl Names {
-    pub fn contain(&self, key: &str) -> bool {
+    pub fn contains(&self, key: &str) -> bool {
         self.0.contains(&hash(key))
     }
 

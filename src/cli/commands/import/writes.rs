@@ -1,9 +1,9 @@
 //! Compares keys with those of the cluster, and writes the difference.
 //!
-//! Each batch of keys is read first. One transaction then writes those that differ, if nobody has changed them
+//! Each batch of keys is read first. One transaction then writes the keys that differ, if nobody has changed them
 //! since. Otherwise nothing is written, and the batch is read again: a key with another revision is a conflict and
-//! stays as it is, and the others are tried again. The batch is also read again if no answer comes. Keys that have
-//! their value by then were written.
+//! stays as it is, and the others are retried. The batch is also read again if no response arrives, and keys that have
+//! the desired value by then count as written.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -15,10 +15,10 @@ use crate::cli::Failure;
 use crate::cli::formats::Entry;
 use crate::cli::ui::output::{self, value_excerpt};
 
-/// How often a batch is tried again after an error that may pass. Each attempt waits for a new leader by itself.
+/// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
 const RETRIES: u32 = 3;
 
-/// A key as it is, and as it shall be.
+/// The current and the desired state of a key.
 pub struct Change {
     pub key: String,
     pub before: Option<KeyValue>,
@@ -27,7 +27,7 @@ pub struct Change {
 }
 
 impl Change {
-    fn is_made(&self, now: Option<&KeyValue>) -> bool {
+    fn is_applied(&self, now: Option<&KeyValue>) -> bool {
         now.map(|now| now.value.as_bytes()) == self.after.as_ref().map(Value::as_bytes)
     }
 
@@ -111,9 +111,9 @@ impl Display for Tally {
     }
 }
 
-/// Whether the key looks like a place in the queue of one of our locks or elections, whose name ends with the id of
-/// a lease. Older exports have such keys, without their leases.
-fn is_named_as_place(key: &str) -> bool {
+/// Whether the key looks like a queue entry of one of our locks or elections, whose name ends with the id of a lease.
+/// Older exports have such keys, without their leases.
+fn looks_like_queue_entry(key: &str) -> bool {
     /// An id of 64 random bits is hardly ever shorter.
     const ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
     let Some((queue, id)) = key.rsplit_once('/') else { return false };
@@ -129,7 +129,7 @@ pub struct Writes<'a> {
     pub since: Option<u64>,
     /// Only shows the difference.
     pub is_dry: bool,
-    pub takes_leased: bool,
+    pub includes_leased: bool,
     pub bar: ProgressBar,
 }
 
@@ -138,12 +138,12 @@ impl Writes<'_> {
     pub async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
         let count = entries.len() as u64;
         for entry in
-            entries.extract_if(.., |it| !self.takes_leased && (it.is_leased || is_named_as_place(&it.key)))
+            entries.extract_if(.., |it| !self.includes_leased && (it.is_leased || looks_like_queue_entry(&it.key)))
         {
             if !entry.is_leased {
                 let key = output::cell(&entry.key);
                 self.bar.suspend(|| {
-                    output::note(format_args!("note: {key} is named like the place of a lock or an election"))
+                    output::note(format_args!("note: {key} is named like a queue entry of a lock or an election"))
                 });
             }
         }
@@ -153,16 +153,16 @@ impl Writes<'_> {
         let changes = entries.into_iter().zip(before);
         let changes =
             changes.map(|(Entry { key, value, .. }, before)| Change { key, before, after: Some(value) });
-        let tally = self.make(changes.collect()).await?;
+        let tally = self.apply(changes.collect()).await?;
         self.bar.inc(count);
         Ok(Tally { ephemeral, ..tally })
     }
 
-    /// Makes changes, or only shows them.
-    pub async fn make(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
+    /// Applies changes, or only shows them in a dry run.
+    pub async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
         let (mut tally, mut rest) = (Tally::default(), Vec::new());
         for change in changes {
-            if change.after.is_some() && change.is_made(change.before.as_ref()) {
+            if change.after.is_some() && change.is_applied(change.before.as_ref()) {
                 tally.unchanged += 1;
             } else if self.since.is_some_and(|since| change.revision() > Some(since)) {
                 self.report(&change, change.revision(), &mut tally);
@@ -198,7 +198,7 @@ impl Writes<'_> {
         Ok(())
     }
 
-    /// Returns the changes that are neither made nor impossible.
+    /// Returns the changes that are neither applied nor in conflict.
     async fn without_conflicts(
         &self,
         changes: Vec<Change>,
@@ -208,7 +208,7 @@ impl Writes<'_> {
         let mut rest = Vec::new();
         for (change, now) in changes.into_iter().zip(now) {
             let revision = now.as_ref().map(|now| now.revision);
-            if change.is_made(now.as_ref()) {
+            if change.is_applied(now.as_ref()) {
                 tally.count(&change);
             } else if revision == change.revision() {
                 rest.push(change);
@@ -219,7 +219,7 @@ impl Writes<'_> {
         Ok(rest)
     }
 
-    /// Reads keys at one revision, as new as every write before.
+    /// Reads keys linearizably, at one revision.
     async fn read<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Result<Vec<Option<KeyValue>>, Failure> {
         let txn = keys.fold(Txn::new(), |txn, key| txn.then(Op::get(key)));
         let reply = self.client.txn(&txn, &self.options).await?;

@@ -10,7 +10,7 @@ use crate::cli::Failure;
 use crate::cli::connect::endpoints;
 use crate::cli::ui::output;
 
-/// A longer timeout would make grading take hours, and no process keeps a shorter one.
+/// A longer timeout would make grading take hours, and no process can meet a shorter one.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 

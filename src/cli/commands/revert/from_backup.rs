@@ -16,20 +16,20 @@ use bellwether_client::{
 use bellwether_http::{excerpt, excerpts};
 use serde_json::{Value as Json, json};
 
-use super::prefix::{Difference, Parts, Stopped};
+use super::prefix::{Difference, Parts, PartError};
 use crate::cli::Failure;
 use crate::cli::backups::Keys;
-use crate::cli::connect::ranges::is_place;
+use crate::cli::connect::ranges::is_queue_entry;
 
 /// The writes of a transaction, and the bytes of their keys and values: below the limits of a request.
 const PART_KEYS: usize = 100;
 const PART_BYTES: usize = 512 << 10;
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a transaction is sent while its errors may pass, and the pause in between.
+/// How often a transaction is sent while its errors are transient, and the pause in between.
 const ATTEMPTS: u32 = 10;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct FromBackup {
+pub struct BackupRevert {
     client: Client,
     prefix: String,
     old: Keys,
@@ -52,7 +52,7 @@ struct Change {
     action: RevertAction,
 }
 
-impl FromBackup {
+impl BackupRevert {
     pub fn new(client: Client, prefix: &str, old: Keys, since: Option<u64>) -> Self {
         let (prefix, present, leases) = (prefix.to_owned(), VecDeque::new(), BTreeMap::new());
         Self {
@@ -89,7 +89,7 @@ impl FromBackup {
     }
 
     /// The next key that differs, in order.
-    async fn next_change(&mut self) -> Result<Option<Change>, Stopped> {
+    async fn next_change(&mut self) -> Result<Option<Change>, PartError> {
         loop {
             self.read_present().await?;
             let (old, present) = (self.old.peek(), self.present.front().map(|it| it.key.as_bytes()));
@@ -101,7 +101,7 @@ impl FromBackup {
             if self.is_same(old.as_ref(), present.as_ref()).await? {
                 continue;
             }
-            if old.iter().chain(&present).any(is_place) {
+            if old.iter().chain(&present).any(is_queue_entry) {
                 self.places += u64::from(!self.writes);
                 continue;
             }
@@ -149,7 +149,7 @@ impl FromBackup {
 
     /// Writes a part in one transaction, and marks the keys that stay as they are.
     async fn write(&mut self, part: &mut [Change]) -> Result<(), Failure> {
-        let (mut attempts, mut doubt) = (1, None);
+        let (mut attempts, mut uncertainty) = (1, None);
         let reply = loop {
             let operations: Vec<Json> =
                 part.iter().filter(|it| it.is_written()).map(Change::operation).collect();
@@ -162,18 +162,18 @@ impl FromBackup {
                 Err(error) => error,
             };
             // A later refusal does not undo an attempt that may have been applied.
-            doubt = doubt.or(Some(error.clone()).filter(|error| matches!(error, Error::Unknown { .. })));
-            let goes_on =
+            uncertainty = uncertainty.or(Some(error.clone()).filter(|error| matches!(error, Error::Unknown { .. })));
+            let should_retry =
                 attempts < ATTEMPTS && (error.is_temporary() || self.mark_ended_leases(part).await?);
-            if !goes_on {
-                return Err(doubt.unwrap_or(error).into());
+            if !should_retry {
+                return Err(uncertainty.unwrap_or(error).into());
             }
             attempts += 1;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
 
         for (place, change) in part.iter_mut().filter(|it| it.is_written()).enumerate() {
-            if !change.is_made(&reply["responses"][place]["response_txn"]) {
+            if !change.is_applied(&reply["responses"][place]["response_txn"]) {
                 change.action = RevertAction::Conflict;
             }
         }
@@ -193,8 +193,8 @@ impl FromBackup {
     }
 }
 
-impl Parts for FromBackup {
-    async fn next(&mut self) -> Result<Option<Vec<Difference>>, Stopped> {
+impl Parts for BackupRevert {
+    async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while part.len() < PART_KEYS {
             let next = match self.waiting.take() {
@@ -266,7 +266,7 @@ impl Change {
     }
 
     /// Whether the nested transaction has written the key, or has found it as an earlier attempt left it.
-    fn is_made(&self, reply: &Json) -> bool {
+    fn is_applied(&self, reply: &Json) -> bool {
         let range = &reply["responses"][0]["response_range"];
         let found = range["kvs"].get(0).map(|kv| {
             // etcd's JSON leaves out empty values, and the lease 0.

@@ -1,5 +1,5 @@
-//! `bellwether revert --prefix`: shows the difference, asks, and writes it part by part. The [`Parts`] decide what
-//! happens to each key, and this file tells the user.
+//! `bellwether revert --prefix`: shows the difference, asks for confirmation, and writes it part by part. The [`Parts`]
+//! decide what happens to each key, and this file reports it to the user.
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
@@ -15,8 +15,8 @@ use crate::cli::{Exit, Failure};
 /// The lines of a preview, unless it is a dry run. More would push the question off the screen.
 const PREVIEW_LINES: u64 = 20;
 
-pub struct Reverting {
-    /// The revision whose state comes back.
+pub struct PrefixRevert {
+    /// The revision to revert to.
     pub revision: u64,
     pub is_dry: bool,
     pub is_confirmed: bool,
@@ -33,28 +33,28 @@ pub struct Difference {
 
 /// A revert, one transaction after the other, with the methods of [`Revert`].
 pub trait Parts {
-    async fn next(&mut self) -> Result<Option<Vec<Difference>>, Stopped>;
+    async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError>;
     fn since(&self) -> Option<u64>;
     fn places(&self) -> u64;
     fn confirm(self) -> Self;
 }
 
-/// Why a part has failed.
-pub struct Stopped {
+/// The failure of one part.
+pub struct PartError {
     failure: Failure,
-    /// The old values are no longer there for another attempt.
+    /// The old values were compacted, so a retry cannot succeed.
     has_lost_history: bool,
 }
 
-impl<E: Into<Failure>> From<E> for Stopped {
+impl<E: Into<Failure>> From<E> for PartError {
     fn from(error: E) -> Self {
         Self { failure: error.into(), has_lost_history: false }
     }
 }
 
 impl Parts for Revert {
-    async fn next(&mut self) -> Result<Option<Vec<Difference>>, Stopped> {
-        let stopped = |error| Stopped {
+    async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
+        let stopped = |error| PartError {
             has_lost_history: matches!(error, Error::Compacted { .. }),
             failure: error.into(),
         };
@@ -93,13 +93,13 @@ struct Tally {
     transactions: u64,
 }
 
-impl Reverting {
+impl PrefixRevert {
     pub async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
         let planned = endpoints::until_end(signals, Call::Read, self.preview(&mut revert)).await?;
         let (revision, keys) = (self.revision, planned.writes());
         if revert.places() > 0 {
             output::note(format_args!(
-                "note: left out, as places in the queue of a lock or an election: {}. Their names end with the id \
+                "note: left out, as entries in the queue of a lock or an election: {}. Their names end with the id \
                  of their own lease",
                 output::keys(revert.places())
             ));
@@ -133,7 +133,7 @@ impl Reverting {
         }
         if !self.is_confirmed && io::stdin().is_terminal() {
             let question = format!("Revert {} to revision {revision}?", output::keys(keys));
-            if !endpoints::until_end(signals, Call::Read, input::agrees(&question)).await? {
+            if !endpoints::until_end(signals, Call::Read, input::confirm(&question)).await? {
                 return Err(Failure::error("nothing was reverted"));
             }
         }
@@ -193,7 +193,7 @@ async fn write(
                 bar.set_position(done.writes() + done.conflicts);
                 continue;
             }
-            Ok(Err(Stopped { failure, has_lost_history })) => (failure, has_lost_history),
+            Ok(Err(PartError { failure, has_lost_history })) => (failure, has_lost_history),
             Err(interrupted) => (interrupted, false),
         };
 
@@ -203,13 +203,13 @@ async fn write(
         if done.writes() + done.conflicts == 0 && !is_unknown {
             return Err(failure);
         }
-        let doubt =
+        let uncertainty =
             if is_unknown { ", and the next transaction may or may not have been applied" } else { "" };
         let rest = match is_compacted {
             true => "the old values of the others are only in backups now; see --from".to_owned(),
             false => format!("to finish, run the command again with {same}"),
         };
-        return Err(failure.hint(format!("{} of {keys} keys are reverted{doubt}; {rest}", done.writes())));
+        return Err(failure.hint(format!("{} of {keys} keys are reverted{uncertainty}; {rest}", done.writes())));
     }
 }
 

@@ -9,7 +9,7 @@ use bellwether_client::{Client, Download, Error};
 use bellwether_node::HashCheck;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::{COMPRESSED, SHORT_PATIENCE};
+use super::{COMPRESSED, FAILOVER_TIMEOUT};
 use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
@@ -20,14 +20,14 @@ const ZSTD_LEVEL: i32 = 3;
 const SYNC_BYTES: usize = 8 << 20;
 const MIB: f64 = 1048576.0;
 
-/// Where a backup goes, and the label that follows it.
-pub struct Place {
+/// The path of a backup, and the label that is appended to it.
+pub struct Destination {
     pub path: PathBuf,
     pub label: Vec<u8>,
 }
 
-/// A whole backup that does not have its name yet.
-pub struct Received {
+/// A complete backup that is still in a temporary file.
+pub struct ReceivedBackup {
     target: Target,
     pub path: PathBuf,
     pub revision: u64,
@@ -35,8 +35,8 @@ pub struct Received {
     bytes: u64,
 }
 
-impl Received {
-    /// Gives the backup its name, and returns a line about it.
+impl ReceivedBackup {
+    /// Renames the backup to its final path, and returns a line about it.
     pub fn finish(self) -> Result<String, Failure> {
         let Self { target, path, revision, bytes, .. } = self;
         target.finish().map_err(cannot("write to", &path))?;
@@ -49,11 +49,11 @@ impl Received {
 async fn begin(client: &Client) -> Result<Download, Failure> {
     client.check_endpoints().await?;
     let mut nodes = client.status().await;
-    nodes.sort_by_key(|(_, answer)| answer.as_ref().map_or(2, |status| u8::from(status.leads())));
+    nodes.sort_by_key(|(_, response)| response.as_ref().map_or(2, |status| u8::from(status.leads())));
 
     let (mut newest, mut refusal) = (None::<Download>, None);
-    for (endpoint, answer) in nodes {
-        if answer.is_err() && newest.is_some() {
+    for (endpoint, response) in nodes {
+        if response.is_err() && newest.is_some() {
             break;
         }
         match client.of([endpoint])?.download("/v1/snapshot").await {
@@ -66,20 +66,20 @@ async fn begin(client: &Client) -> Result<Download, Failure> {
     newest.ok_or_else(|| refusal.map_or_else(|| Failure::error("no node is named"), Failure::from))
 }
 
-/// Why a backup was not saved.
-enum Unsaved {
-    /// The node that sent it is gone. Another one may have it.
+/// The reason why a backup was not saved.
+enum SaveError {
+    /// The sending node became unreachable. Another node may be able to send the backup.
     Lost(Error),
     Failed(Failure),
 }
 
-impl From<Failure> for Unsaved {
+impl From<Failure> for SaveError {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-/// Gives `copy` the file to write to, or what compresses it if the name asks for that.
+/// Passes `copy` the file to write to, or a compressor if the file's extension asks for one.
 pub async fn write_to<E: From<Failure>>(
     mut file: &File,
     path: &Path,
@@ -99,25 +99,25 @@ pub fn name_of(path: &Path) -> &Path {
     if path == Path::new("-") { Path::new("standard output") } else { path }
 }
 
-/// Receives a backup. `place` sees its head, and may refuse it.
+/// Receives a backup. `destination` sees the response headers, and may refuse the backup.
 pub async fn receive(
     client: &Client,
     max_rate: Option<u32>,
-    place: impl Fn(&Download) -> Result<Place, Failure>,
-) -> Result<Received, Failure> {
+    destination: impl Fn(&Download) -> Result<Destination, Failure>,
+) -> Result<ReceivedBackup, Failure> {
     for others in (0..client.endpoints().len()).rev() {
         let mut download = begin(client).await?;
         if others > 0 {
-            download.set_patience(SHORT_PATIENCE);
+            download.set_patience(FAILOVER_TIMEOUT);
         }
-        let Place { path, label } = place(&download)?;
+        let Destination { path, label } = destination(&download)?;
         let target = Target::open_new_private(&path).map_err(cannot("write to", name_of(&path)))?;
         match write(&mut download, &target, &path, max_rate).await {
             Ok(bytes) => {
                 target.file().write_all(&label).map_err(cannot("write to", &path))?;
                 let (revision, is_possibly_stale) =
                     (download.revision().unwrap_or_default(), download.may_be_older());
-                return Ok(Received {
+                return Ok(ReceivedBackup {
                     target,
                     path,
                     revision,
@@ -125,23 +125,23 @@ pub async fn receive(
                     bytes: bytes + label.len() as u64,
                 });
             }
-            Err(Unsaved::Lost(error)) if others > 0 && target.is_file() => {
+            Err(SaveError::Lost(error)) if others > 0 && target.is_file() => {
                 output::note(format_args!("{error}; trying again with another node"));
             }
-            Err(Unsaved::Lost(error)) => return Err(error.into()),
-            Err(Unsaved::Failed(failure)) => return Err(failure),
+            Err(SaveError::Lost(error)) => return Err(error.into()),
+            Err(SaveError::Failed(failure)) => return Err(failure),
         }
     }
     Err(Failure::error("no node sent a complete backup"))
 }
 
-/// Writes what comes, and fails if that is not a whole backup. Returns how many bytes were written.
+/// Writes the download, and fails unless it is a complete backup. Returns how many bytes were written.
 async fn write(
     download: &mut Download,
     target: &Target,
     path: &Path,
     max_rate: Option<u32>,
-) -> Result<u64, Unsaved> {
+) -> Result<u64, SaveError> {
     let (file, name) = (target.file(), name_of(path));
     let bar = ProgressBar::new(download.remaining().unwrap_or_default());
     bar.set_style(
@@ -150,7 +150,7 @@ async fn write(
     let (began, mut received, mut unsynced) = (Instant::now(), 0, 0);
     let mut check = HashCheck::default();
     let copy = async |out: &mut dyn Write| {
-        while let Some(part) = download.next().await.map_err(Unsaved::Lost)? {
+        while let Some(part) = download.next().await.map_err(SaveError::Lost)? {
             check.add(&part);
             out.write_all(&part).map_err(cannot("write to", name))?;
             unsynced += part.len();
@@ -165,7 +165,7 @@ async fn write(
                 tokio::time::sleep(due.saturating_sub(began.elapsed())).await;
             }
         }
-        Ok::<_, Unsaved>(())
+        Ok::<_, SaveError>(())
     };
     write_to(file, path, copy).await?;
     bar.finish_and_clear();

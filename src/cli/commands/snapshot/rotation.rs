@@ -1,9 +1,9 @@
 //! The directory of `snapshot save --every`: the names of its backups, and which of them `--keep` may delete.
 //!
-//! A name proves nothing. Two clusters may share a directory, and a cluster that was founded anew by mistake would
-//! replace every good backup by an empty one. So each automatic backup ends with a *label* that names its cluster,
-//! and only backups with the label of the newest one are deleted. Backups that may be stale have names of
-//! their own, so that they push out only each other.
+//! A name proves nothing. Two clusters may share a directory, and a cluster that was bootstrapped again by mistake
+//! would replace every good backup by an empty one. So each automatic backup ends with a *label* that names its
+//! cluster, and only backups with the label of the newest one are deleted. Backups that may be stale have names of
+//! their own, so that they displace only each other.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -42,7 +42,7 @@ pub fn next_file(dir: &Path, label: &[u8], is_stale: bool) -> PathBuf {
     }
 }
 
-/// The id of the client's cluster. Older nodes do not name it in the head of a backup.
+/// The id of the client's cluster. Older nodes do not send it in the response headers of a backup.
 pub async fn cluster(client: &Client) -> Result<String, Failure> {
     let mut failure = Failure::error("no node names its cluster");
     for endpoint in client.endpoints() {
@@ -74,7 +74,7 @@ fn has_automatic_name(file: &Path, is_stale: bool) -> bool {
 
 /// Deletes the oldest backups with this label beside `newest`. That one stays even if the clock has gone back, so
 /// that its name is not the last. Returns how many files have the name of an automatic backup, but not the label.
-pub fn forget_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Failure> {
+pub fn delete_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Failure> {
     let dir = directory_of(newest);
     let files = fs::read_dir(dir).map_err(cannot("read", dir))?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_stale = has_automatic_name(newest, true);
@@ -118,7 +118,7 @@ mod tests {
         ];
         files.iter().for_each(|(file, bytes, _)| fs::write(file, bytes).expect("written"));
 
-        assert_eq!(forget_oldest(&at(3), &ours, 2).expect("deleted"), 2);
+        assert_eq!(delete_oldest(&at(3), &ours, 2).expect("deleted"), 2);
         files.iter().for_each(|(file, _, stays)| assert_eq!(file.exists(), *stays, "{}", file.display()));
     }
 }

@@ -1,8 +1,8 @@
 //! `snapshot save --every`: backups at an interval.
 //!
-//! A schedule that runs is taken for one that works. So it goes on after a failure that may pass, such as a cluster
-//! that is down, but ends with an error after one that every later backup would have, too: a login that is not accepted,
-//! or a directory that cannot be written to. Any other failure counts as such once it has lasted for a day.
+//! Operators assume that a running schedule works. So it continues after a transient failure, such as a cluster that is
+//! down, but exits with an error after a permanent one: a rejected login, or a directory that is not writable. Any
+//! other failure counts as permanent once it has lasted for a day.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use bellwether_client::{Client, Download};
 
-use super::download::{self, Place};
-use super::{Save, note_if_open_in_etcd, rotation};
+use super::download::{self, Destination};
+use super::{Save, note_if_auth_off_in_etcd, rotation};
 use crate::cli::backups::POSSIBLY_STALE;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
@@ -31,17 +31,17 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
     note_if_login_expires(access);
 
     endpoints::run(Call::Read, async {
-        let (mut known_others, mut is_first, mut failing) = (0, true, Failing::default());
+        let (mut known_others, mut is_first, mut failures) = (0, true, FailureStreak::default());
         loop {
             prepare(dir)?;
             match save_next(options, &client).await {
                 Ok(saved) => {
-                    failing = Failing::default();
+                    failures = FailureStreak::default();
                     if std::mem::take(&mut is_first) {
-                        note_if_open_in_etcd(access, &client).await;
+                        note_if_auth_off_in_etcd(access, &client).await;
                     }
                     let keep = if saved.is_possibly_stale { 1 } else { options.keep as usize };
-                    let others = rotation::forget_oldest(&saved.file, &saved.label, keep);
+                    let others = rotation::delete_oldest(&saved.file, &saved.label, keep);
                     if saved.is_possibly_stale {
                         output::note(format_args!("warning: {}: {POSSIBLY_STALE}", saved.file.display()));
                     }
@@ -59,7 +59,7 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
                     }
                 }
                 Err(failure) => {
-                    let failure = failing.bear(failure)?;
+                    let failure = failures.record(failure)?;
                     output::note(format_args!("{}: the backup failed: {failure}", dir.display()));
                 }
             }
@@ -88,48 +88,48 @@ pub fn prepare(dir: &Path) -> Result<(), Failure> {
 
 /// The backups that have failed in a row.
 #[derive(Default)]
-pub struct Failing {
+pub struct FailureStreak {
     since: Option<Instant>,
     attempts: u32,
 }
 
-impl Failing {
+impl FailureStreak {
     /// Counts a failure. Returns it as an error if the schedule must end.
-    pub fn bear(&mut self, failure: Failure) -> Result<Failure, Failure> {
+    pub fn record(&mut self, failure: Failure) -> Result<Failure, Failure> {
         if failure.exit() == Exit::Authentication {
             return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
         }
-        if self.is_lasting(Instant::now()) {
+        if self.is_persistent(Instant::now()) {
             return Err(failure.hint("no backup has succeeded for a day, so no more are saved"));
         }
         Ok(failure)
     }
 
     /// Counts a failure. With a long interval, two short outages may be a day apart, so it takes a third failure.
-    fn is_lasting(&mut self, now: Instant) -> bool {
+    fn is_persistent(&mut self, now: Instant) -> bool {
         self.attempts = self.attempts.saturating_add(1);
         now - *self.since.get_or_insert(now) >= DAY && self.attempts >= 3
     }
 }
 
-struct Saved {
+struct SavedBackup {
     file: PathBuf,
     label: Vec<u8>,
     is_possibly_stale: bool,
     report: String,
 }
 
-async fn save_next(options: &Save, client: &Client) -> Result<Saved, Failure> {
+async fn save_next(options: &Save, client: &Client) -> Result<SavedBackup, Failure> {
     let label = rotation::label_of(&rotation::cluster(client).await?);
-    let place = |download: &Download| {
-        Ok(Place {
+    let destination = |download: &Download| {
+        Ok(Destination {
             path: rotation::next_file(&options.file, &label, download.may_be_older()),
             label: label.clone(),
         })
     };
-    let received = download::receive(client, options.max_rate, place).await?;
+    let received = download::receive(client, options.max_rate, destination).await?;
     let (file, is_possibly_stale) = (received.path.clone(), received.is_possibly_stale);
-    Ok(Saved { file, label, is_possibly_stale, report: received.finish()? })
+    Ok(SavedBackup { file, label, is_possibly_stale, report: received.finish()? })
 }
 
 #[cfg(test)]
@@ -139,8 +139,8 @@ mod tests {
     #[test]
     fn a_schedule_gives_up_after_a_day_and_three_attempts() {
         let attempts = |every: Duration| {
-            let (mut failing, began) = (Failing::default(), Instant::now());
-            (0..).position(|attempt| failing.is_lasting(began + every * attempt)).map(|last| last + 1)
+            let (mut failures, began) = (FailureStreak::default(), Instant::now());
+            (0..).position(|attempt| failures.is_persistent(began + every * attempt)).map(|last| last + 1)
         };
         assert_eq!((attempts(DAY / 24), attempts(DAY * 7)), (Some(25), Some(3)));
     }

@@ -6,7 +6,7 @@ use bellwether_base::env::Workers;
 use bellwether_node::Restored;
 use serde_json::json;
 
-use super::OPEN_IN_ETCD;
+use super::AUTH_OFF_IN_ETCD;
 use crate::cli::backups::changes::Check;
 use crate::cli::backups::coverage::{Coverage, Span};
 use crate::cli::backups::{self, History};
@@ -28,11 +28,11 @@ fn describe_file(path: &Path, skips_hash: bool, format: Format) -> Result<(), Fa
     let is_open = backup.is_open_in_etcd().map_err(cannot("read", path))?;
     let is_stale = backup.is_possibly_stale().map_err(cannot("read", path))?;
     let is_partial = backup.is_partial().map_err(cannot("read", path))?;
-    // Its bar goes before anything is printed.
+    // Clears the progress bar before anything is printed.
     drop(backup);
 
     if is_open {
-        output::note(OPEN_IN_ETCD);
+        output::note(AUTH_OFF_IN_ETCD);
     }
     let verdict = if is_partial {
         "partial"
@@ -65,12 +65,12 @@ fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
     match (faults.is_empty(), spans.is_empty()) {
         (_, true) => Err(Failure::error(format!("nothing can be restored from {}", dir.display()))),
         (false, _) => {
-            Err(Failure::error("files are damaged or missing").hint("the states above can still be restored"))
+            Err(Failure::error("files are corrupt or missing").hint("the states above can still be restored"))
         }
         _ if unreachable_end.is_some() => Err(Failure::error("the newest state cannot be restored")
             .hint("if its first full backup is on its way, try again later")),
         _ if format.is_json() => Ok(()),
-        (true, _) => output::line(format_args!("{}: all files are sound", dir.display())),
+        (true, _) => output::line(format_args!("{}: all files are intact", dir.display())),
     }
 }
 
@@ -98,12 +98,12 @@ fn span_as_json(span: &Span) -> serde_json::Value {
     })
 }
 
-/// What lies between two spans.
+/// Describes the gap between two spans.
 fn gap(before: &Span, after: &Span) -> String {
     let (end, start) = (before.last(), after.first());
     let times = before.times_ms.zip(after.times_ms);
     let times = times
-        .map(|((_, end), (start, _))| format!(" from {} to {}", backups::clock(end), backups::clock(start)));
+        .map(|((_, end), (start, _))| format!(" from {} to {}", backups::format_time(end), backups::format_time(start)));
     let what = match start.checked_sub(end) {
         _ if before.series.cluster() != after.series.cluster() => "another cluster follows".to_owned(),
         Some(2..) => format!("revisions {} to {} are missing", end + 1, start - 1),

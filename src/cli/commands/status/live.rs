@@ -1,7 +1,7 @@
-//! `bellwether status --watch`: the state of all nodes, each second in the same place.
+//! `bellwether status --watch`: the state of all nodes, redrawn every second.
 //!
-//! Two figures come from the counters in `/metrics`, and need two looks: the requests of clients in a second, and
-//! the mean time of a synced write to the log.
+//! Two figures come from the counters in `/metrics`, and need two samples: client requests per second, and the mean
+//! fsync latency of the log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,8 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REQUESTS: &str = "bellwether_request_duration_seconds_count{";
 const SYNCS: &str = "bellwether_log_fsync_duration_seconds_count";
 const SYNC_SECONDS: &str = "bellwether_log_fsync_duration_seconds_sum";
-/// Requests of clients. Others look at the node, as this command does.
-const OF_CLIENTS: [&str; 3] = ["method=\"grpc\"", "route=\"/key/", "route=\"/v1/"];
+/// The labels of client requests. Other requests only monitor the node, as this command does.
+const CLIENT_REQUEST_LABELS: [&str; 3] = ["method=\"grpc\"", "route=\"/key/", "route=\"/v1/"];
 
 const COLUMNS: usize = 9;
 /// A narrow terminal cuts off the last columns.
@@ -36,18 +36,18 @@ pub async fn watch(client: &Client) -> Result<(), Failure> {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let look = async {
+        let poll = async {
             ticks.tick().await;
-            look(client, &mut before).await
+            poll_nodes(client, &mut before).await
         };
-        screen.show(&signals.or_end(look).await?)?;
+        screen.show(&signals.or_end(poll).await?)?;
     }
 }
 
 /// A line of the table, and its colour.
 type Line = (Style, String);
 
-async fn look(client: &Client, before: &mut BTreeMap<String, Counters>) -> Vec<Line> {
+async fn poll_nodes(client: &Client, before: &mut BTreeMap<String, Counters>) -> Vec<Line> {
     let (rows, unreachable) = collect(client).await;
     let (mut styles, mut cells) = (vec![Style::new().bold()], Vec::new());
     for row in &rows {
@@ -95,7 +95,7 @@ fn cells_of(row: &Row, rates: Option<Rates>) -> [String; COLUMNS] {
     ]
 }
 
-/// The counters of a node since its start.
+/// The counters of a node since its boot.
 #[derive(Clone, Copy, Debug)]
 struct Counters {
     at: Instant,
@@ -104,10 +104,10 @@ struct Counters {
     sync_seconds: f64,
 }
 
-/// The figures between two looks.
+/// The rates between two samples.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Rates {
-    /// Answered in a second.
+    /// Completed requests per second.
     requests: f64,
     /// `None` if nothing was written.
     sync_ms: Option<f64>,
@@ -129,7 +129,7 @@ impl Counters {
             match name {
                 SYNCS => counters.syncs = number,
                 SYNC_SECONDS => counters.sync_seconds = number,
-                _ if name.starts_with(REQUESTS) && OF_CLIENTS.iter().any(|label| name.contains(label)) => {
+                _ if name.starts_with(REQUESTS) && CLIENT_REQUEST_LABELS.iter().any(|label| name.contains(label)) => {
                     counters.requests += number;
                 }
                 _ => {}
@@ -138,19 +138,19 @@ impl Counters {
         counters
     }
 
-    /// Returns `None` if the node has started again in between.
+    /// Returns `None` if the node has restarted in between.
     fn since(&self, before: &Self) -> Option<Rates> {
         let (requests, syncs) = (self.requests - before.requests, self.syncs - before.syncs);
         let seconds = self.at.duration_since(before.at).as_secs_f64();
-        let is_same_run = requests >= 0.0 && syncs >= 0.0 && seconds > 0.0;
-        is_same_run.then(|| Rates {
+        let is_same_boot = requests >= 0.0 && syncs >= 0.0 && seconds > 0.0;
+        is_same_boot.then(|| Rates {
             requests: requests / seconds,
             sync_ms: (syncs > 0.0).then(|| (self.sync_seconds - before.sync_seconds) * 1000.0 / syncs),
         })
     }
 }
 
-/// The place of the table on the terminal.
+/// The area of the terminal in which the table is redrawn.
 #[derive(Default)]
 struct Screen {
     /// The lines that the next table covers.
@@ -163,21 +163,21 @@ impl Screen {
         let stdout = io::stdout();
         let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         let size = tcgetwinsize(&stdout).ok().filter(|size| !is_dumb && size.ws_col > 1 && size.ws_row > 1);
-        let Some(size) = size else { return output::row(painted(lines, None)) };
+        let Some(size) = size else { return output::row(render_lines(lines, None)) };
         // The cursor needs the last line and the last column.
         let lines = &lines[..lines.len().min(usize::from(size.ws_row) - 1)];
         if self.lines > 0 {
             output::control(&format!("\x1b[{}A", self.lines))?;
         }
         self.lines = lines.len();
-        output::print(painted(lines, Some(usize::from(size.ws_col) - 1)))?;
+        output::print(render_lines(lines, Some(usize::from(size.ws_col) - 1)))?;
         // Removes what is left of a longer table.
         output::control("\x1b[J")
     }
 }
 
-/// With a width, each line is cut off or filled up, so that nothing is left of the line before.
-fn painted(lines: &[Line], width: Option<usize>) -> String {
+/// With a width, each line is truncated or padded, so that it fully overwrites the previous one.
+fn render_lines(lines: &[Line], width: Option<usize>) -> String {
     let paint = |(style, line): &Line| match width {
         Some(width) => format!("{style}{line:<width$.width$}{style:#}\n"),
         None => format!("{style}{line}{style:#}\n"),
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_need_two_looks_at_the_same_run() {
+    fn rates_need_two_samples_from_the_same_boot() {
         let metrics = |requests: u32, syncs: u32, seconds: f64| {
             format!(
                 "# TYPE x histogram\n\
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn lines_fit_the_terminal() {
         let lines = [(Style::new(), "éabc".to_owned()), (Style::new(), "d".to_owned())];
-        assert_eq!(painted(&lines, Some(3)), "éab\nd  \n");
-        assert_eq!(painted(&lines, None), "éabc\nd\n");
+        assert_eq!(render_lines(&lines, Some(3)), "éab\nd  \n");
+        assert_eq!(render_lines(&lines, None), "éabc\nd\n");
     }
 }

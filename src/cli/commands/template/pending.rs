@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use crate::cli::connect::context::user_dir;
 use crate::cli::ui::target::{self, directory_of};
 
-/// The place of the marker, if there is one that this user may write.
-pub struct Pending(Option<PathBuf>);
+/// The path of the marker, if there is one that this user may write.
+pub struct PendingMarker(Option<PathBuf>);
 
-impl Pending {
+impl PendingMarker {
     pub fn of(output: &Path) -> Self {
         let output = target::resolve(output).unwrap_or_else(|_| output.to_owned());
         let beside = || {
@@ -37,7 +37,7 @@ impl Pending {
         Self(beside().filter(is_usable).or_else(|| elsewhere().filter(is_usable)))
     }
 
-    /// Without a place for the marker, nobody knows, and one run too many is the lesser harm.
+    /// Without a marker path, the state is unknown, and running the command once too often is the lesser harm.
     pub fn is_set(&self) -> bool {
         self.0.as_ref().is_none_or(|marker| marker.exists())
     }

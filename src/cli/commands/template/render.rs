@@ -19,7 +19,7 @@ use crate::cli::ui::target::directory_of;
 use crate::cli::{Exit, Failure, formats};
 use bellwether_http::without_mark;
 
-type Shown = minijinja::Value;
+type TemplateValue = minijinja::Value;
 
 /// A template with its text.
 pub struct Renderer {
@@ -27,20 +27,20 @@ pub struct Renderer {
     pub source: String,
 }
 
-/// The reason for which a template has no result.
+/// The reason why a template could not be rendered.
 #[derive(Debug)]
-pub enum Unrendered {
-    /// The cluster has not answered.
+pub enum RenderError {
+    /// A read from the cluster failed.
     Cluster(Error),
     /// A key is missing, or the template is wrong.
     Template(Failure),
 }
 
-impl From<Unrendered> for Failure {
-    fn from(unrendered: Unrendered) -> Self {
-        match unrendered {
-            Unrendered::Cluster(error) => error.into(),
-            Unrendered::Template(failure) => failure,
+impl From<RenderError> for Failure {
+    fn from(error: RenderError) -> Self {
+        match error {
+            RenderError::Cluster(error) => error.into(),
+            RenderError::Template(failure) => failure,
         }
     }
 }
@@ -84,7 +84,7 @@ impl Keys {
         Ok(&self.found[&call])
     }
 
-    fn get(&mut self, key: String, default: Vec<Shown>) -> Result<Shown, minijinja::Error> {
+    fn get(&mut self, key: String, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
         let missing = format!("the key {key:?} does not exist, and get has no second argument");
         match (self.find(Call::Get(key))?.first(), default.into_iter().next()) {
             (Some(entry), _) => Ok(shown(&entry.value)),
@@ -93,12 +93,12 @@ impl Keys {
         }
     }
 
-    fn list(&mut self, prefix: String) -> Result<Shown, minijinja::Error> {
+    fn list(&mut self, prefix: String) -> Result<TemplateValue, minijinja::Error> {
         let length = prefix.len();
         let entries = self.find(Call::List(prefix))?.iter().map(|entry| {
             let name = String::from_utf8_lossy(&entry.key.as_bytes()[length..]).into_owned();
             let key = entry.key.to_string();
-            Shown::from_pairs([("key", key.into()), ("name", name.into()), ("value", shown(&entry.value))])
+            TemplateValue::from_pairs([("key", key.into()), ("name", name.into()), ("value", shown(&entry.value))])
         });
         Ok(entries.collect())
     }
@@ -106,7 +106,7 @@ impl Keys {
 
 impl Renderer {
     /// Returns also the keys that were read, because an error may be about one of them.
-    pub async fn render(&self, client: &Client) -> (Result<String, Unrendered>, Keys) {
+    pub async fn render(&self, client: &Client) -> (Result<String, RenderError>, Keys) {
         let keys = Arc::new(Mutex::new(Keys::default()));
         let environment = environment(&keys, directory_of(&self.file));
         let text = loop {
@@ -123,7 +123,7 @@ impl Renderer {
                     keys.revision = Some(listing.revision);
                     keys.found.insert(call, listing.entries);
                 }
-                Err(error) => break Err(Unrendered::Cluster(error)),
+                Err(error) => break Err(RenderError::Cluster(error)),
             }
         };
         let keys = std::mem::take(&mut *lock(&keys));
@@ -131,7 +131,7 @@ impl Renderer {
     }
 
     /// Names the line, and ends with the exit code for missing keys if a key or a variable does not exist.
-    fn failure(&self, mut error: &minijinja::Error) -> Unrendered {
+    fn failure(&self, mut error: &minijinja::Error) -> RenderError {
         // An error in an included file is the cause of an error at the `include`.
         while let Some(cause) = error.source().and_then(|cause| cause.downcast_ref()) {
             error = cause;
@@ -143,7 +143,7 @@ impl Renderer {
         let line = error.line().map(|line| format!(":{line}")).unwrap_or_default();
         let why = error.detail().map_or_else(|| error.kind().to_string(), str::to_owned);
         let exit = if error.kind() == ErrorKind::UndefinedError { Exit::NotFound } else { Exit::Error };
-        Unrendered::Template(Failure::new(exit, format!("{}{line}: {why}", file.display())))
+        RenderError::Template(Failure::new(exit, format!("{}{line}: {why}", file.display())))
     }
 }
 
@@ -186,13 +186,13 @@ fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
         SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
     environment.set_syntax(syntax.expect("the usual delimiters"));
     let (get, list) = (keys.clone(), keys.clone());
-    environment.add_function("get", move |key: String, default: Rest<Shown>| lock(&get).get(key, default.0));
+    environment.add_function("get", move |key: String, default: Rest<TemplateValue>| lock(&get).get(key, default.0));
     environment.add_function("list", move |prefix: String| lock(&list).list(prefix));
     environment
 }
 
 /// Writes a value as JSON has it: `true`, and not Python's `True`.
-fn write(out: &mut Output, state: &mut State, value: &Shown) -> Result<(), minijinja::Error> {
+fn write(out: &mut Output, state: &mut State, value: &TemplateValue) -> Result<(), minijinja::Error> {
     if !matches!(value.kind(), ValueKind::Bool | ValueKind::None | ValueKind::Seq | ValueKind::Map) {
         return escape_formatter(out, state, value);
     }
@@ -201,17 +201,17 @@ fn write(out: &mut Output, state: &mut State, value: &Shown) -> Result<(), minij
     Ok(out.write_str(&json)?)
 }
 
-/// The value as templates use it. A number with more digits than the library keeps is a text. Bytes that are no
-/// text are shown as `�`.
-fn shown(value: &Value) -> Shown {
+/// The value as templates use it. A number with more digits than the library keeps becomes a string. Bytes that are not
+/// UTF-8 are shown as `�`.
+fn shown(value: &Value) -> TemplateValue {
     let text = String::from_utf8_lossy(value.as_bytes());
     let json = match value {
         Value::Json(json) => serde_json::from_str::<serde_json::Value>(json).ok(),
         Value::Bytes(_) => None,
     };
     match json {
-        Some(json) if !json.is_number() || json.to_string() == text => Shown::from(Serde(json)),
-        _ => Shown::from(text.into_owned()),
+        Some(json) if !json.is_number() || json.to_string() == text => TemplateValue::from(Serde(json)),
+        _ => TemplateValue::from(text.into_owned()),
     }
 }
 

@@ -19,10 +19,10 @@ use crate::cli::logging;
 /// The time for which a node may drain after SIGTERM before it is killed.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The time to wait for the last lines of a dead node. A child of the node could keep the pipe open forever.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum NodeCommand {
     Kill,
     /// Sends SIGTERM, and SIGKILL if the node still runs after [`STOP_GRACE`].
     Stop,
@@ -32,21 +32,21 @@ pub enum Order {
 
 /// Reports that a node's process has ended.
 #[derive(Debug)]
-pub struct Ended {
+pub struct NodeExit {
     pub index: usize,
     pub status: io::Result<ExitStatus>,
-    /// The time at which the process ended. For a killed process, the time of the order: the other nodes may
-    /// notice the end before `up` does.
+    /// The time at which the process ended. For a killed process, the time of the command, because the other nodes may
+    /// notice the exit before `up` does.
     pub at: String,
 }
 
-/// Starts the node. Orders go into the returned channel, and `ended` reports the end of the process.
+/// Starts the node. Commands go into the returned channel, and `ended` reports the exit of the process.
 pub fn start(
     index: usize,
     spec: &NodeSpec,
-    ended: mpsc::UnboundedSender<Ended>,
+    ended: mpsc::UnboundedSender<NodeExit>,
     terminal: &Terminal,
-) -> io::Result<mpsc::UnboundedSender<Order>> {
+) -> io::Result<mpsc::UnboundedSender<NodeCommand>> {
     let mut command = Command::new(&spec.program);
     for name in &spec.hidden_env {
         command.env_remove(name);
@@ -62,34 +62,34 @@ pub fn start(
         .process_group(0)
         .kill_on_drop(true)
         .spawn()?;
-    let (orders, inbox) = mpsc::unbounded_channel();
-    let words = child.stderr.take().map(|stderr| {
+    let (commands, inbox) = mpsc::unbounded_channel();
+    let relay_task = child.stderr.take().map(|stderr| {
         let (name, terminal) = (spec.name.clone(), terminal.clone());
         tokio::spawn(relay(index, name, stderr, terminal))
     });
-    tokio::spawn(tend(index, child, words, inbox, ended));
-    Ok(orders)
+    tokio::spawn(monitor(index, child, relay_task, inbox, ended));
+    Ok(commands)
 }
 
 /// Sends the node's output to the terminal, line by line.
 async fn relay(index: usize, name: String, stderr: impl AsyncRead + Unpin, terminal: Terminal) {
     let mut reader = BufReader::new(stderr);
-    let mut said_at = logging::now();
+    let mut last_line_at = logging::now();
     let mut line = Vec::new();
     // Reads bytes instead of `lines()`: one invalid byte in a panic message must not end the output.
     while matches!(reader.read_until(b'\n', &mut line).await, Ok(read) if read > 0) {
-        said_at = terminal.node_line(index, &name, String::from_utf8_lossy(&line).trim_end(), said_at);
+        last_line_at = terminal.node_line(index, &name, String::from_utf8_lossy(&line).trim_end(), last_line_at);
         line.clear();
     }
 }
 
-/// Executes orders until the process ends.
-async fn tend(
+/// Executes commands until the process exits.
+async fn monitor(
     index: usize,
     mut child: Child,
-    words: Option<JoinHandle<()>>,
-    mut orders: mpsc::UnboundedReceiver<Order>,
-    ended: mpsc::UnboundedSender<Ended>,
+    relay_task: Option<JoinHandle<()>>,
+    mut commands: mpsc::UnboundedReceiver<NodeCommand>,
+    ended: mpsc::UnboundedSender<NodeExit>,
 ) {
     // `wait` would close standard input, and the node stops when its standard input ends.
     let stdin = child.stdin.take();
@@ -100,36 +100,36 @@ async fn tend(
         tokio::select! {
             biased;
             status = child.wait() => break status,
-            Some(order) = orders.recv() => {
-                match order {
-                    Order::Kill => killed_at = Some(logging::now()),
-                    Order::Stop => kill_at = Some(Instant::now() + STOP_GRACE),
-                    Order::Pause | Order::Resume => {}
+            Some(command) = commands.recv() => {
+                match command {
+                    NodeCommand::Kill => killed_at = Some(logging::now()),
+                    NodeCommand::Stop => kill_at = Some(Instant::now() + STOP_GRACE),
+                    NodeCommand::Pause | NodeCommand::Resume => {}
                 }
-                execute(&child, order);
+                execute(&child, command);
             }
             () = overdue, if kill_at.is_some() => {
-                execute(&child, Order::Kill);
+                execute(&child, NodeCommand::Kill);
                 kill_at = None;
             }
         }
     };
     let at = killed_at.unwrap_or_else(logging::now);
     drop(stdin);
-    if let Some(words) = words {
-        let _ = tokio::time::timeout(LAST_WORDS, words).await;
+    if let Some(relay_task) = relay_task {
+        let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, relay_task).await;
     }
     // The receiver only disappears when `up` itself ends.
-    let _ = ended.send(Ended { index, status, at });
+    let _ = ended.send(NodeExit { index, status, at });
 }
 
-fn execute(child: &Child, order: Order) {
-    let signals: &[Signal] = match order {
-        Order::Kill => &[Signal::KILL],
+fn execute(child: &Child, command: NodeCommand) {
+    let signals: &[Signal] = match command {
+        NodeCommand::Kill => &[Signal::KILL],
         // A paused process receives SIGTERM only after it continues.
-        Order::Stop => &[Signal::TERM, Signal::CONT],
-        Order::Pause => &[Signal::STOP],
-        Order::Resume => &[Signal::CONT],
+        NodeCommand::Stop => &[Signal::TERM, Signal::CONT],
+        NodeCommand::Pause => &[Signal::STOP],
+        NodeCommand::Resume => &[Signal::CONT],
     };
     let pid = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     for signal in signals {
@@ -138,7 +138,7 @@ fn execute(child: &Child, order: Order) {
     }
 }
 
-/// The end of a process as text.
+/// Describes an exit status.
 pub fn describe(status: &io::Result<ExitStatus>) -> String {
     use std::os::unix::process::ExitStatusExt;
     match status {
@@ -156,8 +156,8 @@ pub fn describe(status: &io::Result<ExitStatus>) -> String {
 mod tests {
     use super::*;
 
-    /// Runs a shell script as a node, sends it the orders in `given`, and returns how it ended.
-    async fn fate(script: &str, given: &[Order]) -> String {
+    /// Runs a shell script as a node, sends it the commands in `given`, and returns how it ended.
+    async fn run_script(script: &str, given: &[NodeCommand]) -> String {
         let spec = NodeSpec {
             name: "node-1".to_owned(),
             port: 0,
@@ -169,28 +169,28 @@ mod tests {
             hidden_env: Vec::new(),
         };
         let (ended, mut ends) = mpsc::unbounded_channel();
-        let orders = start(3, &spec, ended, &Terminal::new(false, None).0).expect("a shell");
-        given.iter().for_each(|order| orders.send(*order).expect("it runs"));
+        let commands = start(3, &spec, ended, &Terminal::new(false, None).0).expect("a shell");
+        given.iter().for_each(|command| commands.send(*command).expect("it runs"));
         let end = ends.recv().await.expect("it ends");
         assert_eq!(end.index, 3);
         describe(&end.status)
     }
 
     #[tokio::test]
-    async fn ends_are_told_apart() {
-        assert_eq!(fate("exit 7", &[]).await, "ended with exit code 7");
-        assert_eq!(fate("exec sleep 600", &[Order::Kill]).await, "was killed (-9)");
-        assert_eq!(fate("exec sleep 600", &[Order::Stop]).await, "was ended by signal 15");
+    async fn exit_statuses_are_described() {
+        assert_eq!(run_script("exit 7", &[]).await, "ended with exit code 7");
+        assert_eq!(run_script("exec sleep 600", &[NodeCommand::Kill]).await, "was killed (-9)");
+        assert_eq!(run_script("exec sleep 600", &[NodeCommand::Stop]).await, "was ended by signal 15");
     }
 
     #[tokio::test]
     async fn a_paused_node_can_be_stopped() {
-        assert_eq!(fate("exec sleep 600", &[Order::Pause, Order::Stop]).await, "was ended by signal 15");
+        assert_eq!(run_script("exec sleep 600", &[NodeCommand::Pause, NodeCommand::Stop]).await, "was ended by signal 15");
     }
 
     #[tokio::test]
-    async fn standard_input_stays_open_while_the_node_is_tended() {
-        let fate = tokio::time::timeout(Duration::from_millis(200), fate("read line; exit 1", &[])).await;
-        assert!(fate.is_err(), "the node saw the end of its input: {fate:?}");
+    async fn standard_input_stays_open_while_the_node_runs() {
+        let outcome = tokio::time::timeout(Duration::from_millis(200), run_script("read line; exit 1", &[])).await;
+        assert!(outcome.is_err(), "the node saw the end of its input: {outcome:?}");
     }
 }

@@ -28,19 +28,19 @@ const COLOURS: [AnsiColor; 6] = [
 ];
 
 /// The time that a line waits for earlier lines of other processes.
-const HOLD: Duration = Duration::from_millis(50);
+const REORDER_WINDOW: Duration = Duration::from_millis(50);
 
 /// A line and its time. All processes share one clock, and times in RFC 3339 and UTC sort correctly as text.
-struct Said {
+struct TimedLine {
     at: String,
     text: String,
 }
 
-/// The way to the terminal. Lines appear in the order of their times.
+/// A handle for printing to the terminal. Lines appear in the order of their times.
 #[derive(Clone)]
 pub struct Terminal {
     /// `None` ends the output.
-    lines: mpsc::UnboundedSender<Option<Said>>,
+    lines: mpsc::UnboundedSender<Option<TimedLine>>,
     /// Says whether the lines of nodes begin with their time.
     shows_time: bool,
 }
@@ -49,34 +49,34 @@ impl Terminal {
     /// Returns the terminal, and the future that writes to it until [`Terminal::close`]. A `file` takes the place of
     /// standard output.
     pub fn new(shows_time: bool, file: Option<File>) -> (Self, impl Future<Output = ()>) {
-        let (lines, said) = mpsc::unbounded_channel();
-        (Self { lines, shows_time }, print(said, file))
+        let (lines, receiver) = mpsc::unbounded_channel();
+        (Self { lines, shows_time }, print(receiver, file))
     }
 
     fn print(&self, at: String, text: String) {
         // Fails only after `up` has printed its last line.
-        let _ = self.lines.send(Some(Said { at, text }));
+        let _ = self.lines.send(Some(TimedLine { at, text }));
     }
 
     /// Prints one line of a node's log. Returns the time of the line. A line without a time gets `last`, the
     /// time of the line before.
     pub fn node_line(&self, index: usize, name: &str, line: &str, last: String) -> String {
-        let (at, said) = when(line);
+        let (at, rest_of_line) = split_time(line);
         let style = Style::new().fg_color(Some(Color::Ansi(COLOURS[index % COLOURS.len()])));
-        let time = at.filter(|_| self.shows_time && said.len() < line.len()).map(|at| format!("{at} "));
-        let (time, said) = (time.unwrap_or_default(), without_name(name, said));
+        let time = at.filter(|_| self.shows_time && rest_of_line.len() < line.len()).map(|at| format!("{at} "));
+        let (time, rest_of_line) = (time.unwrap_or_default(), without_name(name, rest_of_line));
         let at = at.map_or(last, str::to_owned);
-        self.print(at.clone(), format!("{time}{style}[{name}]{style:#} {said}"));
+        self.print(at.clone(), format!("{time}{style}[{name}]{style:#} {rest_of_line}"));
         at
     }
 
     /// Prints a message of `up` itself.
     pub fn say(&self, text: &str) {
-        self.say_of(logging::now(), text);
+        self.say_at(logging::now(), text);
     }
 
     /// Prints a message about an event at the time `at`.
-    pub fn say_of(&self, at: String, text: &str) {
+    pub fn say_at(&self, at: String, text: &str) {
         let style = Style::new().bold();
         self.print(at, format!("{style}{text}{style:#}"));
     }
@@ -93,7 +93,7 @@ impl Terminal {
 }
 
 /// Writes the lines. If that fails, the cluster goes on without its output, because clients may depend on it.
-async fn print(lines: mpsc::UnboundedReceiver<Option<Said>>, file: Option<File>) {
+async fn print(lines: mpsc::UnboundedReceiver<Option<TimedLine>>, file: Option<File>) {
     let write = |text: &str| match file.as_ref() {
         Some(mut file) => writeln!(file, "{}", anstream::adapter::strip_str(text))
             .map_err(|error| Failure::error(format!("cannot write the nodes' log: {error}"))),
@@ -105,14 +105,14 @@ async fn print(lines: mpsc::UnboundedReceiver<Option<Said>>, file: Option<File>)
 }
 
 async fn print_in_order(
-    mut lines: mpsc::UnboundedReceiver<Option<Said>>,
+    mut lines: mpsc::UnboundedReceiver<Option<TimedLine>>,
     write: impl Fn(&str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     // Sorted by time; lines with the same time keep the order of their arrival.
     let mut held = BTreeMap::<(String, u64), (Instant, String)>::new();
     let mut count = 0;
     loop {
-        let due = held.first_key_value().map(|(_, (came, _))| *came + HOLD);
+        let due = held.first_key_value().map(|(_, (arrived_at, _))| *arrived_at + REORDER_WINDOW);
         tokio::select! { biased;
             () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 if let Some((_, (_, text))) = held.pop_first() {
@@ -120,7 +120,7 @@ async fn print_in_order(
                 }
             }
             line = lines.recv() => match line.flatten() {
-                Some(Said { at, text }) => {
+                Some(TimedLine { at, text }) => {
                     count += 1;
                     held.insert((at, count), (Instant::now(), text));
                 }
@@ -131,7 +131,7 @@ async fn print_in_order(
 }
 
 /// Splits a line into its time and the rest. JSON lines stay whole.
-fn when(line: &str) -> (Option<&str>, &str) {
+fn split_time(line: &str) -> (Option<&str>, &str) {
     const JSON_TIME: &str = "\"time\":\"";
     if line.starts_with('{') {
         let time = line.split_once(JSON_TIME).and_then(|(_, rest)| rest.split('"').next());
@@ -170,7 +170,7 @@ impl Hints {
 }
 
 /// The examples that are printed when the cluster is ready, for the nodes in their current roles.
-pub fn what_to_try(leader: (&str, u16), follower: Option<(&str, u16)>, hints: &Hints) -> String {
+pub fn example_commands(leader: (&str, u16), follower: Option<(&str, u16)>, hints: &Hints) -> String {
     let (name, port) = leader;
     let other = follower.unwrap_or(leader);
     let dir = hints
@@ -214,17 +214,17 @@ mod tests {
     #[test]
     fn a_line_is_split_into_its_time_and_the_rest() {
         let at = "2026-01-02T03:04:05.678901Z";
-        assert_eq!(when(&format!("{at} [node-1] hello")), (Some(at), "[node-1] hello"));
+        assert_eq!(split_time(&format!("{at} [node-1] hello")), (Some(at), "[node-1] hello"));
         let json = format!("{{\"message\":\"hello\",\"time\":\"{at}\"}}");
-        assert_eq!(when(&json), (Some(at), &*json));
-        assert_eq!(when("thread 'main' panicked"), (None, "thread 'main' panicked"));
+        assert_eq!(split_time(&json), (Some(at), &*json));
+        assert_eq!(split_time("thread 'main' panicked"), (None, "thread 'main' panicked"));
         assert_eq!(logging::now().len(), at.len());
     }
 
     #[test]
-    fn the_curl_lines_aim_at_the_leader_and_a_follower() {
+    fn the_curl_examples_use_the_leader_and_a_follower() {
         let hints = Hints { data_dir: Some("/tmp/x".to_owned()), ca: None };
-        let text = what_to_try(("node-2", 4002), Some(("node-1", 4001)), &hints);
+        let text = example_commands(("node-2", 4002), Some(("node-1", 4001)), &hints);
         assert!(text.contains("PUT http://localhost:4002/key/name"));
         assert!(text.contains("curl http://localhost:4001/key/name"));
         assert!(text.contains("node kill node-2 --data-dir /tmp/x"));

@@ -66,8 +66,8 @@ pub struct Up {
     #[arg(long)]
     tls: bool,
 
-    /// Turn on the laboratory: everyone who can open the web console can cause faults in it.
-    /// Never use it with important data
+    /// Turn on the lab: everyone who can open the web console can inject faults into the cluster. Never use it with
+    /// important data
     #[arg(long)]
     lab: bool,
 

@@ -33,8 +33,8 @@ const TLS_DIR: &str = "tls";
 
 /// The content of `cluster.json`. Node N is `node-N`, on the Nth port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Shape {
-    /// The number of nodes that founded the cluster.
+struct ClusterLayout {
+    /// The number of initial members.
     nodes: u16,
     port: u16,
     #[serde(default)]
@@ -47,7 +47,7 @@ struct Shape {
     removed: Vec<u16>,
 }
 
-impl Shape {
+impl ClusterLayout {
     fn numbers(&self) -> impl Iterator<Item = u16> {
         (1..=self.nodes + self.added).filter(|number| !self.removed.contains(number))
     }
@@ -63,7 +63,7 @@ impl Shape {
     }
 }
 
-/// The name, place and command of one node.
+/// The name, address, directory and command of one node.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     pub name: String,
@@ -110,9 +110,9 @@ pub struct Plan {
     pub shows_time: bool,
     /// The election policy that the user has chosen for the nodes.
     pub election: ElectionPolicy,
-    shape: Shape,
+    layout: ClusterLayout,
     pub up: Up,
-    log: LogWishes,
+    log: LogOptions,
     /// The kernel releases the lock when this process ends, however it ends.
     _lock: FileLock,
 }
@@ -120,7 +120,7 @@ pub struct Plan {
 impl Plan {
     pub fn make(up: &Up) -> Result<Self, Failure> {
         let (mut log, election) = check_serve_flags(&up.serve_flags, up.election, &up.hidden_env)?;
-        // The laboratory's clients write all the time, and their lines would push all others off the screen.
+        // The lab's clients write all the time, and their lines would push all others off the screen.
         log.logs_writes &= !up.lab && !up.is_scripted();
         let dir = up.data_dir.clone();
         std::fs::create_dir_all(&dir).map_err(|error| in_dir(&dir, "cannot be created", &error))?;
@@ -138,42 +138,42 @@ impl Plan {
             return Err(in_dir(&dir, "cannot be used", &"it is a data directory of etcd"));
         }
         let lock = lock(&dir)?;
-        let known = read_shape(&dir)?;
-        let mut shape = choose(known.as_ref(), up.nodes, up.port)?;
+        let known = read_layout(&dir)?;
+        let mut layout = choose(known.as_ref(), up.nodes, up.port)?;
         if known.is_none() {
-            check_nodes_fit(&dir, &shape)?;
+            check_nodes_fit(&dir, &layout)?;
         }
-        shape.tls |= up.tls;
-        let (nodes, ca) = lay_out(&shape, &dir, up, &log)?;
+        layout.tls |= up.tls;
+        let (nodes, ca) = prepare_nodes(&layout, &dir, up, &log)?;
         nodes.iter().try_for_each(check_port)?;
-        if known.as_ref() != Some(&shape) {
-            write_shape(&dir, &shape)?;
+        if known.as_ref() != Some(&layout) {
+            write_layout(&dir, &layout)?;
         }
         let (resumed, shows_time) = (known.is_some(), log.shows_time);
-        Ok(Self { dir, nodes, ca, resumed, shows_time, election, shape, up: up.clone(), log, _lock: lock })
+        Ok(Self { dir, nodes, ca, resumed, shows_time, election, layout, up: up.clone(), log, _lock: lock })
     }
 
-    /// Whether the cluster has a laboratory, which anybody may use to break it.
+    /// Whether the lab is enabled, which lets anybody inject faults into the cluster.
     pub fn has_lab(&self) -> bool {
         self.up.lab
     }
 
     /// Adds a node, which will join the others.
     pub fn add(&mut self) -> Result<NodeSpec, Failure> {
-        let shape = Shape { added: self.shape.added + 1, ..self.shape.clone() };
-        let (mut nodes, _) = lay_out(&shape, &self.dir, &self.up, &self.log)?;
+        let layout = ClusterLayout { added: self.layout.added + 1, ..self.layout.clone() };
+        let (mut nodes, _) = prepare_nodes(&layout, &self.dir, &self.up, &self.log)?;
         let node = nodes.pop().expect("the one that was added is the last");
         check_port(&node)?;
-        write_shape(&self.dir, &shape)?;
-        self.shape = shape;
+        write_layout(&self.dir, &layout)?;
+        self.layout = layout;
         Ok(node)
     }
 
     /// Removes a node that is no longer a member, so that it is not started again.
     pub fn forget(&mut self, name: &str) -> Result<(), Failure> {
-        let number = self.shape.numbers().find(|number| name_of(*number) == name);
-        self.shape.removed.extend(number);
-        write_shape(&self.dir, &self.shape)
+        let number = self.layout.numbers().find(|number| name_of(*number) == name);
+        self.layout.removed.extend(number);
+        write_layout(&self.dir, &self.layout)
     }
 }
 
@@ -182,23 +182,23 @@ fn name_of(number: u16) -> String {
 }
 
 /// Returns all nodes, and the path of their CA's certificate if they speak TLS.
-fn lay_out(
-    shape: &Shape,
+fn prepare_nodes(
+    layout: &ClusterLayout,
     dir: &Path,
     up: &Up,
-    log: &LogWishes,
+    log: &LogOptions,
 ) -> Result<(Vec<NodeSpec>, Option<PathBuf>), Failure> {
     let program = std::env::current_exe()
         .map_err(|error| Failure::error(format!("cannot find the path of this program: {error}")))?;
-    let mut nodes = specs(shape, dir, &program, up);
+    let mut nodes = specs(layout, dir, &program, up);
     nodes.iter_mut().for_each(|node| node.env.extend(log.env()));
-    let ca = shape.tls.then(|| secure(dir, &mut nodes)).transpose()?;
+    let ca = layout.tls.then(|| enable_tls(dir, &mut nodes)).transpose()?;
     Ok((nodes, ca))
 }
 
 /// Gives every node its certificates, and writes a context for the command line that names their CA. Returns
 /// the path of the CA's certificate.
-fn secure(dir: &Path, nodes: &mut [NodeSpec]) -> Result<PathBuf, Failure> {
+fn enable_tls(dir: &Path, nodes: &mut [NodeSpec]) -> Result<PathBuf, Failure> {
     let tls = dir.join(TLS_DIR);
     let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
     certificates::make(&tls, &names, &[], &[])?;
@@ -236,23 +236,23 @@ fn lock(dir: &Path) -> Result<FileLock, Failure> {
     }
 }
 
-fn read_shape(dir: &Path) -> Result<Option<Shape>, Failure> {
+fn read_layout(dir: &Path) -> Result<Option<ClusterLayout>, Failure> {
     let path = dir.join("cluster.json");
     let text = match std::fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         other => other.map_err(|error| in_dir(&path, "cannot be read", &error))?,
     };
-    serde_json::from_slice(&text).map(Some).map_err(|error| in_dir(&path, "is damaged", &error))
+    serde_json::from_slice(&text).map(Some).map_err(|error| in_dir(&path, "is corrupt", &error))
 }
 
 /// Refuses a directory that has lost `cluster.json`, unless the new file describes the nodes in it. With other
 /// nodes, some data would be left out, or empty nodes would take the place of members.
-fn check_nodes_fit(dir: &Path, shape: &Shape) -> Result<(), Failure> {
+fn check_nodes_fit(dir: &Path, layout: &ClusterLayout) -> Result<(), Failure> {
     let entries = std::fs::read_dir(dir).map_err(|error| in_dir(dir, "cannot be read", &error))?;
     let nodes = entries.flatten().filter(|entry| has_node(&entry.path()));
     let found: BTreeSet<u16> =
         nodes.filter_map(|node| node.file_name().to_str()?.strip_prefix("node-")?.parse().ok()).collect();
-    let Some(last) = found.last().filter(|_| !shape.numbers().eq(found.iter().copied())) else {
+    let Some(last) = found.last().filter(|_| !layout.numbers().eq(found.iter().copied())) else {
         return Ok(());
     };
     let names: Vec<String> = found.iter().copied().map(name_of).collect();
@@ -265,20 +265,20 @@ fn check_nodes_fit(dir: &Path, shape: &Shape) -> Result<(), Failure> {
 }
 
 /// Writes a new file and renames it, so that a crash leaves either the old file or the new one.
-fn write_shape(dir: &Path, shape: &Shape) -> Result<(), Failure> {
+fn write_layout(dir: &Path, layout: &ClusterLayout) -> Result<(), Failure> {
     let (path, new) = (dir.join("cluster.json"), dir.join("cluster.json.new"));
-    let text = serde_json::json!(shape).to_string();
+    let text = serde_json::json!(layout).to_string();
     std::fs::write(&new, text)
         .and_then(|()| bellwether_base::env::disk::sync_all(&File::open(&new)?))
         .and_then(|()| std::fs::rename(&new, &path))
         .map_err(|error| in_dir(&path, "cannot be written", &error))
 }
 
-/// Keeps the shape of an existing cluster. Refuses a request for a different one.
-fn choose(known: Option<&Shape>, nodes: Option<u16>, port: Option<u16>) -> Result<Shape, Failure> {
+/// Keeps the layout of an existing cluster. Refuses a request for a different one.
+fn choose(known: Option<&ClusterLayout>, nodes: Option<u16>, port: Option<u16>) -> Result<ClusterLayout, Failure> {
     let Some(known) = known else {
         let (nodes, port) = (nodes.unwrap_or(DEFAULT_NODES), port.unwrap_or(DEFAULT_PORT));
-        return Ok(Shape { nodes, port, ..Shape::default() });
+        return Ok(ClusterLayout { nodes, port, ..ClusterLayout::default() });
     };
     let asked = (nodes.unwrap_or(known.nodes), port.unwrap_or(known.port));
     if asked == (known.nodes, known.port) {
@@ -292,13 +292,13 @@ fn choose(known: Option<&Shape>, nodes: Option<u16>, port: Option<u16>) -> Resul
         .hint("omit --nodes and --port to continue with it, or choose another --data-dir"))
 }
 
-fn specs(shape: &Shape, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
+fn specs(layout: &ClusterLayout, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
     let spec = |number: u16| {
-        let (name, port) = (name_of(number), shape.port_of(number));
-        let others = shape.numbers().filter(|other| *other != number);
-        let others = others.map(|other| shape.url(shape.port_of(other))).collect::<Vec<_>>().join(",");
-        let is_founder = number <= shape.nodes;
-        let (peers, join) = if is_founder { (others, String::new()) } else { (String::new(), others) };
+        let (name, port) = (name_of(number), layout.port_of(number));
+        let others = layout.numbers().filter(|other| *other != number);
+        let others = others.map(|other| layout.url(layout.port_of(other))).collect::<Vec<_>>().join(",");
+        let is_initial_member = number <= layout.nodes;
+        let (peers, join) = if is_initial_member { (others, String::new()) } else { (String::new(), others) };
         let mut env: Vec<(&'static str, OsString)> = vec![
             ("BELLWETHER_NODE_ID", name.clone().into()),
             ("BELLWETHER_PORT", port.to_string().into()),
@@ -323,7 +323,7 @@ fn specs(shape: &Shape, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
         NodeSpec {
             name,
             port,
-            url: shape.url(port),
+            url: layout.url(port),
             data_dir,
             program: program.to_owned(),
             args,
@@ -331,7 +331,7 @@ fn specs(shape: &Shape, dir: &Path, program: &Path, up: &Up) -> Vec<NodeSpec> {
             hidden_env: up.hidden_env.clone(),
         }
     };
-    shape.numbers().map(spec).collect()
+    layout.numbers().map(spec).collect()
 }
 
 /// Checks the port before any node starts, because the error can say more at this point.
@@ -346,17 +346,17 @@ fn check_port(node: &NodeSpec) -> Result<(), Failure> {
 }
 
 /// Settings that differ from node to node. `up` chooses them.
-const EACH_ITS_OWN: [&str; 6] = ["node-id", "port", "peers", "join", "data-dir", "advertise-url"];
+const PER_NODE_SETTINGS: [&str; 6] = ["node-id", "port", "peers", "join", "data-dir", "advertise-url"];
 
 /// The settings for the nodes' logs that the user has chosen.
 #[derive(Debug)]
-struct LogWishes {
+struct LogOptions {
     shows_time: bool,
     /// False if the user has set a log level.
     logs_writes: bool,
 }
 
-impl LogWishes {
+impl LogOptions {
     /// Each line carries its time, by which `up` sorts the lines. By default, the nodes log each write, as in
     /// the course chapter.
     fn env(&self) -> impl Iterator<Item = (&'static str, OsString)> + use<> {
@@ -373,22 +373,22 @@ fn check_serve_flags(
     flags: &[String],
     election: Option<ElectionPolicy>,
     hidden_env: &[OsString],
-) -> Result<(LogWishes, ElectionPolicy), Failure> {
+) -> Result<(LogOptions, ElectionPolicy), Failure> {
     let command = WrittenSettings::augment_args(Command::new("bellwether up --").no_binary_name(true));
     let matches = command.try_get_matches_from(flags).map_err(|error| help::print(&error))?;
     let mut written = WrittenSettings::from_arg_matches(&matches).map_err(|error| help::print(&error))?;
-    for flag in EACH_ITS_OWN {
+    for flag in PER_NODE_SETTINGS {
         if written.source(flag) == Some(&Source::Flag) {
             return Err(Failure::usage(format!("--{flag} must differ between the nodes, so `up` sets it"))
                 .hint("write --port and --data-dir before the `--`: they are flags of `up`, too"));
         }
     }
     settings::complete_without(&mut written, hidden_env);
-    EACH_ITS_OWN.iter().for_each(|flag| written.forget(flag));
+    PER_NODE_SETTINGS.iter().for_each(|flag| written.forget(flag));
     let logs_writes = written.source("log-level").is_none();
     let election = election.filter(|_| written.source("election") != Some(&Source::Flag));
     let (given, _) = written.resolve().map_err(Failure::usage)?;
-    Ok((LogWishes { shows_time: given.log.log_time, logs_writes }, election.unwrap_or(given.election)))
+    Ok((LogOptions { shows_time: given.log.log_time, logs_writes }, election.unwrap_or(given.election)))
 }
 
 #[cfg(test)]
@@ -396,8 +396,8 @@ mod tests {
     use super::*;
     use crate::cli::{Exit, parse};
 
-    fn three() -> Shape {
-        Shape { nodes: 3, port: 4001, ..Shape::default() }
+    fn three() -> ClusterLayout {
+        ClusterLayout { nodes: 3, port: 4001, ..ClusterLayout::default() }
     }
 
     fn up(dir: &Path, args: &[&str]) -> Up {
@@ -406,8 +406,8 @@ mod tests {
     }
 
     #[test]
-    fn a_second_up_goes_on_with_the_first_ones_shape() {
-        let known = Shape { nodes: 5, port: 4101, added: 1, ..Shape::default() };
+    fn a_second_up_keeps_the_layout_of_the_first() {
+        let known = ClusterLayout { nodes: 5, port: 4101, added: 1, ..ClusterLayout::default() };
         assert_eq!(choose(Some(&known), None, None).expect("kept"), known);
         assert_eq!(choose(Some(&known), Some(5), None).expect("the same"), known);
         assert_eq!(choose(Some(&known), Some(3), None).expect_err("another").exit(), Exit::Usage);
@@ -416,11 +416,11 @@ mod tests {
     }
 
     #[test]
-    fn the_shape_survives_and_the_directory_is_locked() {
+    fn the_layout_is_persisted_and_the_directory_is_locked() {
         let dir = tempfile::tempdir().expect("a directory");
-        assert_eq!(read_shape(dir.path()).expect("none yet"), None);
-        write_shape(dir.path(), &three()).expect("written");
-        assert_eq!(read_shape(dir.path()).expect("there"), Some(three()));
+        assert_eq!(read_layout(dir.path()).expect("none yet"), None);
+        write_layout(dir.path(), &three()).expect("written");
+        assert_eq!(read_layout(dir.path()).expect("there"), Some(three()));
         let held = lock(dir.path()).expect("free");
         let refused = lock(dir.path()).expect_err("held");
         assert!(format!("{refused:?}").contains("another `bellwether up`"));
@@ -432,8 +432,8 @@ mod tests {
     fn nodes_are_each_others_peers() {
         let dir = tempfile::tempdir().expect("a directory");
         let up = up(dir.path(), &["--election", "lowest-id", "--", "--ack", "all"]);
-        let shape = Shape { port: 9001, ..three() };
-        let nodes = specs(&shape, dir.path(), Path::new("x"), &up);
+        let layout = ClusterLayout { port: 9001, ..three() };
+        let nodes = specs(&layout, dir.path(), Path::new("x"), &up);
         let env = |name: &str| {
             let found = nodes[1].env.iter().find(|(variable, _)| *variable == name);
             found.map(|(_, value)| value.to_string_lossy().into_owned()).expect(name)
@@ -454,11 +454,11 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_later_joins_and_who_has_left_is_gone() {
+    fn added_nodes_join_and_removed_nodes_are_omitted() {
         let dir = tempfile::tempdir().expect("a directory");
         let up = up(dir.path(), &[]);
-        let shape = Shape { added: 2, removed: vec![1, 4], ..three() };
-        let nodes = specs(&shape, dir.path(), Path::new("x"), &up);
+        let layout = ClusterLayout { added: 2, removed: vec![1, 4], ..three() };
+        let nodes = specs(&layout, dir.path(), Path::new("x"), &up);
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         assert_eq!(names, ["node-2", "node-3", "node-5"]);
         let joins = |node: &NodeSpec| {
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_tell_nodes_apart_are_refused() {
+    fn per_node_flags_are_refused() {
         for flag in ["--node-id=a", "--port=1", "--peers=http://a:1", "--data-dir=x"] {
             assert_eq!(check_serve_flags(&[flag.to_owned()], None, &[]).expect_err(flag).exit(), Exit::Usage);
         }

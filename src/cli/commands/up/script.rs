@@ -14,12 +14,12 @@ use crate::cli::child::{self, End, Job, Signals};
 use crate::cli::ui::output;
 
 /// A cluster starts within a second, but dozens may be starting on a small machine.
-const READY_WITHIN: Duration = Duration::from_secs(120);
-const READY_POLL: Duration = Duration::from_millis(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time between SIGTERM and SIGKILL for processes that the command leaves behind.
 const GRACE: Duration = Duration::from_secs(5);
-/// These describe the user's real cluster, and would make clients of this one fail.
-const OF_ANOTHER_CLUSTER: [&str; 6] = [
+/// These variables describe the user's real cluster, and would make clients of this one fail.
+const CLIENT_VARIABLES: [&str; 6] = [
     "BELLWETHER_CONTEXT",
     "BELLWETHER_USER",
     "BELLWETHER_PASSWORD_FILE",
@@ -46,7 +46,7 @@ impl Script {
         Self { endpoints, env, prints_json: plan.up.prints_json(), command: plan.up.run.clone() }
     }
 
-    /// Returns when the command has ended, and never without one.
+    /// Returns when the command has ended. Without a command, never returns.
     pub async fn run(self, client: Client, on_ready: impl FnOnce()) -> Result<(), Failure> {
         let mut signals = self.command.as_ref().map(|_| Signals::listen()).transpose()?;
         match &mut signals {
@@ -64,7 +64,7 @@ impl Script {
             return std::future::pending().await;
         };
         let command = ["/bin/sh".into(), "-c".into(), line];
-        let unset = OF_ANOTHER_CLUSTER.map(|name| (name, None));
+        let unset = CLIENT_VARIABLES.map(|name| (name, None));
         let env = unset.into_iter().chain(self.env.into_iter().map(|(name, value)| (name, Some(value))));
         let job = Job { ends_leftovers: true, ..Job::new(&command, env.collect()) };
         match child::run(job, &mut signals, std::future::pending(), GRACE, || GRACE).await? {
@@ -75,13 +75,13 @@ impl Script {
     }
 
     async fn until_ready(&self, client: &Client) -> Result<(), Failure> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         for url in &self.endpoints {
             while !matches!(client.readiness_of(url).await, Ok(Ok(_))) {
                 if Instant::now() > deadline {
-                    return Err(Failure::error(format!("{url} is not ready after {READY_WITHIN:?}")));
+                    return Err(Failure::error(format!("{url} is not ready after {READY_TIMEOUT:?}")));
                 }
-                sleep(READY_POLL).await;
+                sleep(READY_POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The loop that knows the state of every node and changes it.
 //!
-//! Events come from four sources: processes that end, orders from another terminal, a new leader, and
-//! signals. The loop handles one event at a time, so no lock is needed.
+//! Events come from four sources: processes that exit, requests from another terminal, a new leader, and signals. The
+//! loop handles one event at a time, so no lock is needed.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -15,20 +15,20 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::child::{self, Ended, Order};
-use super::event_log::{Hints, Terminal, what_to_try};
+use super::child::{self, NodeExit, NodeCommand};
+use super::event_log::{Hints, Terminal, example_commands};
 use super::plan::{NodeSpec, Plan};
 use super::script::Script;
-use super::watch::{self, Leads};
-use crate::cli::local::control::{self, Asked, DEFAULT_DIR};
+use super::watch::{self, LeaderInfo};
+use crate::cli::local::control::{self, ControlRequest, DEFAULT_DIR};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
 use bellwether_lab::Laboratory;
 
 /// How long a start or a restart waits for the node. Without a majority it will not be ready.
-const READY_WITHIN: Duration = Duration::from_secs(10);
-const READY_POLL: Duration = Duration::from_millis(50);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Takes the log when standard output is for a program. Its last lines explain a failure.
 const LOG_FILE: &str = "up.log";
 const LAST_LINES: usize = 20;
@@ -37,7 +37,7 @@ const LAST_LINES: usize = 20;
 struct Slot {
     spec: NodeSpec,
     /// `Some` while the process runs.
-    orders: Option<mpsc::UnboundedSender<Order>>,
+    commands: Option<mpsc::UnboundedSender<NodeCommand>>,
     paused: bool,
     /// The end of the process was requested, so it is no failure.
     expected: bool,
@@ -55,7 +55,7 @@ impl Slot {
     fn new(spec: NodeSpec) -> Self {
         Self {
             spec,
-            orders: None,
+            commands: None,
             paused: false,
             expected: false,
             removed: false,
@@ -66,7 +66,7 @@ impl Slot {
     }
 
     fn process(&self) -> NodeProcess {
-        let state = match (&self.orders, self.paused) {
+        let state = match (&self.commands, self.paused) {
             (None, _) => ProcessState::Ended,
             (Some(_), true) => ProcessState::Paused,
             (Some(_), false) => ProcessState::Running,
@@ -80,9 +80,9 @@ struct Supervisor {
     client: Client,
     terminal: Terminal,
     slots: Vec<Slot>,
-    ended: mpsc::UnboundedSender<Ended>,
+    ended: mpsc::UnboundedSender<NodeExit>,
     /// Says whether the examples have been printed.
-    introduced: bool,
+    has_printed_examples: bool,
     hints: Hints,
     lab: Option<Laboratory>,
 }
@@ -118,13 +118,13 @@ async fn supervise(plan: Plan, terminal: &Terminal) -> Result<(), Failure> {
     )?;
     announce(&plan, terminal);
     let (ended, mut ends) = mpsc::unbounded_channel();
-    let (asked, mut questions) = mpsc::unbounded_channel();
-    let (news, mut leaders) = mpsc::unbounded_channel();
+    let (request_sender, mut requests) = mpsc::unbounded_channel();
+    let (leader_changes, mut leaders) = mpsc::unbounded_channel();
     let (dir, up, script) = (plan.dir.clone(), plan.up.clone(), Script::of(&plan));
     let mut supervisor = Supervisor::new(plan, client.clone(), ended, terminal.clone());
     supervisor.start_all()?;
-    tokio::spawn(control::serve(listener, asked));
-    tokio::spawn(watch::run(client.clone(), news));
+    tokio::spawn(control::serve(listener, request_sender));
+    tokio::spawn(watch::run(client.clone(), leader_changes));
 
     let is_awaited = Cell::new(up.is_scripted());
     let mut script = Box::pin(script.run(client, || is_awaited.set(false)));
@@ -145,25 +145,25 @@ async fn supervise(plan: Plan, terminal: &Terminal) -> Result<(), Failure> {
                     break Err(Failure::error(what).hint("the last log lines above show the reason"));
                 }
             }
-            Some(question) = questions.recv() => supervisor.on_question(question).await,
+            Some(request) = requests.recv() => supervisor.on_request(request).await,
             Some(leads) = leaders.recv() => supervisor.on_leader(&leads),
         }
     };
     drop(script);
 
     if up.temporary {
-        supervisor.stop_all(Order::Kill, &mut ends, &mut stop).await;
+        supervisor.stop_all(NodeCommand::Kill, &mut ends, &mut stop).await;
         terminal.say("Stopped. The temporary data is deleted.");
     } else {
         terminal.say("Stopping all nodes (press Ctrl-C again to kill them)");
-        supervisor.stop_all(Order::Stop, &mut ends, &mut stop).await;
+        supervisor.stop_all(NodeCommand::Stop, &mut ends, &mut stop).await;
         terminal.say(&format!("Stopped. The data is in {}; the next `up` continues with it.", dir.display()));
     }
     outcome
 }
 
 /// The path relative to the current directory, if it is below it.
-fn from_here(path: &Path) -> String {
+fn relative_path(path: &Path) -> String {
     let here = std::env::current_dir().ok();
     here.and_then(|here| path.strip_prefix(here).ok()).unwrap_or(path).display().to_string()
 }
@@ -199,15 +199,15 @@ impl Stop {
 }
 
 impl Supervisor {
-    fn new(plan: Plan, client: Client, ended: mpsc::UnboundedSender<Ended>, terminal: Terminal) -> Self {
+    fn new(plan: Plan, client: Client, ended: mpsc::UnboundedSender<NodeExit>, terminal: Terminal) -> Self {
         let default = Path::new(DEFAULT_DIR).canonicalize().is_ok_and(|default| default == plan.dir);
         let data_dir = (!default).then(|| plan.dir.display().to_string());
-        let hints = Hints { data_dir, ca: plan.ca.as_deref().map(from_here) };
+        let hints = Hints { data_dir, ca: plan.ca.as_deref().map(relative_path) };
         let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
         let lab = plan
             .has_lab()
             .then(|| Laboratory::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
-        Self { plan, client, terminal, slots, ended, introduced: false, hints, lab }
+        Self { plan, client, terminal, slots, ended, has_printed_examples: false, hints, lab }
     }
 
     fn start_all(&mut self) -> Result<(), Failure> {
@@ -219,17 +219,17 @@ impl Supervisor {
         let lesson_flags = self.lab.as_ref().map(Laboratory::serve_flags).unwrap_or_default();
         let started =
             child::start(index, &slot.spec.with_flags(&lesson_flags), self.ended.clone(), &self.terminal);
-        let orders = started.map_err(|error| format!("cannot start {}: {error}", slot.spec.name))?;
-        slot.orders = Some(orders);
+        let commands = started.map_err(|error| format!("cannot start {}: {error}", slot.spec.name))?;
+        slot.commands = Some(commands);
         (slot.paused, slot.expected, slot.restart) = (false, false, false);
         Ok(())
     }
 
-    fn on_end(&mut self, end: Ended) {
+    fn on_end(&mut self, end: NodeExit) {
         let slot = &mut self.slots[end.index];
-        slot.orders = None;
+        slot.commands = None;
         let text = format!("{} {}", slot.spec.name, child::describe(&end.status));
-        self.terminal.say_of(end.at, &text);
+        self.terminal.say_at(end.at, &text);
         let (waiting, restart) = (std::mem::take(&mut slot.waiting), slot.restart);
         let wipes = std::mem::take(&mut slot.wipe);
         let wiped = if wipes { wipe(&slot.spec) } else { Ok("") };
@@ -240,7 +240,7 @@ impl Supervisor {
         self.send_replies(waiting, end.index, done, restart && !wipes);
     }
 
-    /// Answers at once, or when a started node is ready, so that the user's next command finds it serving.
+    /// Replies at once, or when a started node is ready, so that the user's next command finds it serving.
     fn send_replies(
         &self,
         waiting: Vec<oneshot::Sender<Reply>>,
@@ -255,7 +255,7 @@ impl Supervisor {
         };
         let (client, url) = (self.client.clone(), self.slots[index].spec.url.clone());
         tokio::spawn(async move {
-            let text = match unready(&client, &url).await {
+            let text = match wait_until_ready(&client, &url).await {
                 Some(why) => format!("{text}, but is {why}"),
                 None => text,
             };
@@ -266,10 +266,10 @@ impl Supervisor {
     /// Whether no node runs, and at least one ended by itself, so that there is nothing left to supervise. If
     /// all nodes were stopped from another terminal, they may be started again.
     fn is_lost(&self) -> bool {
-        self.slots.iter().all(|slot| slot.orders.is_none()) && self.slots.iter().any(|slot| !slot.expected)
+        self.slots.iter().all(|slot| slot.commands.is_none()) && self.slots.iter().any(|slot| !slot.expected)
     }
 
-    async fn on_question(&mut self, Asked { request, reply }: Asked) {
+    async fn on_request(&mut self, ControlRequest { request, reply }: ControlRequest) {
         match request.action {
             NodeAction::Add => {
                 let done = self.add();
@@ -301,7 +301,7 @@ impl Supervisor {
         }
         let slot = &mut self.slots[index];
         let name = slot.spec.name.clone();
-        let done = match (request.action, &slot.orders) {
+        let done = match (request.action, &slot.commands) {
             (NodeAction::Wipe, None) => wipe(&slot.spec)
                 .and_then(|_| self.start(index).map(|()| format!("{name} lost its data and was started"))),
             (NodeAction::Start | NodeAction::Restart, None) => {
@@ -311,19 +311,19 @@ impl Supervisor {
             (_, None) => Err(format!("{name} is not running; start it with `bellwether node start {name}`")),
             (NodeAction::Resume, Some(_)) if !slot.paused => Err(format!("{name} is not paused")),
             (NodeAction::Pause, Some(_)) if slot.paused => Err(format!("{name} is already paused")),
-            (NodeAction::Pause | NodeAction::Resume, Some(orders)) => {
-                let (order, word) = match request.action {
-                    NodeAction::Pause => (Order::Pause, "paused"),
-                    _ => (Order::Resume, "resumed"),
+            (NodeAction::Pause | NodeAction::Resume, Some(commands)) => {
+                let (command, word) = match request.action {
+                    NodeAction::Pause => (NodeCommand::Pause, "paused"),
+                    _ => (NodeCommand::Resume, "resumed"),
                 };
-                slot.paused = order == Order::Pause;
-                send(orders, order);
+                slot.paused = command == NodeCommand::Pause;
+                send(commands, command);
                 self.terminal.say(&format!("{name} {word}"));
                 Ok(format!("{name} {word}"))
             }
-            (action, Some(orders)) => {
+            (action, Some(commands)) => {
                 let is_sudden = matches!(action, NodeAction::Kill | NodeAction::Wipe);
-                send(orders, if is_sudden { Order::Kill } else { Order::Stop });
+                send(commands, if is_sudden { NodeCommand::Kill } else { NodeCommand::Stop });
                 slot.expected = true;
                 slot.restart = matches!(action, NodeAction::Restart | NodeAction::Wipe);
                 slot.wipe = action == NodeAction::Wipe;
@@ -340,7 +340,7 @@ impl Supervisor {
 
     fn majority_runs(&self) -> bool {
         let members = self.slots.iter().filter(|slot| !slot.removed);
-        members.clone().filter(|slot| slot.orders.is_some() && !slot.paused).count() > members.count() / 2
+        members.clone().filter(|slot| slot.commands.is_some() && !slot.paused).count() > members.count() / 2
     }
 
     /// All nodes that have not left the cluster.
@@ -367,29 +367,29 @@ impl Supervisor {
         self.plan.forget(&name).map_err(|failure| failure.to_string())?;
         let slot = &mut self.slots[index];
         (slot.removed, slot.expected) = (true, true);
-        if let Some(orders) = &slot.orders {
-            send(orders, Order::Stop);
+        if let Some(commands) = &slot.commands {
+            send(commands, NodeCommand::Stop);
         }
         Ok(format!("{name} is no longer a member; its data is still there").into())
     }
 
-    fn on_leader(&mut self, leads: &Leads) {
+    fn on_leader(&mut self, leads: &LeaderInfo) {
         let place = |slot: &Slot| (slot.spec.name.clone(), slot.spec.port);
         let Some(leader) = self.slots.iter().find(|slot| slot.spec.name == leads.name).map(place) else {
             return;
         };
-        if self.introduced {
+        if self.has_printed_examples {
             let (name, port) = leader;
             let text =
                 format!("{name} leads now (term {}): {}://localhost:{port}", leads.term, self.hints.scheme());
             return self.terminal.say(&text);
         }
-        self.introduced = true;
+        self.has_printed_examples = true;
         let follower =
-            self.slots.iter().find(|slot| slot.orders.is_some() && slot.spec.name != leads.name).map(place);
+            self.slots.iter().find(|slot| slot.commands.is_some() && slot.spec.name != leads.name).map(place);
         let follower = follower.as_ref().map(|(name, port)| (name.as_str(), *port));
         self.terminal.say(&format!("{} leads (term {}). In another terminal:", leader.0, leads.term));
-        self.terminal.plain(&what_to_try((&leader.0, leader.1), follower, &self.hints));
+        self.terminal.plain(&example_commands((&leader.0, leader.1), follower, &self.hints));
         let page = format!("{}://localhost:{}", self.hints.scheme(), leader.1);
         self.terminal.say(&match self.lab {
             Some(_) => format!("The lessons are at {page}/#lab"),
@@ -397,13 +397,13 @@ impl Supervisor {
         });
     }
 
-    /// Gives every node the order, and waits for its end. A further signal kills the remaining nodes.
-    async fn stop_all(&mut self, order: Order, ends: &mut mpsc::UnboundedReceiver<Ended>, stop: &mut Stop) {
-        self.order_all(order);
-        while self.slots.iter().any(|slot| slot.orders.is_some()) {
+    /// Sends every node the command, and waits for its exit. A further signal kills the remaining nodes.
+    async fn stop_all(&mut self, command: NodeCommand, ends: &mut mpsc::UnboundedReceiver<NodeExit>, stop: &mut Stop) {
+        self.send_to_all(command);
+        while self.slots.iter().any(|slot| slot.commands.is_some()) {
             tokio::select! {
                 biased;
-                () = stop.asked() => self.order_all(Order::Kill),
+                () = stop.asked() => self.send_to_all(NodeCommand::Kill),
                 Some(end) = ends.recv() => {
                     self.slots[end.index].restart = false;
                     self.on_end(end);
@@ -412,14 +412,14 @@ impl Supervisor {
         }
     }
 
-    fn order_all(&self, order: Order) {
-        self.slots.iter().filter_map(|slot| slot.orders.as_ref()).for_each(|orders| send(orders, order));
+    fn send_to_all(&self, command: NodeCommand) {
+        self.slots.iter().filter_map(|slot| slot.commands.as_ref()).for_each(|commands| send(commands, command));
     }
 }
 
 /// Waits until the node is ready. If this takes too long, returns the reason.
-async fn unready(client: &Client, url: &str) -> Option<String> {
-    let end = Instant::now() + READY_WITHIN;
+async fn wait_until_ready(client: &Client, url: &str) -> Option<String> {
+    let end = Instant::now() + READY_TIMEOUT;
     loop {
         let why = match client.readiness_of(url).await {
             Ok(Ok(_)) => return None,
@@ -429,7 +429,7 @@ async fn unready(client: &Client, url: &str) -> Option<String> {
         if Instant::now() > end {
             return Some(why);
         }
-        tokio::time::sleep(READY_POLL).await;
+        tokio::time::sleep(READY_POLL_INTERVAL).await;
     }
 }
 
@@ -443,7 +443,7 @@ fn wipe(spec: &NodeSpec) -> Result<&'static str, String> {
     }
 }
 
-/// Sends an order. A process that has just ended takes no orders, and its end will be reported.
-fn send(orders: &mpsc::UnboundedSender<Order>, order: Order) {
-    let _ = orders.send(order);
+/// Sends a command. A process that has just exited takes no commands, and its exit will be reported.
+fn send(commands: &mpsc::UnboundedSender<NodeCommand>, command: NodeCommand) {
+    let _ = commands.send(command);
 }

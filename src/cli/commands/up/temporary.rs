@@ -44,7 +44,7 @@ impl Temporary {
         self.dir.path()
     }
 
-    /// The variables of each node. By the first, the guard finds even a paused one.
+    /// The variables of each node. The first one lets the guard find even a paused node.
     pub fn env(&self) -> impl Iterator<Item = (&'static str, OsString)> {
         let marks = self.guard.iter().map(Guard::variable);
         let defaults = [("BELLWETHER_DEFAULT_LOG_SEGMENT_BYTES", SEGMENT_BYTES)];

@@ -1,7 +1,7 @@
 //! Translates between words as a shell shows them and the names that they stand for.
 //!
-//! Keys are other people's text, so a completion must never put something on the command line that the shell would
-//! run. The user types `get with\ s`; the key `with space` fits; and bash must insert `with\ space`.
+//! Keys are untrusted input, so a completion must never put something on the command line that the shell would run. The
+//! user types `get with\ s`; the key `with space` matches; and bash must insert `with\ space`.
 //!
 //! zsh and fish quote what they insert, so only the typed word needs unquoting. bash inserts any text as it is, and
 //! splits words at `:` and `=`, so its script passes the whole line, and this module does both.

@@ -1,4 +1,4 @@
-//! Users' text in the command lines that messages suggest.
+//! Quotes user input for the command lines that messages suggest.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Asks the cluster for pages of changes, through any outage.
+//! Fetches pages of changes from the cluster, and retries during an outage.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,29 +9,29 @@ use bellwether_node::ChangePage;
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
-use super::Failing;
+use super::FailureStreak;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 
-/// How long a node may be silent. It is short, so that a paused node costs little. It doubles while all nodes fail,
-/// so that a slow link or a huge revision gets through in the end.
-const FIRST_PATIENCE: Duration = Duration::from_millis(1500);
-const LONGEST_PATIENCE: Duration = Duration::from_mins(2);
+/// The idle timeout of a request. It is short, so that a paused node costs little. It doubles while all nodes fail, so
+/// that a slow link or a huge revision gets through in the end.
+const INITIAL_TIMEOUT: Duration = Duration::from_millis(1500);
+const MAX_TIMEOUT: Duration = Duration::from_mins(2);
 /// The pause after all nodes have failed.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Feed<'a> {
     client: &'a Client,
     /// For messages.
     dir: &'a Path,
-    /// The endpoint that has answered last. It keeps the next changes from compaction.
+    /// The endpoint that responded last. It protects the next changes from compaction.
     node: usize,
 }
 
-pub struct Fed {
+pub struct FetchedPage {
     pub cluster: String,
     pub page: ChangePage,
-    pub asked_at: Instant,
+    pub requested_at: Instant,
 }
 
 impl<'a> Feed<'a> {
@@ -39,16 +39,16 @@ impl<'a> Feed<'a> {
         Self { client, dir, node: 0 }
     }
 
-    /// The changes after `since`. If the cluster does not have them, the page stands at another revision.
-    pub async fn next(&mut self, since: Option<Revision>) -> Result<Fed, Failure> {
-        let (mut failing, mut patience, mut told) = (Failing::default(), FIRST_PATIENCE, false);
+    /// The changes after `since`. If the cluster does not have them, the page starts at another revision.
+    pub async fn next(&mut self, since: Option<Revision>) -> Result<FetchedPage, Failure> {
+        let (mut failures, mut idle_timeout, mut has_reported) = (FailureStreak::default(), INITIAL_TIMEOUT, false);
         loop {
-            let failure = match self.ask_each(since, patience).await {
-                Ok(fed) if told => {
+            let failure = match self.fetch_from_any(since, idle_timeout).await {
+                Ok(fetched) if has_reported => {
                     output::note(format_args!("{}: the cluster answers again", self.dir.display()));
-                    return Ok(fed);
+                    return Ok(fetched);
                 }
-                Ok(fed) => return Ok(fed),
+                Ok(fetched) => return Ok(fetched),
                 Err(Error::Invalid { message, hint }) if since.is_none() => {
                     let failure = Failure::from(Error::Invalid { message, hint });
                     return Err(failure
@@ -56,32 +56,32 @@ impl<'a> Feed<'a> {
                 }
                 Err(error) => {
                     if matches!(error, Error::Timeout { .. }) {
-                        patience = (2 * patience).min(LONGEST_PATIENCE);
+                        idle_timeout = (2 * idle_timeout).min(MAX_TIMEOUT);
                     }
-                    failing.bear(error.into())?
+                    failures.record(error.into())?
                 }
             };
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut has_reported, true) {
                 output::note(format_args!(
                     "{}: no changes arrive, and this command keeps asking: {failure}",
                     self.dir.display()
                 ));
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn ask_each(&mut self, since: Option<Revision>, patience: Duration) -> Result<Fed, Error> {
+    async fn fetch_from_any(&mut self, since: Option<Revision>, idle_timeout: Duration) -> Result<FetchedPage, Error> {
         self.client.check_endpoints().await?;
         let (endpoints, mut errors) = (self.client.endpoints(), Vec::new());
         for _ in endpoints {
-            match self.ask(&endpoints[self.node], since, patience).await {
-                Ok(fed) => return Ok(fed),
+            match self.fetch(&endpoints[self.node], since, idle_timeout).await {
+                Ok(fetched) => return Ok(fetched),
                 Err(error) => errors.push(error),
             }
             self.node = (self.node + 1) % endpoints.len();
         }
-        // An error that may pass comes first, because the node that gave it may yet answer.
+        // A transient error comes first, because the node that returned it may yet respond.
         let rank = |error: &Error| match error {
             Error::Timeout { .. } => 0,
             Error::Unreachable { .. } => 3,
@@ -91,18 +91,18 @@ impl<'a> Feed<'a> {
         Err(errors.into_iter().min_by_key(rank).expect("a client has an endpoint"))
     }
 
-    async fn ask(&self, endpoint: &str, since: Option<Revision>, patience: Duration) -> Result<Fed, Error> {
-        let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {patience:?}") };
+    async fn fetch(&self, endpoint: &str, since: Option<Revision>, idle_timeout: Duration) -> Result<FetchedPage, Error> {
+        let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {idle_timeout:?}") };
         let odd = |what: &str| Error::Server { status: 200, message: format!("{endpoint} has sent {what}") };
-        // The node gives up first, so that a missing leader is named as such.
-        let mut path = format!("/v1/snapshot/changes?timeout={}ms", (FIRST_PATIENCE * 2 / 3).as_millis());
+        // The node times out first, so that a missing leader is reported as such.
+        let mut path = format!("/v1/snapshot/changes?timeout={}ms", (INITIAL_TIMEOUT * 2 / 3).as_millis());
         path.extend(since.map(|since| format!("&since={since}")));
 
-        let asked_at = Instant::now();
+        let requested_at = Instant::now();
         let mut download =
-            timeout(patience, self.client.of([endpoint])?.download(&path)).await.map_err(silent)??;
+            timeout(idle_timeout, self.client.of([endpoint])?.download(&path)).await.map_err(silent)??;
         let mut body = Vec::new();
-        while let Some(part) = timeout(patience, download.next()).await.map_err(silent)?? {
+        while let Some(part) = timeout(idle_timeout, download.next()).await.map_err(silent)?? {
             body.extend_from_slice(&part);
         }
 
@@ -111,6 +111,6 @@ impl<'a> Feed<'a> {
         let cluster = download.cluster().filter(is_id).ok_or_else(|| odd("no id of its cluster"))?.to_owned();
         let page =
             ChangePage::decode(bytes::Bytes::from(body)).ok().filter(|page| page.last >= page.after.max(1));
-        Ok(Fed { cluster, page: page.ok_or_else(|| odd("no page of changes"))?, asked_at })
+        Ok(FetchedPage { cluster, page: page.ok_or_else(|| odd("no page of changes"))?, requested_at })
     }
 }

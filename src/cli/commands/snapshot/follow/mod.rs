@@ -16,12 +16,12 @@ use bellwether_node::{ChangePage, RevisionTime};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::feed::{Fed, Feed};
-use super::download::{self, Place};
-use super::schedule::{self, Failing};
-use super::{Save, note_if_open_in_etcd};
+use self::feed::{FetchedPage, Feed};
+use super::download::{self, Destination};
+use super::schedule::{self, FailureStreak};
+use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::backups::POSSIBLY_STALE;
-use crate::cli::backups::changes::{Appender, ChangesFile, Head};
+use crate::cli::backups::changes::{Appender, ChangesFile, RecordHeader};
 use crate::cli::backups::series::Series;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
@@ -29,22 +29,22 @@ use crate::cli::{Failure, cannot};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
 /// The pause after a page that had all changes.
-const POLL: Duration = Duration::from_millis(500);
-/// A file of changes is closed at this age or size, which is when a copy of only closed files gets them.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A change file is closed at this age or size. A copy of only the closed files gets its changes from then on.
 const FILE_AGE: Duration = Duration::from_mins(1);
 const FILE_BYTES: u64 = 64 << 20;
-/// The first and the longest pause after a full backup has failed.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+/// The initial and the maximum backoff after a full backup has failed.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_mins(5);
 
 /// The end of a series.
 #[derive(Clone, Copy)]
-struct End {
+struct SeriesEnd {
     /// The number of the last file.
     file: u64,
-    head: Head,
-    /// When the last page was asked for.
-    asked_at: Instant,
+    header: RecordHeader,
+    /// The time at which the last page was requested.
+    requested_at: Instant,
 }
 
 pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
@@ -58,23 +58,23 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
 
     endpoints::run(Call::Read, async {
         let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir)?);
-        let (mut is_first, mut failing) = (true, Failing::default());
+        let (mut is_first, mut failures) = (true, FailureStreak::default());
         loop {
             let (writer, first) = Writer::begin(dir, &mut feed, known.take()).await?;
             if std::mem::take(&mut is_first) {
-                note_if_open_in_etcd(access, &client).await;
+                note_if_auth_off_in_etcd(access, &client).await;
             }
             let (series, end) = (writer.series.clone(), writer.end.subscribe());
             tokio::select! {
                 biased;
                 broken = writer.follow(&mut feed, first) => broken?,
-                failure = save_fulls(options, &client, &series, end, &mut failing) => return Err(failure),
+                failure = save_fulls(options, &client, &series, end, &mut failures) => return Err(failure),
             }
         }
     })
 }
 
-/// Two processes would append to the same file.
+/// Locks the directory, because two processes would append to the same file.
 fn lock(dir: &Path) -> Result<File, Failure> {
     let path = dir.join(".lock");
     let file = File::options().append(true).create(true).open(&path).map_err(cannot("create", &path))?;
@@ -83,13 +83,13 @@ fn lock(dir: &Path) -> Result<File, Failure> {
             Err(Failure::error(format!("another `snapshot save --follow` writes to {}", dir.display()))
                 .hint("give each one a directory of its own"))
         }
-        // Some shares have no locks.
+        // Some network file systems have no locks.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
     }
 }
 
 /// The newest series and its end, if it can be continued.
-fn last_series(dir: &Path) -> Result<Option<(Series, End)>, Failure> {
+fn last_series(dir: &Path) -> Result<Option<(Series, SeriesEnd)>, Failure> {
     let Some(series) = Series::all_in(dir).map_err(cannot("read", dir))?.pop() else { return Ok(None) };
     if series.dir == dir {
         return Err(
@@ -100,8 +100,8 @@ fn last_series(dir: &Path) -> Result<Option<(Series, End)>, Failure> {
     for number in listing.changes.into_iter().rev() {
         let file = ChangesFile::of(&series, number);
         match file.recover() {
-            Ok(Some(head)) => {
-                return Ok(Some((series, End { file: number, head, asked_at: Instant::now() })));
+            Ok(Some(header)) => {
+                return Ok(Some((series, SeriesEnd { file: number, header, requested_at: Instant::now() })));
             }
             Ok(None) => {}
             Err(error) => {
@@ -117,7 +117,7 @@ fn last_series(dir: &Path) -> Result<Option<(Series, End)>, Failure> {
 }
 
 /// Returns the reason why a page does not continue a series.
-fn break_between(series: &Series, end: &Head, Fed { cluster, page, .. }: &Fed) -> Option<String> {
+fn break_between(series: &Series, end: &RecordHeader, FetchedPage { cluster, page, .. }: &FetchedPage) -> Option<String> {
     // A revision keeps its time, or gets an earlier one when the node thins its times out.
     let is_rewritten =
         RevisionTime::find(&page.times, page.after).is_some_and(|time| time > end.last_time_ms);
@@ -135,7 +135,7 @@ fn break_between(series: &Series, end: &Head, Fed { cluster, page, .. }: &Fed) -
 /// Appends pages to a series.
 struct Writer {
     series: Series,
-    end: watch::Sender<End>,
+    end: watch::Sender<SeriesEnd>,
     open: Option<(Appender, Instant)>,
     /// The users that were written last to the open file. Each file has them first, and then when they change.
     users: Option<Users>,
@@ -146,40 +146,40 @@ impl Writer {
     async fn begin(
         dir: &Path,
         feed: &mut Feed<'_>,
-        known: Option<(Series, End)>,
-    ) -> Result<(Self, Fed), Failure> {
+        known: Option<(Series, SeriesEnd)>,
+    ) -> Result<(Self, FetchedPage), Failure> {
         let writer = |series, end| Self { series, end: watch::Sender::new(end), open: None, users: None };
         if let Some((series, end)) = known {
-            let fed = feed.next(Some(end.head.last)).await?;
-            let Some(why) = break_between(&series, &end.head, &fed) else {
-                report(format!("{}: continuing after revision {}", series.dir.display(), end.head.last));
-                return Ok((writer(series, end), fed));
+            let fetched = feed.next(Some(end.header.last)).await?;
+            let Some(why) = break_between(&series, &end.header, &fetched) else {
+                report(format!("{}: continuing after revision {}", series.dir.display(), end.header.last));
+                return Ok((writer(series, end), fetched));
             };
             note_break(&series, &why);
         }
 
-        let fed = feed.next(None).await?;
-        let series = Series::create(dir, &fed.cluster).map_err(cannot("write to", dir))?;
-        report(format!("{}: following from revision {}", series.dir.display(), fed.page.after));
-        Ok((writer(series, End { file: 0, head: Head::default(), asked_at: fed.asked_at }), fed))
+        let fetched = feed.next(None).await?;
+        let series = Series::create(dir, &fetched.cluster).map_err(cannot("write to", dir))?;
+        report(format!("{}: following from revision {}", series.dir.display(), fetched.page.after));
+        Ok((writer(series, SeriesEnd { file: 0, header: RecordHeader::default(), requested_at: fetched.requested_at }), fetched))
     }
 
     /// Returns when the history no longer continues the series.
-    async fn follow(mut self, feed: &mut Feed<'_>, mut fed: Fed) -> Result<(), Failure> {
+    async fn follow(mut self, feed: &mut Feed<'_>, mut fetched: FetchedPage) -> Result<(), Failure> {
         loop {
-            let head = self.append(fed.page, fed.asked_at)?;
-            if head.complete_at_ms > 0 {
-                sleep(POLL).await;
+            let header = self.append(fetched.page, fetched.requested_at)?;
+            if header.complete_at_ms > 0 {
+                sleep(POLL_INTERVAL).await;
             }
-            fed = feed.next(Some(head.last)).await?;
-            if let Some(why) = break_between(&self.series, &head, &fed) {
+            fetched = feed.next(Some(header.last)).await?;
+            if let Some(why) = break_between(&self.series, &header, &fetched) {
                 note_break(&self.series, &why);
                 return self.close();
             }
         }
     }
 
-    fn append(&mut self, mut page: ChangePage, asked_at: Instant) -> Result<Head, Failure> {
+    fn append(&mut self, mut page: ChangePage, requested_at: Instant) -> Result<RecordHeader, Failure> {
         if self
             .open
             .as_ref()
@@ -196,10 +196,10 @@ impl Writer {
         };
 
         page.users = page.users.filter(|users| self.users.as_ref() != Some(users));
-        let head = open.append(&page).map_err(cannot("write to", &open.file.path()))?;
+        let header = open.append(&page).map_err(cannot("write to", &open.file.path()))?;
         self.users = page.users.or(self.users.take());
-        self.end.send_replace(End { file: open.file.number, head, asked_at });
-        Ok(head)
+        self.end.send_replace(SeriesEnd { file: open.file.number, header, requested_at });
+        Ok(header)
     }
 
     fn close(&mut self) -> Result<(), Failure> {
@@ -236,27 +236,27 @@ async fn save_fulls(
     options: &Save,
     client: &Client,
     series: &Series,
-    mut end: watch::Receiver<End>,
-    failing: &mut Failing,
+    mut end: watch::Receiver<SeriesEnd>,
+    failures: &mut FailureStreak,
 ) -> Failure {
     let interval = options.every.unwrap_or(DEFAULT_INTERVAL);
     let age = series.list().ok().and_then(|listing| listing.fulls.last()?.time.elapsed().ok());
     let mut pause = age.map_or(Duration::ZERO, |age| interval.saturating_sub(age));
-    let mut after_failure = FIRST_PAUSE;
+    let mut backoff = INITIAL_BACKOFF;
     loop {
         sleep(pause).await;
         let saved = save_full(options, client, series, &mut end).await;
-        pause = match saved.map_err(|failure| failing.bear(failure)) {
+        pause = match saved.map_err(|failure| failures.record(failure)) {
             Ok(()) => {
-                (*failing, after_failure) = (Failing::default(), FIRST_PAUSE);
+                (*failures, backoff) = (FailureStreak::default(), INITIAL_BACKOFF);
                 interval
             }
             Err(Ok(failure)) => {
                 output::note(format_args!("{}: the full backup failed: {failure}", series.dir.display()));
-                let next = (2 * after_failure).min(LONGEST_PAUSE);
-                std::mem::replace(&mut after_failure, next).min(interval)
+                let next = (2 * backoff).min(MAX_BACKOFF);
+                std::mem::replace(&mut backoff, next).min(interval)
             }
-            Err(Err(lasting)) => return lasting,
+            Err(Err(fatal)) => return fatal,
         };
     }
 }
@@ -265,25 +265,25 @@ async fn save_full(
     options: &Save,
     client: &Client,
     series: &Series,
-    end: &mut watch::Receiver<End>,
+    end: &mut watch::Receiver<SeriesEnd>,
 ) -> Result<(), Failure> {
     // A current backup has all that is saved by now, so no earlier file is needed to continue it.
     let before = *end.borrow();
-    let place = |download: &Download| {
+    let destination = |download: &Download| {
         let revision = download.revision().unwrap_or_default();
         if download.may_be_older() {
             return Err(Failure::error(POSSIBLY_STALE));
         }
-        if download.cluster() != Some(series.cluster()) || revision < before.head.last {
+        if download.cluster() != Some(series.cluster()) || revision < before.header.last {
             return Err(Failure::error("it is from another history than the changes"));
         }
-        Ok(Place { path: series.path_of_full(before.file, revision), label: series.label_of_full(revision) })
+        Ok(Destination { path: series.path_of_full(before.file, revision), label: series.label_of_full(revision) })
     };
-    let received = download::receive(client, options.max_rate, place).await?;
+    let received = download::receive(client, options.max_rate, destination).await?;
 
     // Only a page from after the backup proves that both are of the same history. Otherwise the series ends here.
     let (received_at, revision) = (Instant::now(), received.revision);
-    let confirms = |end: &End| end.asked_at >= received_at && end.head.last >= revision;
+    let confirms = |end: &SeriesEnd| end.requested_at >= received_at && end.header.last >= revision;
     end.wait_for(confirms).await.map_err(Failure::error)?;
     let saved = received.finish()?;
     let pruned = series.prune(&options.file, options.keep as usize);
