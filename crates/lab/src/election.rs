@@ -1,4 +1,4 @@
-//! Switches the election policy of a running laboratory, so that all lessons work on one cluster.
+//! Switches the election policy of a running lab, so that all lessons work on one cluster.
 //!
 //! A node reads its settings only when it starts. So the switch is a rolling restart with the lesson's flags,
 //! which is also how an operator would change the policy. The data stays, and a majority runs at all times.

@@ -73,12 +73,12 @@ impl Exchange {
                 format!("{node}{role} returned {key} = {}", json["value"])
             }
             ("GET", Some(key), 404) => format!("{node} has no key {key}"),
-            ("GET", Some(key), 503) => format!("{node} could not answer the read of {key}{}", why(&json)),
+            ("GET", Some(key), 503) => format!("{node} could not answer the read of {key}{}", error_suffix(&json)),
             ("PUT", Some(key), 200) => {
-                format!("{node} acknowledged {key} = {}{}", json["value"], when(query))
+                format!("{node} acknowledged {key} = {}{}", json["value"], ack_suffix(query))
             }
             ("DELETE", Some(key), 200) => format!("{node} deleted {key}"),
-            _ if self.is_refused() => format!("{node} refused the write{}, and changed nothing", why(&json)),
+            _ if self.is_refused() => format!("{node} refused the write{}, and changed nothing", error_suffix(&json)),
             _ if json["outcome"] == "unknown" => {
                 format!("{node} could not confirm the write in time, so its outcome is unknown")
             }
@@ -97,7 +97,7 @@ impl Exchange {
                 Some(0) => format!("the clock of {node} is correct"),
                 _ => format!("the clock of {node} has jumped ahead"),
             },
-            _ => format!("{node} responded to {method} {route} with status {status}{}", why(&json)),
+            _ => format!("{node} responded to {method} {route} with status {status}{}", error_suffix(&json)),
         }
     }
 }
@@ -111,7 +111,7 @@ impl fmt::Display for Exchange {
 }
 
 /// The moment at which a write with this query is acknowledged.
-fn when(query: &str) -> &'static str {
+fn ack_suffix(query: &str) -> &'static str {
     match query.split('&').find_map(|parameter| parameter.strip_prefix("ack=")) {
         Some("leader") => " without waiting for any other node",
         Some("quorum") => " once a majority had it on disk",
@@ -120,7 +120,7 @@ fn when(query: &str) -> &'static str {
     }
 }
 
-fn why(response: &Value) -> String {
+fn error_suffix(response: &Value) -> String {
     response["error"].as_str().map(|error| format!(" ({error})")).unwrap_or_default()
 }
 
@@ -131,7 +131,7 @@ pub(crate) struct Leadership {
     pub term: u64,
 }
 
-/// Says who leads, and whether that took an election. `before` is the last leader before the step, or `None` if
+/// Describes the leader, and whether an election took place. `before` is the last leader before the step, or `None` if
 /// the step changed nothing.
 pub(crate) fn leadership(before: Option<&Leadership>, now: Option<&Leadership>) -> String {
     let Some(Leadership { node, term }) = now else {
@@ -151,7 +151,7 @@ pub(crate) fn leadership(before: Option<&Leadership>, now: Option<&Leadership>) 
 mod tests {
     use super::*;
 
-    fn told(line: &str, status: u16, response: &str, waited_ms: u64) -> String {
+    fn explained(line: &str, status: u16, response: &str, waited_ms: u64) -> String {
         let (method, path) = line.split_once(' ').expect("a method and a path");
         let request =
             Request { node: "leader".into(), method: method.into(), path: path.into(), body: String::new() };
@@ -160,20 +160,20 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_told_by_its_meaning() {
+    fn a_response_is_explained_by_its_meaning() {
         let read = r#"{"value":"a\nb","nodeRole":"follower"}"#;
-        assert_eq!(told("GET /key/k", 200, read, 0), r#"node-2 (follower) returned k = "a\nb"."#);
-        assert_eq!(told("GET /key/k?timeout=1s", 404, "{}", 1200), "After 1.2 s, node-2 has no key k.");
+        assert_eq!(explained("GET /key/k", 200, read, 0), r#"node-2 (follower) returned k = "a\nb"."#);
+        assert_eq!(explained("GET /key/k?timeout=1s", 404, "{}", 1200), "After 1.2 s, node-2 has no key k.");
         assert_eq!(
-            told("PUT /key/k", 503, r#"{"error":"No quorum","outcome":"not_applied"}"#, 0),
+            explained("PUT /key/k", 503, r#"{"error":"No quorum","outcome":"not_applied"}"#, 0),
             "node-2 refused the write (No quorum), and changed nothing."
         );
-        assert!(told("PUT /key/k", 504, r#"{"outcome":"unknown"}"#, 0).ends_with("outcome is unknown."));
-        assert_eq!(told("GET /livez", 200, "ok", 0), "node-2 responded to GET /livez with status 200.");
+        assert!(explained("PUT /key/k", 504, r#"{"outcome":"unknown"}"#, 0).ends_with("outcome is unknown."));
+        assert_eq!(explained("GET /livez", 200, "ok", 0), "node-2 responded to GET /livez with status 200.");
     }
 
     #[test]
-    fn only_a_new_term_is_told_as_an_election() {
+    fn only_a_new_term_is_reported_as_an_election() {
         let leads = |term| Leadership { node: "node-1".into(), term };
         assert!(leadership(Some(&leads(1)), Some(&leads(1))).ends_with("there was no election."));
         assert_eq!(leadership(Some(&leads(1)), Some(&leads(2))), "node-1 won an election, and leads term 2.");

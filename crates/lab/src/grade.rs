@@ -51,7 +51,7 @@ impl Stage {
         self.entry().title
     }
 
-    /// From 1.
+    /// Counts from 1.
     pub fn number(self) -> usize {
         self.entry().number()
     }
@@ -61,7 +61,7 @@ impl Stage {
     }
 }
 
-/// What to grade, and how. The fields are those of [`Program`] and [`grader::Options`].
+/// The program to grade, and the grading options. The fields are those of [`Program`] and [`grader::Options`].
 pub struct Options {
     pub command: Vec<OsString>,
     pub stages: Vec<Stage>,
@@ -70,9 +70,9 @@ pub struct Options {
     pub seed: u64,
 }
 
-/// Is told what the grader does.
+/// Receives the grader's progress.
 pub trait Audience {
-    /// The stage now waits for this.
+    /// Called when the stage begins to wait for `what`.
     fn waits(&self, stage: Stage, what: &str);
     fn ended(&self, report: &StageReport);
 }

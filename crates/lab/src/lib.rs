@@ -1,8 +1,7 @@
-//! The laboratory: lessons on a cluster with real faults, and a checker that reports the consequences.
+//! The lab: lessons on a cluster with real faults, and a checker that reports the consequences.
 //!
-//! A lesson ([`lessons`]) says what to look at, what to break, and what must happen then. [`player`] plays its
-//! steps, and [`explain`] says what their results mean. Meanwhile, [`workload`] writes and reads, and judges the
-//! answers.
+//! A lesson ([`lessons`]) says what to look at, what to break, and what must happen then. [`player`] plays its steps,
+//! and [`explain`] says what their results mean. Meanwhile, [`workload`] writes and reads, and checks the responses.
 //!
 //! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::commands::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
@@ -11,7 +10,6 @@
 //! [`grader`] breaks a student's own node instead, from outside.
 
 mod campaign;
-mod cast;
 pub mod cluster;
 mod election;
 pub mod explain;
@@ -19,6 +17,7 @@ pub mod grade;
 pub mod grader;
 pub mod player;
 pub mod record;
+mod roles;
 mod two_leaders;
 pub mod workload;
 
@@ -33,7 +32,7 @@ use serde_json::json;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::cast::Cast;
+use self::roles::RoleResolver;
 use self::election::ElectionSwitch;
 use self::lessons::{Lesson, LessonStep};
 use self::player::{Explained, Player};
@@ -44,31 +43,31 @@ pub use bellwether_lessons as lessons;
 
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Laboratory {
-    player: Arc<Mutex<Playing>>,
-    cast: Cast,
+    player: Arc<Mutex<PlayerState>>,
+    roles: RoleResolver,
     election: Arc<ElectionSwitch>,
     other_cluster: watch::Receiver<Option<Comparison>>,
     workload: Workload,
-    _working: JoinSet<()>,
+    _workload_tasks: JoinSet<()>,
 }
 
 /// The number of steps whose results are remembered. A client repeats its request for up to a minute.
-const REMEMBERED: usize = 16;
+const MAX_CACHED_RESULTS: usize = 16;
 
-struct Playing {
+struct PlayerState {
     player: Player,
     /// The last steps as clients requested them, and their results, newest first.
     played: VecDeque<(String, Explained)>,
 }
 
 /// A request of the web page.
-enum Order {
+enum Command {
     Step(LessonStep),
     /// Switches to the election policy of a lesson, or back to the cluster's own.
     Election(Option<Lesson>),
 }
 
-impl Order {
+impl Command {
     fn parse(what: &str) -> Option<Self> {
         let mut parts = what.split('/');
         match (parts.next()?, parts.next()?) {
@@ -93,9 +92,9 @@ impl Laboratory {
         let (workload, working) = Workload::start(client.clone());
         let election = Arc::new(ElectionSwitch::new(socket.to_owned(), client.clone(), election));
         let player = Player::new(socket.to_owned(), client, workload.clone());
-        let (cast, other_cluster) = (player.cast(), player.comparison());
-        let player = Arc::new(Mutex::new(Playing { player, played: VecDeque::new() }));
-        Self { player, cast, election, other_cluster, workload, _working: working }
+        let (roles, other_cluster) = (player.roles(), player.comparison());
+        let player = Arc::new(Mutex::new(PlayerState { player, played: VecDeque::new() }));
+        Self { player, roles, election, other_cluster, workload, _workload_tasks: working }
     }
 
     /// The flags of `bellwether serve` that the current lesson needs, each followed by its value.
@@ -107,7 +106,7 @@ impl Laboratory {
     /// attempt 17. `election/7-bully/18` switches to the election policy of that lesson, and `election/own/19`
     /// switches back. Steps run one at a time, and each attempt runs once.
     pub fn play(&self, what: &str, reply: oneshot::Sender<Reply>) {
-        let Some(order) = Order::parse(what) else {
+        let Some(order) = Command::parse(what) else {
             return drop(reply.send(Err(format!("unknown step {what}"))));
         };
         let (player, election, what) = (self.player.clone(), self.election.clone(), what.to_owned());
@@ -119,11 +118,11 @@ impl Laboratory {
                 Some(played) => played,
                 None => {
                     let played = match order {
-                        Order::Step(step) => playing.player.play_and_explain(&step).await,
-                        Order::Election(lesson) => election.switch(lesson.as_ref()).await,
+                        Command::Step(step) => playing.player.play_and_explain(&step).await,
+                        Command::Election(lesson) => election.switch(lesson.as_ref()).await,
                     };
                     playing.played.push_front((what, played.clone()));
-                    playing.played.truncate(REMEMBERED);
+                    playing.played.truncate(MAX_CACHED_RESULTS);
                     played
                 }
             };
@@ -140,18 +139,18 @@ impl Laboratory {
 
     /// Says what a step such as `2-leader-fails/2` would do now, with the names of the nodes.
     pub fn label(&self, what: &str, reply: oneshot::Sender<Reply>) {
-        let Some(Order::Step(step)) = Order::parse(what) else {
+        let Some(Command::Step(step)) = Command::parse(what) else {
             return drop(reply.send(Err(format!("unknown step {what}"))));
         };
-        let cast = self.cast.clone();
+        let roles = self.roles.clone();
         tokio::spawn(async move {
             // The client may have disconnected.
-            let _ = reply.send(Ok(cast.label(&step).await.into()));
+            let _ = reply.send(Ok(roles.label(&step).await.into()));
         });
     }
 
-    /// The findings of the checker, when the writes that it judges are acknowledged, and the second cluster of
-    /// the experiment with two leaders.
+    /// The findings of the checker, the acknowledgement level of the workload's writes, and the second cluster of the
+    /// experiment with two leaders.
     pub fn findings(&self) -> Done {
         let mut findings = serde_json::to_value(self.workload.findings()).unwrap_or_default();
         findings["ack"] = self.workload.ack().into();

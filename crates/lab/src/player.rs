@@ -1,5 +1,5 @@
-//! Plays the steps of a lesson in a running laboratory: causes the step's faults, sends its requests, and
-//! waits for the expected results.
+//! Plays the steps of a lesson in a running lab: causes the step's faults, sends its requests, and waits for the
+//! expected results.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use http::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::cast::Cast;
+use crate::roles::RoleResolver;
 use crate::explain::{self, Event, Exchange, Leadership};
 use crate::lessons::{Act, Expect, LessonStep, OtherCluster, Request};
 use crate::two_leaders::{Comparison, TwoLeaders};
@@ -18,8 +18,8 @@ use crate::workload::Workload;
 
 /// The time to wait for an expected result. It is longer than an election on a busy machine, and longer than two
 /// rounds of the workload.
-const PATIENCE: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(50);
+const EXPECT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of a lesson.
 pub struct Player {
@@ -28,7 +28,7 @@ pub struct Player {
     /// Connects to all nodes.
     client: Client,
     workload: Workload,
-    cast: Cast,
+    roles: RoleResolver,
     /// The second cluster, which runs only while a lesson needs it.
     two_leaders: Option<TwoLeaders>,
     comparison: watch::Sender<Option<Comparison>>,
@@ -53,12 +53,12 @@ pub(crate) async fn ask_up(socket: &Path, action: NodeAction, node: String) -> R
     reply.map_err(|error| format!("`bellwether up` does not answer: {error}"))?
 }
 
-/// Repeats a look until it finds something. Returns `None` if that takes too long.
-async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -> Option<T> {
-    let until = Instant::now() + PATIENCE;
+/// Polls `probe` until it returns a value. Returns `None` after [`EXPECT_TIMEOUT`].
+async fn poll_until_found<T, F: Future<Output = Option<T>>>(probe: impl Fn() -> F) -> Option<T> {
+    let until = Instant::now() + EXPECT_TIMEOUT;
     loop {
-        match look().await {
-            None if Instant::now() < until => sleep(LOOK).await,
+        match probe().await {
+            None if Instant::now() < until => sleep(POLL_INTERVAL).await,
             found => return found,
         }
     }
@@ -67,7 +67,7 @@ async fn found_in_time<T, F: Future<Output = Option<T>>>(look: impl Fn() -> F) -
 impl Player {
     pub fn new(socket: PathBuf, client: Client, workload: Workload) -> Self {
         Self {
-            cast: Cast::new(&socket, client.clone()),
+            roles: RoleResolver::new(&socket, client.clone()),
             socket,
             client,
             workload,
@@ -84,8 +84,8 @@ impl Player {
     }
 
     /// The roles of the nodes, which can be read while a step runs.
-    pub(crate) fn cast(&self) -> Cast {
-        self.cast.clone()
+    pub(crate) fn roles(&self) -> RoleResolver {
+        self.roles.clone()
     }
 
     /// Like [`Player::play_and_explain`], with one line of text for each event and each request.
@@ -95,8 +95,8 @@ impl Player {
 
     pub async fn play_and_explain(&mut self, step: &LessonStep) -> Explained {
         // The leader may have changed since the last step, and such an election is not a result of this one.
-        let tells_leader = step.expect.iter().any(|expect| matches!(expect, Expect::Leader(_)));
-        let before = match tells_leader && !step.acts.is_empty() {
+        let reports_leader = step.expect.iter().any(|expect| matches!(expect, Expect::Leader(_)));
+        let before = match reports_leader && !step.acts.is_empty() {
             true => self.leadership().await.or_else(|| self.last_leadership.clone()),
             false => None,
         };
@@ -117,7 +117,7 @@ impl Player {
                 }
                 Expect::Verdict(wanted) => events.push(self.verdict(wanted)?.into()),
                 Expect::Status(_) | Expect::Reply(_) if is_retried => {
-                    self.retell(&mut events, began.elapsed())
+                    self.replace_last_response(&mut events, began.elapsed())
                 }
                 Expect::Status(_) | Expect::Reply(_) => {}
             }
@@ -127,7 +127,7 @@ impl Player {
 
     /// Replaces the first response to a retried request with the last one. Earlier responses only show that the
     /// lesson was faster than the cluster.
-    fn retell(&self, events: &mut Vec<Event>, waited: Duration) {
+    fn replace_last_response(&self, events: &mut Vec<Event>, waited: Duration) {
         let Some(event) = self.last_exchange.as_ref().map(|exchange| exchange.event(waited)) else { return };
         match events.iter_mut().rfind(|event| event.exchange.is_some()) {
             Some(first) => *first = event,
@@ -157,13 +157,13 @@ impl Player {
     /// Asks `up` to change a node's process.
     async fn control(&self, action: NodeAction, node: &str) -> Result<String, String> {
         let begins = matches!(action, NodeAction::Start | NodeAction::Resume);
-        if begins && self.cast.processes().await?.iter().all(|node| node.state == ProcessState::Running) {
+        if begins && self.roles.processes().await?.iter().all(|node| node.state == ProcessState::Running) {
             // The user was faster, with the buttons of the nodes.
             return Ok("All nodes are already running.".to_owned());
         }
         let node = self.find(node).await?;
         if !begins {
-            self.cast.note_leader().await;
+            self.roles.note_leader().await;
         }
         ask_up(&self.socket, action, node.clone()).await?;
         let what = match action {
@@ -179,33 +179,33 @@ impl Player {
 
     /// The current leader, which is also remembered for the time when no node leads.
     async fn leadership(&mut self) -> Option<Leadership> {
-        let NodeStatus { node_id: node, term, .. } = self.cast.leader().await?;
+        let NodeStatus { node_id: node, term, .. } = self.roles.leader().await?;
         Some(self.last_leadership.insert(Leadership { node, term }).clone())
     }
 
     /// Returns the name of a node to which a lesson refers, such as a follower or the old leader.
     async fn find(&self, node: &str) -> Result<String, String> {
         if node != "leader" {
-            return self.cast.find(node).await;
+            return self.roles.find(node).await;
         }
         // After a fault, it takes a moment until there is one.
-        let leader = found_in_time(|| self.cast.leader()).await;
+        let leader = poll_until_found(|| self.roles.leader()).await;
         leader.map(|leader| leader.node_id).ok_or_else(|| "there is no leader".to_owned())
     }
 
     /// Returns the URL of a node. Waits for a node that has just started.
     async fn url_of(&self, node: &str) -> Result<String, String> {
         let name = &self.find(node).await?;
-        let look =
-            || async move { self.cast.nodes().await.into_iter().find(|(_, status)| status.node_id == *name) };
-        let found = found_in_time(look).await;
+        let probe =
+            || async move { self.roles.nodes().await.into_iter().find(|(_, status)| status.node_id == *name) };
+        let found = poll_until_found(probe).await;
         found.map(|(url, _)| url).ok_or_else(|| format!("{name} does not answer"))
     }
 
     async fn isolate(&self, node: &str) -> Result<String, String> {
         let (name, url) = (self.find(node).await?, self.url_of(node).await?);
-        self.cast.note_leader().await;
-        let others = self.cast.nodes().await.into_iter().map(|(_, status)| status.node_id);
+        self.roles.note_leader().await;
+        let others = self.roles.nodes().await.into_iter().map(|(_, status)| status.node_id);
         for other in others.filter(|other| *other != name) {
             self.put(&url, &other, r#"{"send":{"cut":true},"receive":{"cut":true}}"#).await?;
         }
@@ -217,11 +217,11 @@ impl Player {
         for role in roles {
             candidates.push(self.find(role).await?);
         }
-        crate::campaign::campaign(&self.client, &self.cast, &candidates).await
+        crate::campaign::campaign(&self.client, &self.roles, &candidates).await
     }
 
     async fn delay(&self, delay_ms: u64) -> Result<String, String> {
-        let nodes = self.cast.nodes().await;
+        let nodes = self.roles.nodes().await;
         for (url, from) in &nodes {
             for (_, to) in nodes.iter().filter(|(_, to)| to.node_id != from.node_id) {
                 self.put(url, &to.node_id, &format!(r#"{{"send":{{"delayMs":{delay_ms}}}}}"#)).await?;
@@ -239,7 +239,7 @@ impl Player {
     }
 
     async fn heal(&self) -> Result<String, String> {
-        for (url, _) in self.cast.nodes().await {
+        for (url, _) in self.roles.nodes().await {
             let reply = self.client.exchange(&url, Method::DELETE, "/v1/lab/network", String::new()).await;
             reply.map_err(|error| error.to_string())?;
         }
@@ -248,20 +248,20 @@ impl Player {
 
     /// Sends a request. The leader may have changed a moment ago, so a write that it refuses is repeated.
     async fn request_until_applied(&mut self, request: &Request) -> Result<Event, String> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + EXPECT_TIMEOUT;
         loop {
             let exchange = self.request(request).await?;
             if request.node != "leader" || !exchange.is_refused() || Instant::now() >= until {
                 return Ok(exchange.event(Duration::ZERO));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn request(&mut self, request: &Request) -> Result<&Exchange, String> {
         let Request { node, method, path, body } = request;
         if request.is_fault() {
-            self.cast.note_leader().await;
+            self.roles.note_leader().await;
         }
         let (name, url) = match &self.two_leaders {
             Some(other) if node == "other cluster" => ("the second cluster".to_owned(), other.url()),
@@ -278,7 +278,7 @@ impl Player {
         let done = match (change, &self.two_leaders) {
             (OtherCluster::Start, _) => {
                 self.end_other_cluster().await;
-                let other = TwoLeaders::start(self.client.clone(), PATIENCE, self.comparison.clone()).await?;
+                let other = TwoLeaders::start(self.client.clone(), EXPECT_TIMEOUT, self.comparison.clone()).await?;
                 let url = self.two_leaders.insert(other).url();
                 return Ok(changed(format!(
                     "The second cluster is running at {url}, with a leader of its own."
@@ -325,17 +325,17 @@ impl Player {
 
     /// Waits for an expected result. Returns whether the last request had to be retried for it.
     async fn wait_for(&mut self, expect: &Expect) -> Result<bool, String> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + EXPECT_TIMEOUT;
         let mut is_retried = false;
         loop {
-            let Err(why) = self.look_for(expect).await else { return Ok(is_retried) };
+            let Err(why) = self.check_expectation(expect).await else { return Ok(is_retried) };
             if Instant::now() >= until {
                 return Err(format!(
                     "the step did not have the expected result within {} s: {why}",
-                    PATIENCE.as_secs()
+                    EXPECT_TIMEOUT.as_secs()
                 ));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             if matches!(expect, Expect::Status(_) | Expect::Reply(_)) {
                 // Reads are retried, because their response changes with the cluster. So are writes that a node
                 // refused, for example because the leader has just changed.
@@ -349,7 +349,7 @@ impl Player {
     }
 
     /// Returns the reason why the expected result is not there yet.
-    async fn look_for(&mut self, expect: &Expect) -> Result<(), String> {
+    async fn check_expectation(&mut self, expect: &Expect) -> Result<(), String> {
         let last = self.last_exchange.as_ref();
         let (status, text) = last.map_or((0, ""), |last| (last.status, last.response.as_str()));
         match expect {
@@ -358,15 +358,15 @@ impl Player {
             Expect::Reply(part) if text.contains(part) => Ok(()),
             Expect::Reply(part) => Err(format!("the reply does not contain {part}: {text}")),
             Expect::Verdict(wanted) => self.verdict(wanted).map(drop),
-            Expect::Leader(wanted) => self.look_for_leader(wanted).await,
+            Expect::Leader(wanted) => self.check_leader(wanted).await,
         }
     }
 
-    async fn look_for_leader(&mut self, wanted: &str) -> Result<(), String> {
+    async fn check_leader(&mut self, wanted: &str) -> Result<(), String> {
         let name = self.leadership().await.map(|leader| leader.node);
         let is_there = match wanted {
             "nobody" => name.is_none(),
-            "another" => name.is_some() && name != self.cast.old_leader(),
+            "another" => name.is_some() && name != self.roles.old_leader(),
             "leader" => name.is_some(),
             node => name == Some(self.find(node).await?),
         };

@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// The pause before the next attempt to reach a node.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Long enough to reach a node that has just started, and to get its events, which it sends ten times a second.
-const CATCH_UP: Duration = Duration::from_millis(400);
+const CATCH_UP_DELAY: Duration = Duration::from_millis(400);
 
 pub struct Recording {
     lines: Arc<Lines>,
@@ -52,7 +52,7 @@ impl Recording {
     /// Waits for the events that have happened so far. A step takes milliseconds, so otherwise the next text would
     /// come before them, and a node that the next step kills would take its own with it.
     pub async fn catch_up(&self) {
-        sleep(CATCH_UP).await;
+        sleep(CATCH_UP_DELAY).await;
     }
 
     /// All that has been recorded, as one JSON object per line.
@@ -66,7 +66,7 @@ async fn listen(client: Client, url: String, lines: Arc<Lines>) {
         // The stream ends when the node ends, and starts again when the node runs again.
         let _ = record(&client, &url, &lines).await;
         lines.add(json!({"url": url, "event": "gone"}));
-        sleep(AGAIN).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 

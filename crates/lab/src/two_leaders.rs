@@ -23,7 +23,7 @@ use crate::cluster::Cluster;
 
 /// The prefix of the keys that both clusters share.
 const PREFIX: &str = "shared/";
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct TwoLeaders {
     other: Cluster,
@@ -35,7 +35,7 @@ pub struct TwoLeaders {
 /// Both clusters, as the web page draws them.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Comparison {
-    /// Whether the other cluster answers.
+    /// Whether the other cluster responds.
     reachable: bool,
     /// Whether the clusters exchange their writes.
     connected: bool,
@@ -46,11 +46,11 @@ pub(crate) struct Comparison {
 }
 
 impl TwoLeaders {
-    /// Returns when the other cluster accepts writes, or fails after `patience`. `shown` gets the state of
+    /// Returns when the other cluster accepts writes, or fails after `start_timeout`. `shown` gets the state of
     /// both clusters until the experiment ends.
     pub async fn start(
         here: Client,
-        patience: Duration,
+        start_timeout: Duration,
         shown: watch::Sender<Option<Comparison>>,
     ) -> Result<Self, String> {
         let other = Cluster::start(1, None, &[]).map_err(|error| error.to_string())?;
@@ -58,10 +58,10 @@ impl TwoLeaders {
         let is_ready = async {
             while !there.status().await.iter().any(|(_, status)| status.as_ref().is_ok_and(NodeStatus::leads))
             {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(patience, is_ready).await.map_err(|_| "the other cluster does not start".to_owned())?;
+        timeout(start_timeout, is_ready).await.map_err(|_| "the other cluster does not start".to_owned())?;
         let is_connected = Arc::new(AtomicBool::new(true));
         let mut exchanging = JoinSet::new();
         exchanging.spawn(exchange([here, there], is_connected.clone(), shown.clone()));
@@ -86,9 +86,9 @@ impl TwoLeaders {
 
 /// A value as one side stores it.
 #[derive(Clone, Debug, PartialEq)]
-struct Written {
+struct Version {
     value: Value,
-    /// The time of the write, counted in looks since the start.
+    /// The time of the write, counted in polls since the start.
     at: u64,
     /// The revision in the store of this side.
     revision: u64,
@@ -99,37 +99,37 @@ async fn exchange(
     is_connected: Arc<AtomicBool>,
     shown: watch::Sender<Option<Comparison>>,
 ) {
-    let mut known: [BTreeMap<String, Written>; 2] = Default::default();
+    let mut known: [BTreeMap<String, Version>; 2] = Default::default();
     for at in 0.. {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         // The lesson writes to the first cluster and then to the second. Reading in reverse order never shows
         // these writes in the wrong order.
-        let mut answers = [false; 2];
-        for ((side, known), answers) in zip(zip(&sides, &mut known), &mut answers).rev() {
-            // If a side does not answer, the next look asks it again.
+        let mut responded = [false; 2];
+        for ((side, known), responded) in zip(zip(&sides, &mut known), &mut responded).rev() {
+            // If a side does not respond, the next poll retries it.
             let Ok(entries) = read(side).await else { continue };
-            *answers = true;
+            *responded = true;
             for Entry { key, value, revision } in entries {
                 if known.get(&key).is_none_or(|written| written.revision != revision) {
-                    known.insert(key, Written { value, at, revision });
+                    known.insert(key, Version { value, at, revision });
                 }
             }
         }
 
         let connected = is_connected.load(Ordering::Relaxed);
         if connected {
-            settle(&sides, &mut known).await;
+            reconcile(&sides, &mut known).await;
         }
 
         let [here, there] = known
             .each_ref()
             .map(|side| side.iter().map(|(key, written)| (key.clone(), written.value.clone())).collect());
-        shown.send_replace(Some(Comparison { reachable: answers[1], connected, here, there }));
+        shown.send_replace(Some(Comparison { reachable: responded[1], connected, here, there }));
     }
 }
 
 /// Merges the values of both sides, and writes the result to both.
-async fn settle(sides: &[Client; 2], known: &mut [BTreeMap<String, Written>; 2]) {
+async fn reconcile(sides: &[Client; 2], known: &mut [BTreeMap<String, Version>; 2]) {
     let keys: BTreeSet<String> = known.iter().flat_map(BTreeMap::keys).cloned().collect();
     for key in keys {
         let written = known.iter().filter_map(|side| side.get(&key)).cloned();
@@ -138,26 +138,26 @@ async fn settle(sides: &[Client; 2], known: &mut [BTreeMap<String, Written>; 2])
             if known.get(&key).is_some_and(|written| written.value == merged.value) {
                 continue;
             }
-            // A value that was written since the last look is merged after the next look.
+            // A value that was written since the last poll is merged after the next one.
             let condition =
                 known.get(&key).map_or(Condition::IfAbsent, |old| Condition::IfMatch(old.revision));
             let value = bellwether_client::Value::Json(merged.value.to_string());
             let put = side.put(&key, value, &WriteOptions { condition, ..WriteOptions::default() }).await;
             if let Ok(revision) = put.map(|written| written.revision.unwrap_or_default()) {
-                known.insert(key.clone(), Written { revision, ..merged.clone() });
+                known.insert(key.clone(), Version { revision, ..merged.clone() });
             }
         }
     }
 }
 
-fn merge(here: Written, there: Written) -> Written {
+fn merge(here: Version, there: Version) -> Version {
     let at = here.at.max(there.at);
     if let (Some(mut counts), Some(others)) = (counter(&here.value), counter(&there.value)) {
         for (side, count) in others {
             let highest = counts.entry(side).or_default();
             *highest = count.max(*highest);
         }
-        return Written { value: counts.into_iter().collect(), at, ..here };
+        return Version { value: counts.into_iter().collect(), at, ..here };
     }
     if there.at >= here.at { there } else { here }
 }
@@ -192,7 +192,7 @@ mod tests {
     #[test]
     fn a_plain_value_is_the_last_writer_s_and_a_counter_keeps_both() {
         let merged = |here: Value, there: Value| {
-            let written = |value, at| Written { value, at, revision: 0 };
+            let written = |value, at| Version { value, at, revision: 0 };
             merge(written(here, 1), written(there, 2)).value
         };
         assert_eq!(merged(json!("Alice"), json!("Bob")), json!("Bob"));

@@ -1,5 +1,5 @@
-//! Clients that write and read all the time, and a checker that judges after each round whether the history
-//! is linearizable: every acknowledged write is present, and every read returns the newest value.
+//! Clients that write and read all the time, and a checker that verifies after each round whether the history is
+//! linearizable: every acknowledged write is present, and every read returns the newest value.
 //!
 //! Each round has its own keys, so a history starts with an empty store and stays short.
 
@@ -21,7 +21,7 @@ const CLIENTS: u32 = 4;
 const KEYS: u64 = 3;
 /// The length of a round: as long as users wait for news, and longer than an election.
 const ROUND: Duration = Duration::from_secs(3);
-/// The pause between two operations of one client. The workload exists to be judged, not to be fast.
+/// The pause between two operations of one client. The workload exists to be checked, not to be fast.
 const PAUSE: Duration = Duration::from_millis(40);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Findings {
-    /// The number of rounds that the checker has judged.
+    /// The number of rounds that the checker has verified.
     pub rounds: u64,
     pub operations: u64,
     pub acknowledged_writes: u64,
@@ -88,7 +88,7 @@ impl Operation {
     }
 }
 
-/// The workload of a laboratory. All clones share its state.
+/// The workload of a lab. All clones share its state.
 #[derive(Clone)]
 pub struct Workload(Arc<WorkloadState>);
 
@@ -97,7 +97,7 @@ struct WorkloadState {
     ack: Mutex<Option<Ack>>,
     /// The number of times that `ack` was set.
     settings: AtomicU64,
-    is_resting: AtomicBool,
+    is_paused: AtomicBool,
     /// Locked during a round.
     round: tokio::sync::Mutex<()>,
     findings: Mutex<Findings>,
@@ -110,7 +110,7 @@ impl Workload {
             client,
             ack: Mutex::default(),
             settings: AtomicU64::default(),
-            is_resting: AtomicBool::new(false),
+            is_paused: AtomicBool::new(false),
             round: tokio::sync::Mutex::default(),
             findings: Mutex::default(),
         }));
@@ -130,9 +130,9 @@ impl Workload {
         self.0.findings.lock().clone()
     }
 
-    /// When writes are acknowledged, in the words of a lesson's `workload-ack`.
+    /// The acknowledgement level, as spelled in a lesson's `workload-ack`.
     pub fn ack(&self) -> &'static str {
-        if self.0.is_resting() { "none" } else { self.0.ack.lock().unwrap_or(Ack::Quorum).as_str() }
+        if self.0.is_paused() { "none" } else { self.0.ack.lock().unwrap_or(Ack::Quorum).as_str() }
     }
 
     /// Sets when writes are acknowledged from now on, and forgets all earlier findings.
@@ -141,19 +141,19 @@ impl Workload {
         let mut findings = self.0.findings.lock();
         self.0.settings.fetch_add(1, Ordering::Relaxed);
         *findings = Findings::default();
-        self.0.is_resting.store(false, Ordering::Relaxed);
+        self.0.is_paused.store(false, Ordering::Relaxed);
     }
 
     /// Stops all writes until the next [`Workload::set_ack`].
     pub async fn rest(&self) {
-        self.0.is_resting.store(true, Ordering::Relaxed);
+        self.0.is_paused.store(true, Ordering::Relaxed);
         let _over = self.0.round.lock().await;
     }
 }
 
 impl WorkloadState {
     async fn round(self: &Arc<Self>, round: u64) {
-        while self.is_resting() {
+        while self.is_paused() {
             sleep(PAUSE).await;
         }
         let _round = self.round.lock().await;
@@ -193,14 +193,14 @@ impl WorkloadState {
         }
     }
 
-    fn is_resting(&self) -> bool {
-        self.is_resting.load(Ordering::Relaxed)
+    fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 
     async fn work(self: Arc<Self>, round: u64, client: u32, recorder: Arc<Recorder>, until: Instant) {
         let mut last_seen = 0;
         for turn in 0.. {
-            if Instant::now() >= until || self.is_resting() {
+            if Instant::now() >= until || self.is_paused() {
                 return;
             }
             // Each value is written only once.

@@ -3,10 +3,10 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::call::{Meaning, Request, Role};
+use super::call::{ParsedReply, Request, Role};
 use super::name;
 
-/// The largest whole number that JSON carries exactly. It leaves room to count on.
+/// The largest whole number that JSON carries exactly. It leaves room for increments without an overflow.
 const MAX_TERM: u64 = 1 << 53;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -89,7 +89,7 @@ impl Api {
         (self == Self::Consensus && *request == Request::Status).then(|| Route::get("/status"))
     }
 
-    pub(super) fn meaning(self, request: &Request, status: u16, body: &str) -> Meaning {
+    pub(super) fn parse_reply(self, request: &Request, status: u16, body: &str) -> ParsedReply {
         let json: Value = serde_json::from_str(body).unwrap_or_default();
         let field = |names: &[&str]| names.iter().find_map(|name| json.get(name));
         let text = |names: &[&str]| field(names).and_then(Value::as_str).map(str::to_owned);
@@ -98,7 +98,7 @@ impl Api {
         match (self, request, status) {
             (_, Request::Status, 200) => {
                 let leader_id = text(&["leaderId", "leader_id", "leader"]);
-                Meaning {
+                ParsedReply {
                     node_id: text(&["nodeId", "node_id", "id"]),
                     role: role(&["role", "state"]),
                     term: field(&["term"]).and_then(Value::as_f64).map(|term| (term as u64).min(MAX_TERM)),
@@ -109,17 +109,17 @@ impl Api {
             }
             (Self::Consensus, Request::Read(key), 200) => {
                 let data = field(&["stateMachine", "state_machine"]).and_then(Value::as_object);
-                Meaning { value: data.map(|data| data.get(key).cloned()), ..Meaning::default() }
+                ParsedReply { value: data.map(|data| data.get(key).cloned()), ..ParsedReply::default() }
             }
             (Self::Consensus, Request::ReadNewest { .. }, 200 | 404) => {
                 let value = field(&["value"]).filter(|value| !value.is_null()).cloned();
-                Meaning { role: Some(Role::Leader), value: Some(value), ..Meaning::default() }
+                ParsedReply { role: Some(Role::Leader), value: Some(value), ..ParsedReply::default() }
             }
             (Self::Store, Request::Read(_) | Request::ReadNewest { .. }, 200 | 404) => {
                 let value = if status == 404 { Some(None) } else { field(&["value"]).cloned().map(Some) };
-                Meaning { role: role(&["nodeRole", "node_role"]), value, ..Meaning::default() }
+                ParsedReply { role: role(&["nodeRole", "node_role"]), value, ..ParsedReply::default() }
             }
-            _ => Meaning::default(),
+            _ => ParsedReply::default(),
         }
     }
 }
@@ -132,17 +132,17 @@ mod tests {
     fn the_replies_of_the_raft_chapters_are_understood() {
         let debug =
             r#"{"nodeId":"node2","state":"follower","term":3,"leaderId":"node1","stateMachine":{"a":"1"}}"#;
-        let status = Api::Consensus.meaning(&Request::Status, 200, debug);
+        let status = Api::Consensus.parse_reply(&Request::Status, 200, debug);
         assert_eq!((status.role, status.term, status.leader), (Some(Role::Follower), Some(3), Some(0)));
 
-        let value = |request, body| Api::Consensus.meaning(&request, 200, body).value;
+        let value = |request, body| Api::Consensus.parse_reply(&request, 200, body).value;
         assert_eq!(value(Request::Read("a".to_owned()), debug), Some(Some(json!("1"))));
         assert_eq!(value(Request::Read("b".to_owned()), debug), Some(None));
         for missing in [r#"{"key":"b"}"#, r#"{"key":"b","value":null}"#] {
             assert_eq!(value(Request::ReadNewest { key: "b".to_owned(), query: "" }, missing), Some(None));
         }
 
-        let election = Api::Consensus.meaning(
+        let election = Api::Consensus.parse_reply(
             &Request::Status,
             200,
             r#"{"id":"node3","state":"leader","term":1,"leader":"node3"}"#,

@@ -13,9 +13,9 @@ const REPLY_CHARS: usize = 110;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Status,
-    /// From the node's own copy, which may be stale.
+    /// Reads the node's own copy, which may be stale.
     Read(String),
-    /// Of the newest value. The query asks for that, if the node offers several kinds of reads.
+    /// Reads the newest value. The query asks for that, if the node offers several kinds of reads.
     ReadNewest {
         key: String,
         query: &'static str,
@@ -68,14 +68,14 @@ impl Role {
     }
 }
 
-/// The meaning of a reply. Each field is `None` if the reply does not have it.
+/// The fields parsed from a reply. Each field is `None` if the reply does not have it.
 #[derive(Clone, Debug, Default)]
-pub struct Meaning {
+pub struct ParsedReply {
     pub node_id: Option<String>,
-    /// In a status, or beside a value.
+    /// The role in a status reply, or next to a value.
     pub role: Option<Role>,
     pub term: Option<u64>,
-    /// As the node writes it, and as one of the three nodes.
+    /// The leader's id as the node reports it. `leader` is its index among the three nodes.
     pub leader_id: Option<String>,
     pub leader: Option<usize>,
     /// The result of a read: `Some(None)` for a missing key.
@@ -93,7 +93,7 @@ pub struct Call {
     pub ended: Duration,
     /// The status and the body, or the reason why there is no reply.
     pub reply: Result<(u16, String), String>,
-    pub meaning: Meaning,
+    pub parsed: ParsedReply,
 }
 
 impl Call {
@@ -106,11 +106,11 @@ impl Call {
     }
 
     pub fn leads(&self) -> bool {
-        self.meaning.role == Some(Role::Leader)
+        self.parsed.role == Some(Role::Leader)
     }
 
     pub fn term(&self) -> Option<u64> {
-        self.meaning.term
+        self.parsed.term
     }
 
     /// For statuses: whether this node is in a later term than that one.
@@ -119,14 +119,14 @@ impl Call {
     }
 
     pub fn value(&self) -> Option<Option<&Value>> {
-        self.meaning.value.as_ref().map(Option::as_ref)
+        self.parsed.value.as_ref().map(Option::as_ref)
     }
 
     /// The value that the key has after this call, as far as the call shows. `None` for a missing key.
     pub fn resulting_value(&self) -> Option<Value> {
         match &self.request {
             Request::Put { body, .. } => serde_json::from_str(body).ok(),
-            _ => self.meaning.value.clone().flatten(),
+            _ => self.parsed.value.clone().flatten(),
         }
     }
 
@@ -135,8 +135,8 @@ impl Call {
         self.request.key().expect("a request for a key")
     }
 
-    /// The reply as it came.
-    pub fn answer(&self) -> String {
+    /// The status and the beginning of the body.
+    pub fn reply_text(&self) -> String {
         match &self.reply {
             Ok((status, body)) => {
                 let words: Vec<&str> = body.split_whitespace().collect();
@@ -148,18 +148,18 @@ impl Call {
 
     /// The part of the reply that matters.
     pub fn summary(&self) -> String {
-        match (&self.request, self.status(), &self.meaning) {
-            (Request::Status, _, Meaning { role: Some(role), term: Some(term), leader_id, .. }) => {
+        match (&self.request, self.status(), &self.parsed) {
+            (Request::Status, _, ParsedReply { role: Some(role), term: Some(term), leader_id, .. }) => {
                 format!("{} in term {term}, leader {}", role.word(), leader_id.as_deref().unwrap_or("none"))
             }
-            (_, _, Meaning { value: Some(Some(value)), .. }) => {
+            (_, _, ParsedReply { value: Some(Some(value)), .. }) => {
                 format!("value {}", excerpt(&value.to_string(), 60))
             }
-            (_, _, Meaning { value: Some(None), .. }) => "no such key".to_owned(),
+            (_, _, ParsedReply { value: Some(None), .. }) => "no such key".to_owned(),
             (Request::Put { .. } | Request::Delete(_), Some(status), _) if self.is_success() => {
                 format!("{status}, acknowledged")
             }
-            _ => self.answer(),
+            _ => self.reply_text(),
         }
     }
 }
@@ -167,8 +167,8 @@ impl Call {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A reply with all keys may not show the one that was asked for.
-        let is_cut = self.answer().ends_with('…') && self.value().is_some();
-        let answer = if is_cut { self.summary() } else { self.answer() };
+        let is_cut = self.reply_text().ends_with('…') && self.value().is_some();
+        let answer = if is_cut { self.summary() } else { self.reply_text() };
         write!(f, "{:>6.2} s  {} at {} -> {answer}", self.began.as_secs_f64(), self.line, name(self.node))
     }
 }

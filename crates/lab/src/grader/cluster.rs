@@ -1,4 +1,4 @@
-//! The processes of the student's nodes: how the grader starts, kills and freezes them. `requests` asks them.
+//! The processes of the student's nodes: how the grader starts, kills and freezes them. `requests` is their client.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
@@ -120,7 +120,7 @@ impl<'a> Cluster<'a> {
         lines.iter().map(|line| excerpt(&line.replace(&mirror, "."), LINE_CHARS)).collect()
     }
 
-    /// Whether the grader has started it, and not killed it since.
+    /// Whether the grader has started the node, and not killed it since.
     pub fn runs(&self, node: usize) -> bool {
         self.nodes[node].process.borrow().is_some()
     }
@@ -129,7 +129,7 @@ impl<'a> Cluster<'a> {
         self.nodes[node].is_frozen.get()
     }
 
-    /// Present if it has ended by itself.
+    /// Present if the node has exited by itself.
     pub fn exit_status(&self, node: usize) -> Option<ExitStatus> {
         self.nodes[node].process.borrow().as_ref()?.ended()
     }
@@ -163,9 +163,9 @@ impl<'a> Cluster<'a> {
         assert!(!self.runs(node), "a node is started once");
         self.timeline.note_fault(format!("{} starts", name(node)));
 
-        // The relays of its last run hold their ports until their tasks have ended.
+        // The relays of the node's previous process hold their ports until their tasks have ended.
         drop(futures::future::join_all(this.relays.take()).await);
-        // The node may speak as soon as it listens, and must then be reachable for the answer.
+        // The node may send messages as soon as it listens, and must then be reachable for the response.
         for link in self.network.links().iter().filter(|link| link.to == node) {
             let relay = link.open().await.map_err(|error| self.give_up(error))?;
             this.relays.borrow_mut().push(relay);
@@ -291,7 +291,7 @@ impl<'a> Cluster<'a> {
     pub fn thaw(&self, node: usize) {
         let status = self.timeline.last_status(node).filter(|_| self.is_frozen(node));
         self.signal(node, Signal::CONT);
-        if let Some((role, term)) = status.and_then(|status| status.meaning.role.zip(status.term())) {
+        if let Some((role, term)) = status.and_then(|status| status.parsed.role.zip(status.term())) {
             self.timeline.note_phase(node, Phase::Running { role, term });
         }
     }

@@ -1,9 +1,9 @@
 //! Grades a student's own node from outside: any command that speaks the HTTP API of one of the course's chapters.
 //!
 //! Three copies of the command run as a `cluster`, with a relay on each link of their `network`, which can cut, delay
-//! or hold what passes. The `stages` use only the status and the keys (`api`), so the nodes may send each other whatever
-//! they like. Everything that happens goes into a `timeline`. A stage that fails returns a [`Finding`] with the
-//! requests that prove it, and `page` draws the timeline around them.
+//! or hold what passes. The `stages` use only the status and the keys (`api`), so the nodes may send each other
+//! whatever they like. Everything that happens goes into a `timeline`. A stage that fails returns a [`Finding`] with
+//! the requests that prove it, and `page` draws the timeline around them.
 //!
 //! Two rules keep a correct node from failing. A stage waits for a result much longer than a correct node needs, so
 //! only a faulty node is slow to grade. And it fails a node only for what clients can see, such as a lost write. The
@@ -51,7 +51,7 @@ pub struct Program {
     pub timeout: Duration,
 }
 
-/// What to grade, and how.
+/// The program to grade, and the grading options.
 pub struct Options {
     pub program: Program,
     pub stages: Vec<&'static Stage>,
@@ -62,9 +62,9 @@ pub struct Options {
     pub seed: u64,
 }
 
-/// Is told what the grader does.
+/// Receives the grader's progress.
 pub trait Audience {
-    /// The stage now waits for this.
+    /// Called when the stage begins to wait for `what`.
     fn waits(&self, stage: &Stage, what: &str);
     fn ended(&self, report: &StageReport);
 }
@@ -78,14 +78,14 @@ pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Rep
         audience,
         workspace: &workspace,
         cluster: None,
-        is_hopeless: false,
+        has_fatal_failure: false,
         has_had_leader: false,
     };
 
     let mut reports: Vec<StageReport> = Vec::new();
     for stage in options.stages.iter().copied() {
         let has_failed = |name| reports.iter().any(|it| it.name == name && it.outcome == Outcome::Failed);
-        if grader.is_hopeless || stage.needs.is_some_and(has_failed) {
+        if grader.has_fatal_failure || stage.needs.is_some_and(has_failed) {
             reports.push(StageReport::skipped(stage, options));
             continue;
         }
@@ -100,10 +100,10 @@ struct Grader<'a> {
     options: &'a Options,
     audience: &'a dyn Audience,
     workspace: &'a Workspace,
-    /// The cluster that the last stage has left in order.
+    /// The cluster of the last stage, if that stage passed.
     cluster: Option<Cluster<'a>>,
     /// The nodes do not even start or elect a first leader, which every stage needs.
-    is_hopeless: bool,
+    has_fatal_failure: bool,
     /// Three nodes have agreed on a leader in some stage, so they can.
     has_had_leader: bool,
 }
@@ -114,8 +114,8 @@ impl<'a> Grader<'a> {
         let mut cluster = self.cluster_for(stage)?;
         let mut result = self.attempt(stage, &cluster).await?;
         // A busy machine can cause an election in a correct cluster, but hardly each time at the same step.
-        for _ in 0..stages::REPETITIONS_BY_CHANCE {
-            if result.as_ref().is_err_and(|flaw| flaw.may_be_chance) {
+        for _ in 0..stages::FLAKY_RETRIES {
+            if result.as_ref().is_err_and(|flaw| flaw.may_be_flaky) {
                 drop(cluster);
                 cluster = self.cluster_for(stage)?;
                 result = self.attempt(stage, &cluster).await?;
@@ -132,7 +132,7 @@ impl<'a> Grader<'a> {
                 self.cluster = Some(cluster);
             }
             Err(mut flaw) => {
-                self.is_hopeless = flaw.is_fatal && !self.has_had_leader;
+                self.has_fatal_failure = flaw.is_fatal && !self.has_had_leader;
                 if !cluster.has_agreed.get() && self.has_had_leader {
                     flaw.hint += " This happened at the start, before the stage came to its own rule.";
                 }
@@ -144,7 +144,7 @@ impl<'a> Grader<'a> {
     }
 
     /// The early stages share a cluster, because each first election takes a whole timeout. A stage on Raft's safety
-    /// gets a new one, so that it is not blamed for damage that an earlier one has left unnoticed.
+    /// gets a new one, so that it is not blamed for corruption that an earlier one has left unnoticed.
     fn cluster_for(&mut self, stage: &Stage) -> io::Result<Cluster<'a>> {
         let size = stage.nodes(self.options.program.api);
         match self.cluster.take().filter(|cluster| cluster.size() == size && stage.part != Part::Raft) {
@@ -158,17 +158,17 @@ impl<'a> Grader<'a> {
         stage: &'static Stage,
         cluster: &Cluster<'_>,
     ) -> io::Result<Result<Coverage, Box<Flaw>>> {
-        let tell = |what: &str| self.audience.waits(stage, what);
-        stages::attempt(stage, cluster, self.options, &tell).await
+        let report_progress = |what: &str| self.audience.waits(stage, what);
+        stages::attempt(stage, cluster, self.options, &report_progress).await
     }
 }
 
-/// The name of a node in all texts. Nodes are numbered from 0 here.
+/// The name of a node in all messages. Nodes are numbered from 0 here.
 fn name(node: usize) -> String {
     format!("node-{}", node + 1)
 }
 
-/// The beginning of a text of the student's node.
+/// Truncates a string from the student's node.
 fn excerpt(text: &str, chars: usize) -> String {
     match text.char_indices().nth(chars) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The beginning of a run and the end of all runs that are kept.
+/// The bytes kept from the start of the current process's output, and from the end of all output.
 const KEPT_BYTES: usize = 16 * 1024;
 const LAST_LINES: usize = 8;
 /// A compiler or an interpreter quotes the faulty line before or after its message.
@@ -13,10 +13,10 @@ const CONTEXT_LINES: usize = 3;
 
 /// Standard output and standard error. Clones share them.
 #[derive(Clone, Default)]
-pub struct Output(Arc<Mutex<Kept>>);
+pub struct Output(Arc<Mutex<Buffers>>);
 
 #[derive(Default)]
-struct Kept {
+struct Buffers {
     head: Vec<u8>,
     tail: VecDeque<u8>,
 }
@@ -27,18 +27,18 @@ impl Output {
     }
 
     pub fn add(&self, bytes: &[u8]) {
-        let Kept { head, tail } = &mut *self.0.lock();
+        let Buffers { head, tail } = &mut *self.0.lock();
         head.extend(bytes.iter().take(KEPT_BYTES - head.len()));
         tail.extend(bytes);
 
-        // Whole lines go, unless one is longer than all that is kept.
+        // Whole lines are dropped, unless one is longer than all that is kept.
         if let Some(surplus) = tail.len().checked_sub(KEPT_BYTES) {
             let line_end = tail.range(surplus..tail.len() - 1).position(|byte| *byte == b'\n');
             tail.drain(..surplus + line_end.map_or(0, |end| end + 1));
         }
     }
 
-    /// All that is kept, perhaps twice.
+    /// The head and the tail, which may overlap.
     pub fn text(&self) -> String {
         self.head() + &self.tail()
     }
@@ -51,11 +51,11 @@ impl Output {
         String::from_utf8_lossy(self.0.lock().tail.make_contiguous()).into_owned()
     }
 
-    /// Equal lines count as one, so that a chatty node does not hide its last words.
+    /// Equal lines count as one, so that a chatty node does not push out the lines that matter.
     pub fn last_lines(&self) -> Vec<String> {
         let text = self.tail();
         let mut seen = BTreeSet::new();
-        let last = telling_lines(&text).into_iter().rev().filter(|line| seen.insert(*line)).take(LAST_LINES);
+        let last = relevant_lines(&text).into_iter().rev().filter(|line| seen.insert(*line)).take(LAST_LINES);
         let mut lines: Vec<String> = last.map(str::to_owned).collect();
         lines.reverse();
         lines
@@ -65,7 +65,7 @@ impl Output {
     /// have pushed out of them. Before a node `has_listened`, the first error counts, and otherwise the last one.
     pub fn lines_of_failure(&self, has_listened: bool) -> Vec<String> {
         let text = if has_listened { self.tail() } else { self.head() };
-        let lines = telling_lines(&text);
+        let lines = relevant_lines(&text);
         let mut errors = lines.iter().enumerate().filter(|(_, line)| is_error(line)).map(|(place, _)| place);
         let error = if has_listened { errors.next_back() } else { errors.next().or(Some(0)) };
 
@@ -82,7 +82,7 @@ impl Output {
 }
 
 /// Leaves out empty lines, and the frames of stack traces in JavaScript, Java, C# and Rust.
-fn telling_lines(text: &str) -> Vec<&str> {
+fn relevant_lines(text: &str) -> Vec<&str> {
     let is_frame = |line: &str| line.starts_with([' ', '\t']) && line.trim_start().starts_with("at ");
     text.lines().map(str::trim_end).filter(|line| !line.is_empty() && !is_frame(line)).collect()
 }

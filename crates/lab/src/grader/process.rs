@@ -1,4 +1,4 @@
-//! One run of the student's command, and the explanation if it does not start.
+//! One process of the student's command, and the explanation if it does not start.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -68,7 +68,7 @@ impl Process {
         }
     }
 
-    /// The TCP ports on which the command and its descendants listen. Only Linux tells them.
+    /// The TCP ports on which the command and its descendants listen. This works only on Linux.
     pub fn listening_ports(&self) -> BTreeSet<u16> {
         const LISTENING: &str = "0A";
         let groups = self.groups();

@@ -52,17 +52,17 @@ pub struct StageReport {
     /// False for an extra, which affects neither the score nor `passed`.
     pub counts: bool,
     pub outcome: Outcome,
-    /// It has passed, but the nodes never got into the situation that it is about.
+    /// True if the stage passed, but the nodes never reached the scenario that it tests.
     #[serde(rename = "untested")]
     pub is_untested: bool,
     pub seconds: f64,
     pub finding: Option<Finding>,
-    /// As HTML.
+    /// The space-time diagram, as HTML.
     #[serde(skip)]
     pub(super) diagram: String,
 }
 
-/// Why a stage has failed. The requests and the logs contain the student's text.
+/// The reason why a stage has failed. The requests and the logs contain the student's text.
 #[derive(Debug, Serialize)]
 pub struct Finding {
     pub expected: String,

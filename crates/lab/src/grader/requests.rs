@@ -61,11 +61,11 @@ impl Cluster<'_> {
             () = giving_up => Err(format!("the grader waited {:.1?}", self.timeline().now() - began)),
         };
 
-        let meaning =
-            reply.as_ref().map(|(status, body)| api.meaning(&request, *status, body)).unwrap_or_default();
+        let parsed =
+            reply.as_ref().map(|(status, body)| api.parse_reply(&request, *status, body)).unwrap_or_default();
         let line = format!("{} {} {}", route.method, route.path, route.body).trim_end().to_owned();
-        let call = Call { node, request, line, began, ended: self.timeline().now(), reply, meaning };
-        self.timeline().learn(&call);
+        let call = Call { node, request, line, began, ended: self.timeline().now(), reply, parsed };
+        self.timeline().observe(&call);
         call
     }
 
@@ -78,7 +78,7 @@ impl Cluster<'_> {
         let api = self.program.api;
         let Route { method, path, body } = api.route(&Request::Status);
         let reply = timeout(Duration::from_secs(1), exchange(port, method, &path, &body)).await;
-        matches!(reply, Ok(Ok((status, body))) if api.meaning(&Request::Status, status, &body).role.is_some())
+        matches!(reply, Ok(Ok((status, body))) if api.parse_reply(&Request::Status, status, &body).role.is_some())
     }
 
     /// Keeps asking each node for its status, so that the timeline has every role.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::call::{Call, Request, Role};
 
-/// Limit of each kind of event, for nodes that send in a tight loop, or run for hours. The oldest ones go.
+/// Limit of each kind of event, for nodes that send in a tight loop, or run for hours. The oldest ones are dropped.
 const MAX_EVENTS: usize = 20_000;
 
 /// Bytes that one node has sent to another at once.
@@ -18,7 +18,7 @@ pub struct Message {
     pub sent: Duration,
     /// `None` while it is under way, or if it is lost.
     pub arrived: Option<Duration>,
-    /// The beginning.
+    /// The beginning of the message.
     pub bytes: Vec<u8>,
 }
 
@@ -53,7 +53,7 @@ pub struct Events {
     pub calls: VecDeque<Call>,
     pub exchanges: VecDeque<Exchange>,
     pub changes: VecDeque<Change>,
-    /// What the grader has done to the nodes and their links.
+    /// The faults that the grader has injected into the nodes and their links.
     pub faults: VecDeque<(Duration, String)>,
     /// All keys that the grader has written.
     pub keys: BTreeSet<String>,
@@ -99,13 +99,13 @@ impl Timeline {
         push(&mut self.state.lock().events.calls, call.clone());
     }
 
-    /// Learns from any call, whether it is shown or not.
-    pub fn learn(&self, call: &Call) {
+    /// Records the keys, roles and leaders in a call, whether the diagram shows it or not.
+    pub fn observe(&self, call: &Call) {
         let state = &mut *self.state.lock();
         if let Request::Put { key, .. } = &call.request {
             state.events.keys.insert(key.clone());
         }
-        let (Request::Status, Some(role), Some(term)) = (&call.request, call.meaning.role, call.term())
+        let (Request::Status, Some(role), Some(term)) = (&call.request, call.parsed.role, call.term())
         else {
             return;
         };
@@ -144,7 +144,7 @@ impl Timeline {
         id
     }
 
-    /// Changes an exchange, unless it is forgotten.
+    /// Changes an exchange, unless it has been dropped from the timeline.
     pub fn update(&self, id: u64, change: impl FnOnce(&mut Exchange)) {
         let exchanges = &mut self.state.lock().events.exchanges;
         if let Ok(place) = exchanges.binary_search_by_key(&id, |exchange| exchange.id) {
@@ -152,8 +152,8 @@ impl Timeline {
         }
     }
 
-    pub fn read<T>(&self, look: impl FnOnce(&Events) -> T) -> T {
-        look(&self.state.lock().events)
+    pub fn read<T>(&self, reader: impl FnOnce(&Events) -> T) -> T {
+        reader(&self.state.lock().events)
     }
 
     pub fn last_status(&self, node: usize) -> Option<Call> {

@@ -1,9 +1,9 @@
 //! Gives each node a working directory of its own, as a container would.
 //!
 //! A node may keep its log in its working directory, so it must share that neither with other nodes nor with earlier
-//! stages. But its command names files relative to the directory in which the grader runs. So each node gets a
-//! *mirror* of that: its files are copied, and whatever is too large for that is a symbolic link. The directories above it are mirrored
-//! with links too, for `../node.py` and for tools that search upwards.
+//! stages. But its command names files relative to the directory in which the grader runs. So each node gets a *mirror*
+//! of that: its files are copied, and whatever is too large for that is a symbolic link. The directories above it are
+//! mirrored with links too, for `../node.py` and for tools that search upwards.
 
 use std::cell::Cell;
 use std::fs::{self, File, Permissions};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::name;
 
-/// Limits of what is copied for one node. The source of a node and the data of a trial by hand are far below them, and
+/// Limits of what is copied for one node. The source of a node and the data of a manual test are far below them, and
 /// dependencies far above.
 const MAX_ENTRIES: usize = 1000;
 const MAX_BYTES: u64 = 64 << 20;

@@ -67,7 +67,7 @@ enum Action {
     Kill {
         node: usize,
     },
-    /// Also for a node that runs.
+    /// Also restarts a node that is running.
     Restart {
         node: usize,
     },
@@ -93,7 +93,7 @@ enum Action {
         key: String,
         value: String,
     },
-    /// At every node.
+    /// Reads the key at every node.
     Read {
         key: String,
     },

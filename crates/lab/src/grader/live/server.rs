@@ -24,10 +24,10 @@ const JSON: &str = "application/json";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const MAX_BODY_BYTES: usize = 16 * 1024;
-/// A browser opens six.
+/// A browser opens six connections.
 const MAX_CONNECTIONS: usize = 64;
 /// The pause after a failed attempt to accept.
-const ACCEPT_RETRY: Duration = Duration::from_millis(10);
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 pub async fn serve(live: &Live<'_>, listener: &TcpListener, files: Files) -> Infallible {
     let mut connections = FuturesUnordered::new();
@@ -38,17 +38,17 @@ pub async fn serve(live: &Live<'_>, listener: &TcpListener, files: Files) -> Inf
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                 Ok((stream, _)) => {
                     let service = service_fn(move |request| async move {
-                        Ok::<_, Infallible>(answer(live, files, request).await)
+                        Ok::<_, Infallible>(handle(live, files, request).await)
                     });
                     connections.push(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
                 }
-                Err(_) => tokio::time::sleep(ACCEPT_RETRY).await,
+                Err(_) => tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await,
             },
         }
     }
 }
 
-async fn answer(live: &Live<'_>, files: Files, request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn handle(live: &Live<'_>, files: Files, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     // Another site could point a name of its own at this machine, and it cannot send JSON without asking first.
     let host = header(HOST).split(':').next().unwrap_or_default();

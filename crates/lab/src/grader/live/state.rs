@@ -1,4 +1,4 @@
-//! All that the page shows, as JSON.
+//! The state that the page shows, as JSON.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::super::timeline::{Events, Exchange};
 const REPLY_TIME: Duration = Duration::from_millis(100);
 /// Limit of the messages in one reply. The newest ones stay.
 const MAX_MESSAGES: usize = 100;
-/// A node whose last status is older does not answer.
+/// A node whose last status is older does not respond.
 const STATUS_AGE: Duration = Duration::from_millis(1500);
 
 #[derive(Serialize)]
@@ -59,7 +59,7 @@ struct Message {
 }
 
 impl State {
-    /// Has the messages from the id `first_message` on.
+    /// Includes the messages from the id `first_message` on.
     pub fn of(cluster: &Cluster<'_>, first_message: u64) -> Self {
         let links = cluster.network.links().iter().map(|link| {
             let rule = link.rule();
@@ -86,14 +86,14 @@ impl Node {
             () => "silent",
         };
 
-        let meaning = status.map(|status| status.meaning).unwrap_or_default();
+        let parsed = status.map(|status| status.parsed).unwrap_or_default();
         Self {
             name: name(node),
             url: format!("http://127.0.0.1:{}", cluster.port(node)),
             process,
-            role: meaning.role,
-            term: meaning.term,
-            leader_id: meaning.leader.map(name),
+            role: parsed.role,
+            term: parsed.term,
+            leader_id: parsed.leader.map(name),
             output: cluster.last_lines(node),
         }
     }

@@ -49,12 +49,12 @@ impl Network {
         self.timeline.now()..Duration::MAX
     }
 
-    /// The two ways on which bytes travel from one node to another.
+    /// The two paths on which bytes travel from one node to another.
     fn ways(&self, from: usize, to: usize) -> [(&Link, Direction); 2] {
         [(self.link(from, to), Direction::Call), (self.link(to, from), Direction::Reply)]
     }
 
-    /// Holds all that one node sends to another in this span, whoever has called, and releases the rest.
+    /// Holds all that one node sends to another in this span, on the connections of either node, and releases the rest.
     pub fn hold(&self, from: usize, to: usize, span: Range<Duration>) {
         self.ways(from, to).into_iter().for_each(|(link, direction)| link.hold(direction, span.clone()));
     }

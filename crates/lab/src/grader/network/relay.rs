@@ -1,8 +1,8 @@
 //! The link from one node to another: a port that passes on all bytes, whatever their protocol.
 //!
-//! A link that is cut swallows everything, as a broken network does, so the sender learns of it only by a timeout. Bytes
-//! that are held arrive later, even if their sender has given up, and other connections overtake them. The port is open
-//! only while the receiver runs, so a dead node refuses connections, as it would without a relay.
+//! A link that is cut swallows everything, as a broken network does, so the sender learns of it only by a timeout.
+//! Bytes that are held arrive later, even if their sender has given up, and other connections overtake them. The port
+//! is open only while the receiver runs, so a dead node refuses connections, as it would without a relay.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::super::http::connect;
 use super::super::timeline::Timeline;
-use super::transcript::{Place, Transcript};
+use super::transcript::{MessageRef, Transcript};
 
 const CHUNK_BYTES: usize = 16 * 1024;
 /// Limit of waiting chunks in one direction of a connection. Beyond it, the sender waits.
@@ -29,9 +29,9 @@ const MAX_CHUNKS: usize = 256;
 /// oldest one is closed.
 const MAX_CONNECTIONS: usize = 64;
 /// The pause after a failed attempt to accept.
-const ACCEPT_RETRY: Duration = Duration::from_millis(10);
+const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Some servers drop a request whose connection has ended, so the end follows a late request only after this time.
-const LATE_END: Duration = Duration::from_millis(200);
+const LATE_CLOSE_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
@@ -66,7 +66,7 @@ pub struct Link {
     /// The port in the sender's `PEERS`.
     pub port: u16,
     relay: Relay,
-    /// They outlive the open port, so that a held call can reach the receiver after its restart.
+    /// The connections outlive the open port, so that a held call can reach the receiver after its restart.
     connections: Arc<Mutex<VecDeque<AbortOnDropHandle<io::Result<()>>>>>,
 }
 
@@ -117,7 +117,7 @@ impl Link {
             loop {
                 // After an error, the caller has given up already, or files are short for a moment.
                 let Ok((caller, _)) = listener.accept().await else {
-                    sleep(ACCEPT_RETRY).await;
+                    sleep(ACCEPT_RETRY_INTERVAL).await;
                     continue;
                 };
                 let mut connections = connections.lock();
@@ -145,7 +145,7 @@ struct Chunk {
     sent: Duration,
     /// The end of the delay that the link had when it was sent.
     due: Duration,
-    place: Place,
+    place: MessageRef,
 }
 
 impl Relay {
@@ -185,7 +185,8 @@ impl Relay {
         let (reply_sender, replies) = mpsc::channel(MAX_CHUNKS);
 
         let delivering = async {
-            // A held call gets its connection only when it arrives, because an idle one blocks a server with one thread.
+            // A held call gets its connection only when it arrives, because an idle one blocks a server with one
+            // thread.
             let first = tokio::select! { biased;
                 () = self.until_rule(|rule| rule.holds[Direction::Call as usize].is_empty()) => None,
                 first = calls.recv() => first,
@@ -194,7 +195,8 @@ impl Relay {
                 self.until_due(Direction::Call, first).await;
             }
 
-            // A receiver that is still starting must not keep the caller waiting, or two such nodes would wait for each other.
+            // A receiver that is still starting must not keep the caller waiting, or two such nodes would wait for each
+            // other.
             let (called_in, called_out) = called.insert(connect(self.target).await?).split();
             tokio::try_join!(
                 self.write(Direction::Call, first, calls, called_out, transcript),
@@ -241,7 +243,7 @@ impl Relay {
             transcript.note_arrival(chunk.place);
         }
         if was_held {
-            sleep(LATE_END).await;
+            sleep(LATE_CLOSE_DELAY).await;
         }
         output.shutdown().await
     }

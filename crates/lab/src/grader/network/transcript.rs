@@ -8,20 +8,20 @@ use super::super::timeline::{Exchange, Message, Timeline};
 use super::Direction;
 
 /// In other protocols than HTTP, chunks within this time are one message.
-const ONE_MESSAGE: Duration = Duration::from_millis(5);
+const MAX_CHUNK_GAP: Duration = Duration::from_millis(5);
 /// The part of a message that is kept. It has room for the headers and a few log entries.
 const KEPT_BYTES: usize = 2000;
 
-/// A message in the timeline.
+/// Identifies a message in the timeline.
 #[derive(Clone, Copy)]
-pub struct Place {
+pub struct MessageRef {
     exchange: u64,
     is_reply: bool,
 }
 
 #[derive(Clone, Copy)]
 struct LastChunk {
-    place: Place,
+    place: MessageRef,
     direction: Direction,
     sent: Duration,
     is_http: bool,
@@ -39,14 +39,14 @@ impl Transcript {
         Self { caller, called, timeline, last: Mutex::default() }
     }
 
-    pub fn note_sent(&self, direction: Direction, bytes: &[u8]) -> Place {
+    pub fn note_sent(&self, direction: Direction, bytes: &[u8]) -> MessageRef {
         let sent = self.timeline.now();
         let bytes = &bytes[..bytes.len().min(KEPT_BYTES)];
         let mut last = self.last.lock();
 
         // The body of an HTTP message may follow its head at any time.
         let goes_on = |last: &LastChunk| {
-            if last.is_http { !begins_http(bytes) } else { sent - last.sent < ONE_MESSAGE }
+            if last.is_http { !begins_http(bytes) } else { sent - last.sent < MAX_CHUNK_GAP }
         };
         if let Some(last) = last.as_mut().filter(|last| last.direction == direction && goes_on(last)) {
             last.sent = sent;
@@ -60,26 +60,26 @@ impl Transcript {
         let place = match last.filter(|last| last.direction != direction && !last.place.is_reply) {
             Some(request) => {
                 self.timeline.update(request.place.exchange, |exchange| exchange.reply = Some(message));
-                Place { is_reply: true, ..request.place }
+                MessageRef { is_reply: true, ..request.place }
             }
             None => {
                 let exchange = match direction {
                     Direction::Call => self.timeline.note_request(self.caller, self.called, message),
                     Direction::Reply => self.timeline.note_request(self.called, self.caller, message),
                 };
-                Place { exchange, is_reply: false }
+                MessageRef { exchange, is_reply: false }
             }
         };
         *last = Some(LastChunk { place, direction, sent, is_http: begins_http(bytes) });
         place
     }
 
-    pub fn note_arrival(&self, place: Place) {
+    pub fn note_arrival(&self, place: MessageRef) {
         let now = self.timeline.now();
         self.change(place, |message| message.arrived = Some(now));
     }
 
-    fn change(&self, place: Place, change: impl FnOnce(&mut Message)) {
+    fn change(&self, place: MessageRef, change: impl FnOnce(&mut Message)) {
         self.timeline.update(place.exchange, |Exchange { request, reply, .. }| {
             if let Some(message) = if place.is_reply { reply.as_mut() } else { Some(request) } {
                 change(message);
@@ -110,7 +110,7 @@ mod tests {
                 (Direction::Reply, "true"),
             ] {
                 transcript.note_sent(direction, bytes.as_bytes());
-                tokio::time::sleep(ONE_MESSAGE * 10).await;
+                tokio::time::sleep(MAX_CHUNK_GAP * 10).await;
             }
         }
 

@@ -43,7 +43,7 @@ pub fn label(bytes: &[u8], keys: &BTreeSet<String>) -> String {
     if label.is_empty() { "200".to_owned() } else { label }
 }
 
-/// Whether a message belongs to an election, to judge by its label.
+/// Whether a message belongs to an election, based on its label.
 pub fn is_vote(label: &str) -> bool {
     let label = label.to_lowercase();
     label.contains("vote") || label.contains("elect")

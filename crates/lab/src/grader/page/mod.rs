@@ -13,7 +13,7 @@ use super::timeline::Events;
 
 const STYLE: &str = include_str!("style.css");
 
-/// Makes any text safe as the content or a quoted attribute of HTML, SVG and XML.
+/// Makes any string safe as the content or a quoted attribute of HTML, SVG and XML.
 pub fn escape(text: &str) -> String {
     let escape = |c: char| match c {
         '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),

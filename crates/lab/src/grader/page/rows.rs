@@ -12,9 +12,9 @@ use super::super::timeline::{Change, Events, Exchange, Message, Phase};
 use super::label::{is_vote, label, text};
 
 /// A message or a reply that takes no longer is drawn as if it took no time.
-const PROMPT: Duration = Duration::from_millis(30);
-/// The time in which a node answers, even on a busy machine.
-const HANDLING: Duration = Duration::from_millis(120);
+const MAX_INSTANT_DELAY: Duration = Duration::from_millis(30);
+/// The time in which a node responds, even on a busy machine.
+const HANDLING_TIME: Duration = Duration::from_millis(120);
 /// Limits of one diagram. The last ones stay.
 const MAX_EXCHANGES: usize = 200;
 const MAX_CALLS: usize = 60;
@@ -27,7 +27,7 @@ pub struct Arrow {
     pub to: Lane,
     pub class: &'static str,
     pub label: String,
-    /// The longer text, for the pointer.
+    /// The longer text, shown as a tooltip.
     pub title: String,
     pub is_lost: bool,
     /// The id of the rows that belong together: the sending and the arrival of a late message, and its reply.
@@ -53,13 +53,13 @@ pub struct Row {
 /// The last of the `evidence` is the contradiction, and ends the diagram.
 pub fn arrange(events: &Events, evidence: &[Call]) -> Vec<Row> {
     let end = evidence.iter().map(|call| call.ended).max().unwrap_or(Duration::MAX);
-    let exchanges = telling_exchanges(events, end);
+    let exchanges = relevant_exchanges(events, end);
     let mut rows: Vec<Row> = Vec::new();
 
     rows.extend(
         events.faults.iter().map(|(at, text)| Row { at: *at, content: Content::Fault(text.clone()) }),
     );
-    let changes = telling_changes(events, &exchanges);
+    let changes = relevant_changes(events, &exchanges);
     rows.extend(
         changes.map(|change| Row { at: change.at, content: Content::Phase(change.node, change.phase) }),
     );
@@ -97,12 +97,12 @@ fn add_call(call: &Call, class: &'static str, rows: &mut Vec<Row>) {
     let request = arrow(None, Some(call.node), call.line.clone(), call.line.clone(), false);
     let reply = Arrow {
         is_lost: call.reply.is_err(),
-        ..arrow(Some(call.node), None, call.summary(), call.answer(), true)
+        ..arrow(Some(call.node), None, call.summary(), call.reply_text(), true)
     };
 
     // A read shows the state at its end, and the reply to a write follows the messages that it has waited for.
     let is_write = call.line.split(' ').next() != Some("GET");
-    let began = if is_write || call.ended - call.began > PROMPT { call.began } else { call.ended };
+    let began = if is_write || call.ended - call.began > MAX_INSTANT_DELAY { call.began } else { call.ended };
     rows.push(Row { at: began, content: Content::Arrow(request) });
     rows.push(Row { at: call.ended, content: Content::Arrow(reply) });
 }
@@ -126,7 +126,7 @@ fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
             is_reply,
         };
 
-        let follows_at_once = last_row.filter(|(_, real)| message.sent.saturating_sub(*real) < HANDLING);
+        let follows_at_once = last_row.filter(|(_, real)| message.sent.saturating_sub(*real) < HANDLING_TIME);
         let at = follows_at_once.map_or(message.sent, |(row, _)| row);
         last_row = match message.arrived {
             Some(arrived) if is_late(message) => {
@@ -160,12 +160,12 @@ fn without_sender(label: &str, sender: usize) -> String {
 }
 
 fn is_late(message: &Message) -> bool {
-    message.arrived.is_some_and(|arrived| arrived - message.sent > PROMPT * 2)
+    message.arrived.is_some_and(|arrived| arrived - message.sent > MAX_INSTANT_DELAY * 2)
 }
 
 /// The first exchange of each kind on each link since the last fault, and every vote that has arrived. Of the messages
 /// that a cut loses, it is the first on each link.
-fn telling_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
+fn relevant_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
     let mut seen = BTreeSet::new();
     let mut cut_links = BTreeSet::new();
     let mut kept = Vec::new();
@@ -197,8 +197,8 @@ fn without_counters(label: &str) -> String {
     label.split(' ').filter(|word| !is_counter(word)).collect::<Vec<_>>().join(" ")
 }
 
-/// Leaves out each candidacy after the first that nobody has heard of, and that the next one has replaced.
-fn telling_changes<'e>(events: &'e Events, exchanges: &[&Exchange]) -> impl Iterator<Item = &'e Change> {
+/// Leaves out each candidacy after the first that no other node has received, and that the next one has replaced.
+fn relevant_changes<'e>(events: &'e Events, exchanges: &[&Exchange]) -> impl Iterator<Item = &'e Change> {
     let is_candidacy = |change: &Change| matches!(change.phase, Phase::Running { role: Role::Candidate, .. });
     let mut unheard = BTreeSet::new();
     for node in 0..3 {

@@ -1,7 +1,7 @@
 //! Looks for lost writes, and for nodes that disagree.
 //!
-//! A node that lacks a key may only not have applied it yet. So an audit first writes a *marker*, and waits until a node
-//! shows that. Entries are applied in their order, so whatever that node lacks then is lost.
+//! A node that lacks a key may only not have applied it yet. So an audit first writes a *marker*, and waits until a
+//! node shows that. Entries are applied in their order, so whatever that node lacks then is lost.
 
 use std::time::Duration;
 
@@ -18,39 +18,39 @@ const NO_MARKER: &str =
     "The leader must send each write to all followers that it reaches, and they must apply it.";
 
 impl Trial<'_> {
-    /// Checks that these nodes, which reach each other, have the result of each of the `promises`: acknowledged writes,
-    /// or reads that have shown a value. The hint is that of [`Trial::suspect`].
-    pub async fn audit(&self, nodes: &[usize], promises: &[&Call]) -> Graded {
+    /// Checks that these nodes, which reach each other, have the result of each of the `observations`: acknowledged
+    /// writes, or reads that have shown a value. The hint is that of [`Trial::set_failure_hint`].
+    pub async fn audit(&self, nodes: &[usize], observations: &[&Call]) -> Graded {
         let marker = self.write_new(nodes, "marker").await?;
         let audit_node = async |node: usize| {
-            self.copies_among(nodes, &[node], &marker, NO_MARKER).await?;
-            for promise in promises {
-                self.expect_kept(node, promise).await?;
+            self.wait_replicated_among(nodes, &[node], &marker, NO_MARKER).await?;
+            for observation in observations {
+                self.expect_kept(node, observation).await?;
             }
             Ok(())
         };
         try_join_all(nodes.iter().copied().map(audit_node)).await.map(drop)
     }
 
-    async fn expect_kept(&self, node: usize, promise: &Call) -> Graded {
-        let value = promise.resulting_value();
-        let read = Request::Read(promise.key().to_owned());
+    async fn expect_kept(&self, node: usize, observation: &Call) -> Graded {
+        let value = observation.resulting_value();
+        let read = Request::Read(observation.key().to_owned());
         // A node may refuse reads during an election, but the first value counts.
         let has_answered = |reads: &[Call]| reads[0].value().map(drop);
-        let (Ok((_, reads)) | Err(reads)) = self.until(&[node], &read, self.patience(), has_answered).await;
+        let (Ok((_, reads)) | Err(reads)) = self.until(&[node], &read, self.liveness_timeout(), has_answered).await;
         if reads[0].value() == Some(value.as_ref()) {
             return Ok(());
         }
 
-        let deed = if matches!(promise.request, Request::Put { .. }) { "acknowledged" } else { "applied" };
+        let verb = if matches!(observation.request, Request::Put { .. }) { "acknowledged" } else { "applied" };
         let expected = format!(
-            "every node keeps {}, because {} has {deed} that write",
-            promise.key(),
-            name(promise.node)
+            "every node keeps {}, because {} has {verb} that write",
+            observation.key(),
+            name(observation.node)
         );
         let happened =
             format!("{} {}, although it has applied a later write", name(node), returned(&reads[0]));
-        Err(Flaw::new(expected, happened, "").shown_by([promise, &reads[0]]))
+        Err(Flaw::new(expected, happened, "").with_evidence([observation, &reads[0]]))
     }
 
     /// Waits until these nodes return the same for a key, whatever that is.
@@ -62,12 +62,12 @@ impl Trial<'_> {
             return Ok(());
         };
 
-        // The node that has the write is the odd one.
+        // The node that has the write is the outlier.
         reads.sort_by_key(|read| read.value().flatten().is_some());
         let says: Vec<String> =
             reads.iter().map(|read| format!("{} {}", name(read.node), returned(read))).collect();
         let expected = format!("all nodes agree on {key}, which the old leader was asked to write");
-        Err(Flaw::new(expected, says.join(", "), hint).shown_by(&reads))
+        Err(Flaw::new(expected, says.join(", "), hint).with_evidence(&reads))
     }
 
     /// Like [`Trial::agree_on`], after an audit of these nodes.

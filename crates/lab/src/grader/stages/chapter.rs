@@ -11,38 +11,38 @@ use super::{Flaw, Graded, Trial};
 const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
 pub async fn leader(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let agreement = by_policy(trial, &trial.all()).await?;
 
-    trial.waits("a timeout, in which the leader must stay");
+    trial.report_wait("a timeout, in which the leader must stay");
     let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer.";
-    trial.stays(&trial.all(), &agreement, trial.timeout() + SLACK * 2, "without any fault", hint).await
+    trial.expect_stable_leader(&trial.all(), &agreement, trial.timeout() + SLACK * 2, "without any fault", hint).await
 }
 
 pub async fn replication(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("city");
     trial.replicate(&all, &key, "NYC").await?;
     let write = trial.write(&all, Request::put(&key, "Oslo")).await?;
     trial
-        .copies(&all, &write, "A follower must also replace the value of a key that it has already.")
+        .wait_replicated(&all, &write, "A follower must also replace the value of a key that it has already.")
         .await?;
 
-    let agreement = trial.whole().await?;
+    let agreement = trial.start_and_agree().await?;
     for status in agreement.statuses.iter().filter(|status| !status.leads()) {
         for request in [Request::put(&key, "Rome"), Request::Delete(key.clone())] {
             expect_refusal(trial, status, &trial.call(status.node, request).await)?;
         }
     }
-    trial.copies(&all, &write, "A follower that refuses a write must not change its data.").await?;
+    trial.wait_replicated(&all, &write, "A follower that refuses a write must not change its data.").await?;
     if trial.is_chapter_only {
         return Ok(());
     }
 
     let delete = trial.write(&all, Request::Delete(key)).await?;
     let hint = "The delete was not replicated. A follower that merges the leader's data into its own never loses a key: replace its data, or send the delete itself.";
-    trial.copies(&all, &delete, hint).await
+    trial.wait_replicated(&all, &delete, hint).await
 }
 
 fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
@@ -53,16 +53,16 @@ fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
     if is_refused {
         return Ok(());
     }
-    let happened = format!("{} answered: {}", name(status.node), refusal.answer());
+    let happened = format!("{} answered: {}", name(status.node), refusal.reply_text());
     let hint = "Only the leader takes a write or a delete. A follower answers 503 with {\"error\": \"Not the leader\"} and the leaderId, and changes nothing.";
-    Err(Flaw::new(expected, happened, hint).shown_by([status, refusal]).perhaps_by_chance())
+    Err(Flaw::new(expected, happened, hint).with_evidence([status, refusal]).possibly_flaky())
 }
 
 /// Leaves the old leader down.
 pub async fn failover(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let before = trial.replicate(&trial.all(), &trial.key("before"), "kept").await?;
-    let old = trial.whole().await?.leader;
+    let old = trial.start_and_agree().await?.leader;
     let rest = trial.others(old);
 
     let killed = Instant::now();
@@ -73,7 +73,7 @@ pub async fn failover(trial: &Trial<'_>) -> Graded {
     by_policy(trial, &rest).await?;
 
     let hint = "Both nodes had this key. A node must keep its data when it becomes the leader.";
-    trial.copies(&rest, &before, hint).await?;
+    trial.wait_replicated(&rest, &before, hint).await?;
     trial.replicate(&rest, &trial.key("after"), "new").await.map(drop)
 }
 
@@ -87,14 +87,14 @@ pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded {
     let missed = trial.replicate(&rest, &trial.key("missed"), "meanwhile").await?;
     let before = trial.leader_among(&rest, NO_HEARTBEATS).await?;
 
-    let after = trial.whole().await?;
+    let after = trial.start_and_agree().await?;
     match trial.program.election {
         ElectionPolicy::HighestId => drop(by_policy(trial, &all).await?),
         ElectionPolicy::LowestId if after.leader == old => {
             let expected = format!("{} returns as a follower", name(old));
             let hint = "The lowest name only decides who goes first in an election. A node that starts must wait a timeout, and follow the leader that it hears.";
             let flaw = Flaw::new(expected, "it has taken the leadership back", hint);
-            return Err(flaw.shown_by([before.of_leader(), after.of_leader()]).perhaps_by_chance());
+            return Err(flaw.with_evidence([before.of_leader(), after.of_leader()]).possibly_flaky());
         }
         ElectionPolicy::LowestId | ElectionPolicy::Raft => {}
     }
@@ -104,7 +104,7 @@ pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded {
         trial.replicate(&all, &trial.key("again"), "together").await?;
     }
     let hint = "A node that was down must catch up, even if nobody writes again. Let heartbeats carry the data, or its version so that the follower can ask for the rest. And it must not lead before it has caught up.";
-    trial.copies(&all, &missed, hint).await
+    trial.wait_replicated(&all, &missed, hint).await
 }
 
 /// Waits for a leader among these nodes, which must be the one that `--election` names.
@@ -115,8 +115,8 @@ async fn by_policy(trial: &Trial<'_>, nodes: &[usize]) -> Graded<Agreement> {
         ElectionPolicy::HighestId => (nodes[nodes.len() - 1], "highest"),
     };
     let leads = |statuses: &[Call]| agreed_leader(statuses).filter(|leader| *leader == wanted);
-    trial.waits(&format!("the node with the {which} name to lead"));
-    if let Ok((leader, statuses)) = trial.until(nodes, &Request::Status, trial.patience(), leads).await {
+    trial.report_wait(&format!("the node with the {which} name to lead"));
+    if let Ok((leader, statuses)) = trial.until(nodes, &Request::Status, trial.liveness_timeout(), leads).await {
         return Ok(Agreement { leader, statuses });
     }
 
@@ -127,5 +127,5 @@ async fn by_policy(trial: &Trial<'_>, nodes: &[usize]) -> Graded<Agreement> {
     let expected = format!("{} leads, because it has the {which} name of the running nodes", name(wanted));
     let hint = "Compare the names of the nodes, and let a node campaign only after those before it have had their chance. Without --election, any node may win.";
     let flaw = Flaw::new(expected, format!("{} leads", name(other.leader)), hint);
-    Err(flaw.about(wanted).shown_by([other.of_leader()]).perhaps_by_chance())
+    Err(flaw.about(wanted).with_evidence([other.of_leader()]).possibly_flaky())
 }

@@ -26,7 +26,7 @@ pub struct Clients<'a> {
     key: String,
     /// Each way to read has a history of its own, with all writes.
     histories: Vec<(Request, Recorder)>,
-    /// The note of each operation is its place here.
+    /// The note of each operation is its index in this list.
     calls: RefCell<Vec<Call>>,
     /// Acknowledged writes of keys that nobody overwrites.
     receipts: RefCell<Vec<Call>>,
@@ -66,12 +66,12 @@ impl<'a> Clients<'a> {
     }
 
     pub async fn work_during(&self, faults: impl Future<Output = Graded>) -> Graded {
-        let striking = async {
-            let struck = faults.await;
+        let injecting = async {
+            let injected = faults.await;
             self.is_over.set(true);
-            struck
+            injected
         };
-        tokio::join!(striking, join_all(self.trial.all().into_iter().map(|node| self.work(node)))).0
+        tokio::join!(injecting, join_all(self.trial.all().into_iter().map(|node| self.work(node)))).0
     }
 
     async fn work(&self, node: usize) {
@@ -156,7 +156,7 @@ impl<'a> Clients<'a> {
             Verdict::Ok => {
                 let hint = "A leader that a majority follows must answer reads.";
                 let flaw = Flaw::new("the leader returns a value", "no read at a leader returned one", hint);
-                Err(flaw.shown_by(calls.last()).perhaps_by_chance())
+                Err(flaw.with_evidence(calls.last()).possibly_flaky())
             }
         }
     }
@@ -179,12 +179,12 @@ fn explain(illegal: &Illegal, calls: &[Call]) -> Box<Flaw> {
         name(read.node),
         returned(read)
     );
-    // A node that goes on to acknowledge writes is probably the successor, and not a leader that was replaced.
+    // A node that goes on to acknowledge writes is probably the new leader, and not a leader that was replaced.
     let has_written =
         |newer: &Call| writes().any(|it| it.node == read.node && it.is_success() && it.began > newer.began);
     let is_successor = newer.is_some_and(|newer| has_written(newer) && newer.node != read.node);
     let hint =
         if is_successor { format!("{EARLY_READ} Otherwise: {STALE_READ}") } else { STALE_READ.to_owned() };
     Flaw::new("a read at the leader returns the newest acknowledged value", happened, hint)
-        .shown_by(seen.into_iter().chain(newer).chain([read]))
+        .with_evidence(seen.into_iter().chain(newer).chain([read]))
 }

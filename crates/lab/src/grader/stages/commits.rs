@@ -21,7 +21,7 @@ const APPEND_TIME: Duration = Duration::from_millis(150);
 
 pub async fn durability(trial: &Trial<'_>) -> Graded {
     let all = trial.all();
-    let old = trial.whole().await?.leader;
+    let old = trial.start_and_agree().await?.leader;
     let rest = trial.others(old);
 
     // A leader that waits for a majority gives no acknowledgement here, so there is nothing to check.
@@ -32,25 +32,25 @@ pub async fn durability(trial: &Trial<'_>) -> Graded {
     later?;
     trial.network.heal();
     if write.is_success() {
-        trial.suspect(NO_MAJORITY);
+        trial.set_failure_hint(NO_MAJORITY);
         trial.audit(&all, &[&write]).await?;
     }
 
     let write = trial.write_new(&all, "kept").await?;
-    trial.suspect(NOT_SAVED);
+    trial.set_failure_hint(NOT_SAVED);
     all.iter().for_each(|node| trial.kill(*node));
     // The followers return first, because the leader may be the only one that saves its log.
     let followers = trial.others(write.node);
     try_join_all(followers.iter().map(|node| trial.start(*node))).await?;
     trial.audit(&followers, &[&write]).await?;
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     trial.audit(&all, &[&write]).await
 }
 
 /// A leader is cut off with writes that wait for their replies, and gets its successor's entries in their place.
 pub async fn healing(trial: &Trial<'_>) -> Graded {
     let all = trial.all();
-    let old = trial.settle().await?;
+    let old = trial.converge().await?;
     let rest = trial.others(old);
     trial.network.isolate(old);
 
@@ -71,10 +71,10 @@ pub async fn healing(trial: &Trial<'_>) -> Graded {
     let (first, (second, healed_at)) = trial.while_pending(old, first, overwriting).await?;
 
     for write in [&first, &second].into_iter().filter(|write| write.is_success()) {
-        trial.suspect(if write.ended < healed_at { NO_MAJORITY } else { ONLY_INDEX_CHECKED });
+        trial.set_failure_hint(if write.ended < healed_at { NO_MAJORITY } else { ONLY_INDEX_CHECKED });
         trial.audit(&all, &[write]).await?;
     }
-    trial.suspect(APPLIED_TOO_EARLY);
+    trial.set_failure_hint(APPLIED_TOO_EARLY);
     trial.agree_after_audit(&all, first.key()).await
 }
 
@@ -86,19 +86,19 @@ pub async fn healing(trial: &Trial<'_>) -> Graded {
 /// 4. The rival still has the later last term, so it wins again, and overwrites that entry.
 pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
-        let first = trial.settle().await?;
+        let first = trial.converge().await?;
         let [rival, voter] = trial.shuffled_others(first);
         let key = trial.key("old");
         trial.network.cut_all();
         trial.call_within(APPEND_TIME, first, Request::put(&key, "yes")).await;
 
-        if !trial.favour(rival, voter).await.is_won() {
+        if !trial.steer_election(rival, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         trial.network.cut_all();
         trial.call_within(APPEND_TIME, rival, Request::put(&trial.key("rival"), "yes")).await;
 
-        if !trial.favour(first, voter).await.is_won() {
+        if !trial.steer_election(first, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         let Some(applied) = copy_until_applied(trial, first, voter, &key).await else {
@@ -106,8 +106,8 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
         };
 
         // If an entry of the new term has reached the voter too, the old one is safe, and the rival cannot win.
-        trial.suspect(FIGURE_8);
-        if trial.favour(rival, voter).await.is_won() {
+        trial.set_failure_hint(FIGURE_8);
+        if trial.steer_election(rival, voter).await.is_won() {
             let pair = trial.connect_pair(rival, voter);
             trial.leader_among(&pair, NO_ELECTION).await?;
             trial.audit(&pair, &[&applied]).await?;
@@ -117,7 +117,8 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.rounds(round).await
 }
 
-/// Lets a leader send its entries until it or the follower has applied `key`, and no longer. Returns the read that shows it.
+/// Lets a leader send its entries until it or the follower has applied `key`, and no longer. Returns the read that
+/// shows it.
 async fn copy_until_applied(trial: &Trial<'_>, leader: usize, follower: usize, key: &str) -> Option<Call> {
     // With a delay, the cut catches the next request of a leader that sends one entry at a time.
     let delay = (trial.timeout() / 10).min(Duration::from_millis(100));
@@ -128,7 +129,7 @@ async fn copy_until_applied(trial: &Trial<'_>, leader: usize, follower: usize, k
 
     let has_value = |reads: &[Call]| reads[0].value().flatten().map(drop);
     let read = Request::Read(key.to_owned());
-    // Each is asked by itself, because a leader may answer no read before it has committed an entry of its term.
+    // Each node is polled separately, because a leader may answer no read before it has committed an entry of its term.
     let watch = |node: usize| {
         let read = &read;
         Box::pin(async move {

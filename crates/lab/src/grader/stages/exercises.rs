@@ -11,8 +11,8 @@ use super::{Flaw, Graded, Trial};
 
 /// The delays of the stage `lag`, from the 100 ms of the chapter's exercise down. So later messages overtake.
 const DELAYS_MS: [u64; 4] = [100, 70, 40, 10];
-/// The longest time for a write at a node without a majority. Its server may wait for each peer in turn, and for earlier
-/// requests, and a late acknowledgement counts like any other.
+/// The longest time for a write at a node without a majority. Its server may wait for each peer in turn, and for
+/// earlier requests, and a late acknowledgement counts like any other.
 const MAX_CUT_OFF_WRITE: Duration = Duration::from_secs(20);
 
 const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must count the replies to its heartbeats, and step down when no majority has answered for a timeout. Or it answers a write only when a majority has stored it.";
@@ -20,13 +20,13 @@ const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must coun
 impl Trial<'_> {
     /// Writes at a node that cannot reach a majority.
     pub async fn write_cut_off(&self, node: usize, request: Request) -> Call {
-        self.ask_until(sleep(self.patience().min(MAX_CUT_OFF_WRITE)), node, request).await
+        self.ask_until(sleep(self.liveness_timeout().min(MAX_CUT_OFF_WRITE)), node, request).await
     }
 
     /// Writes at a leader that has lost its majority at `since`, until it refuses. Returns a write that it has
     /// acknowledged although it should have noticed.
     async fn late_acknowledgement(&self, leader: usize, request: Request, since: Instant) -> Option<Call> {
-        self.waits(&format!("{} to stop acknowledging writes", name(leader)));
+        self.report_wait(&format!("{} to stop acknowledging writes", name(leader)));
         loop {
             let is_late = since.elapsed() > self.timeout() * 2 + SLACK * 2;
             let write = self.write_cut_off(leader, request.clone()).await;
@@ -48,16 +48,16 @@ pub async fn two_down(trial: &Trial<'_>) -> Graded {
 }
 
 async fn follower_alone(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let key = trial.key("alone");
     let before = trial.replicate(&trial.all(), &key, "before").await?;
-    let [survivor, _] = trial.shuffled_others(trial.whole().await?.leader);
+    let [survivor, _] = trial.shuffled_others(trial.start_and_agree().await?.leader);
     trial.others(survivor).into_iter().for_each(|node| trial.kill(node));
 
     // A node that wins alone does so no later than in an ordinary failover, but for its random wait.
     let longest = trial.timeout() * 2;
     let until = Instant::now() + trial.failover.get().map_or(longest, |time| longest.min(time * 2)) + SLACK;
-    trial.waits(&format!("{} to time out, which must not make it accept writes", name(survivor)));
+    trial.report_wait(&format!("{} to time out, which must not make it accept writes", name(survivor)));
     while Instant::now() < until {
         let write = trial.ask(survivor, Request::put(&key, "alone")).await;
         if write.is_success() {
@@ -66,7 +66,7 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
                 format!("{} acknowledged a write while both other nodes were down", name(survivor));
             let hint = "A node cannot tell dead peers from a broken network, behind which they have their own leader. So it may lead only with the votes of a majority: two of three, including its own.";
             return Err(
-                Flaw::new("one node of three refuses writes", happened, hint).shown_by([&status, &write])
+                Flaw::new("one node of three refuses writes", happened, hint).with_evidence([&status, &write])
             );
         }
         sleep(POLL_INTERVAL * 2).await;
@@ -77,28 +77,28 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
         let happened = format!("{} {}", name(survivor), returned(&read));
         let hint = "A node without a majority keeps its data, and keeps answering. It must not store a write that it refuses.";
         return Err(
-            Flaw::new("the last node returns its value, or 503", happened, hint).shown_by([&before, &read])
+            Flaw::new("the last node returns its value, or 503", happened, hint).with_evidence([&before, &read])
         );
     }
     recovers(trial).await
 }
 
 async fn leader_alone(trial: &Trial<'_>) -> Graded {
-    let leader = trial.whole().await?.leader;
+    let leader = trial.start_and_agree().await?.leader;
     trial.others(leader).into_iter().for_each(|node| trial.kill(node));
 
     let request = Request::put(&trial.key("alone"), "alone");
     if let Some(write) = trial.late_acknowledgement(leader, request, Instant::now()).await {
         let expected = "a leader without followers refuses writes after two timeouts at the latest";
         let happened = format!("{} acknowledged a write while both other nodes were down", name(leader));
-        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).shown_by([&write]));
+        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).with_evidence([&write]));
     }
     recovers(trial).await
 }
 
 /// Two nodes without data may outvote the third, so only a new write must reach all of them.
 async fn recovers(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     trial.replicate(&trial.all(), &trial.key("back"), "together").await.map(drop)
 }
 
@@ -113,7 +113,7 @@ pub async fn lag(trial: &Trial<'_>) -> Graded {
 }
 
 async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("price");
     let leader = trial.replicate(&all, &key, "0").await?.node;
@@ -128,7 +128,7 @@ async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
             let happened = format!("{} {}", name(read.node), returned(&read));
             let hint = "A follower may lag, but it must keep the old value until the new one has arrived.";
             return Err(
-                Flaw::new("a follower returns an old value or the new one", happened, hint).shown_by([&read])
+                Flaw::new("a follower returns an old value or the new one", happened, hint).with_evidence([&read])
             );
         }
     }
@@ -138,15 +138,15 @@ async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
     // A follower may be right until the slowest of the earlier messages arrives.
     sleep(Duration::from_millis(DELAYS_MS[0] * stretch * 3)).await;
     let hint = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones.";
-    trial.copies(&all, &last, hint).await
+    trial.wait_replicated(&all, &last, hint).await
 }
 
 pub async fn partition(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("owner");
     trial.replicate(&all, &key, "before").await?;
-    let old = trial.whole().await?.leader;
+    let old = trial.start_and_agree().await?.leader;
     let rest = trial.others(old);
 
     // The old leader does not know of the cut yet, so it may acknowledge these writes, and lose them.
@@ -166,52 +166,52 @@ pub async fn partition(trial: &Trial<'_>) -> Graded {
     if let Some(write) = trial.late_acknowledgement(old, Request::put(&key, "minority"), cut_at).await {
         let expected = "a leader that is cut off refuses writes after two timeouts at the latest";
         let happened = format!("two leaders acknowledge writes of one key: {}", names([majority.node, old]));
-        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).shown_by([&majority, &write]));
+        return Err(Flaw::new(expected, happened, NO_STEP_DOWN).with_evidence([&majority, &write]));
     }
 
     trial.network.heal();
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data.";
-    // A write without an answer may still take effect, so a node may pass it on to the new leader.
+    // A write without a response may still take effect, so a node may pass it on to the new leader.
     match minority.is_success() {
-        true => trial.copies(&all, &majority, hint).await?,
-        false => trial.copies(&all, &only_majority, hint).await?,
+        true => trial.wait_replicated(&all, &majority, hint).await?,
+        false => trial.wait_replicated(&all, &only_majority, hint).await?,
     }
-    trial.agree_on(&all, &key, trial.patience(), hint).await?;
-    trial.agree_on(&all, &stray, trial.patience(), hint).await
+    trial.agree_on(&all, &key, trial.liveness_timeout(), hint).await?;
+    trial.agree_on(&all, &stray, trial.liveness_timeout(), hint).await
 }
 
 pub async fn disruption(trial: &Trial<'_>) -> Graded {
-    let before = trial.whole().await?;
+    let before = trial.start_and_agree().await?;
     let [follower, _] = trial.shuffled_others(before.leader);
     let term = before.of_leader().term();
 
     // Without a pre-vote, the node raises its term when it times out. With one, it may show no change at all.
     trial.network.isolate(follower);
-    trial.waits(&format!("{} to time out while it is cut off", name(follower)));
+    trial.report_wait(&format!("{} to time out while it is cut off", name(follower)));
     let cut_at = Instant::now();
     let longest = trial.timeout() * 2 + SLACK;
     let has_new_term = |it: &[Call]| (it[0].is_success() && it[0].term() != term).then_some(());
     let is_changed =
-        |it: &[Call]| (it[0].meaning.leader != Some(before.leader)).then_some(()).or(has_new_term(it));
+        |it: &[Call]| (it[0].parsed.leader != Some(before.leader)).then_some(()).or(has_new_term(it));
     drop(trial.until(&[follower], &Request::Status, longest, is_changed).await);
     let rest = (cut_at.elapsed() + SLACK).min(longest.saturating_sub(cut_at.elapsed()));
     let (Ok((_, away)) | Err(away)) = trial.until(&[follower], &Request::Status, rest, has_new_term).await;
 
     let hint = "The leader must go on serving the other follower. It needs a timeout for each message, and must not wait for one follower before it sends to the next.";
     trial
-        .stays(&trial.others(follower), &before, Duration::ZERO, "while one follower was cut off", hint)
+        .expect_stable_leader(&trial.others(follower), &before, Duration::ZERO, "while one follower was cut off", hint)
         .await?;
 
     trial.network.heal();
     let hint = "A node that is cut off starts one election after another, and deposes the leader with its new term when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
     let when = format!("when {} returned", name(follower));
     // The disruption may leave the nodes without an agreement, and is then still the fault to explain.
-    let agreed = trial.whole().await;
-    let stayed = trial.stays(&trial.all(), &before, trial.timeout() / 2, &when, hint).await;
+    let agreed = trial.start_and_agree().await;
+    let stayed = trial.expect_stable_leader(&trial.all(), &before, trial.timeout() / 2, &when, hint).await;
     stayed.and(agreed.map(drop)).map_err(|mut flaw| {
-        // A term that has risen behind the cut is no accident.
-        flaw.may_be_chance &= has_new_term(&away).is_none();
+        // A term that rose during the partition cannot be blamed on a busy machine.
+        flaw.may_be_flaky &= has_new_term(&away).is_none();
         flaw.evidence.insert(1.min(flaw.evidence.len()), away[0].clone());
         flaw.about(follower)
     })

@@ -1,4 +1,4 @@
-//! What a node has done wrong, and the requests that prove it.
+//! A rule that a node has violated, and the requests that prove it.
 
 use super::super::call::Call;
 
@@ -14,7 +14,7 @@ pub struct Flaw {
     /// The nodes whose output is of interest.
     pub nodes: Vec<usize>,
     /// True if an election that a busy machine has caused would look the same.
-    pub may_be_chance: bool,
+    pub may_be_flaky: bool,
     /// True if no later stage can pass either.
     pub is_fatal: bool,
 }
@@ -40,15 +40,15 @@ impl Flaw {
         self
     }
 
-    pub fn shown_by<'c>(self: Box<Self>, calls: impl IntoIterator<Item = &'c Call>) -> Box<Self> {
+    pub fn with_evidence<'c>(self: Box<Self>, calls: impl IntoIterator<Item = &'c Call>) -> Box<Self> {
         calls.into_iter().fold(self, |mut flaw, call| {
             flaw.evidence.push(call.clone());
             flaw.about(call.node)
         })
     }
 
-    pub fn perhaps_by_chance(mut self: Box<Self>) -> Box<Self> {
-        self.may_be_chance = true;
+    pub fn possibly_flaky(mut self: Box<Self>) -> Box<Self> {
+        self.may_be_flaky = true;
         self
     }
 

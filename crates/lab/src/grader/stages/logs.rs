@@ -1,4 +1,4 @@
-//! Logs that differ: which of them may win an election, and what becomes of the other.
+//! Divergent logs: which log may win an election, and how the other one is repaired.
 
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ const NO_PREVIOUS_TERM_CHECK: &str = "The old leader kept entries of its own ter
 /// A follower misses a write, and then asks the only other node that has it for its vote.
 pub async fn stale_candidate(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
-        let [stale, _] = trial.shuffled_others(trial.settle().await?);
+        let [stale, _] = trial.shuffled_others(trial.converge().await?);
         trial.network.isolate(stale);
         let write = trial.write_new(&trial.others(stale), "paid").await?;
         expect_defeat(trial, stale, &write, NO_UP_TO_DATE_CHECK).await
@@ -44,14 +44,14 @@ async fn expect_defeat(
     hint: &'static str,
 ) -> Graded<Coverage> {
     let voter = third(candidate, write.node);
-    let victory = match trial.favour(candidate, voter).await {
+    let victory = match trial.steer_election(candidate, voter).await {
         Campaign::Won(victory) => *victory,
         Campaign::Lost => return Ok(Coverage::Tested),
         Campaign::Silent => return Ok(Coverage::Untested),
     };
 
     // Other protocols than Raft let a winner fetch what it lacks, so only the loss is a fault.
-    trial.suspect(hint);
+    trial.set_failure_hint(hint);
     let pair = trial.connect_pair(candidate, voter);
     trial.audit(&pair, &[write]).await.map(Coverage::from).map_err(|mut flaw| {
         flaw.evidence.insert(flaw.evidence.len().saturating_sub(1), victory);
@@ -69,7 +69,7 @@ pub async fn log_matching(trial: &Trial<'_>) -> Graded<Coverage> {
             return Ok(Coverage::Untested);
         }
 
-        trial.suspect(NO_PREVIOUS_TERM_CHECK);
+        trial.set_failure_hint(NO_PREVIOUS_TERM_CHECK);
         trial.audit(&pair, &[&write]).await?;
         trial.agree_after_audit(&pair, &stray_key).await.map(Coverage::from)
     };
@@ -85,14 +85,14 @@ pub fn third(one: usize, other: usize) -> usize {
 /// An old leader that is cut off with entries of its own, and the write that the others have committed since.
 struct Fork {
     old_leader: usize,
-    /// Of the first of those entries.
+    /// The key of the first of those entries.
     stray_key: String,
     write: Call,
 }
 
 impl Fork {
     async fn make(trial: &Trial<'_>) -> Graded<Self> {
-        let old_leader = trial.settle().await?;
+        let old_leader = trial.converge().await?;
         let rest = trial.others(old_leader);
         trial.network.isolate(old_leader);
         trial

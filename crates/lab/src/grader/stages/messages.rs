@@ -9,7 +9,7 @@ use super::super::name;
 use super::super::network::{Direction, Rule};
 use super::commits::NO_MAJORITY;
 use super::logs::third;
-use super::steering::HANDLING;
+use super::steering::HANDLING_TIME;
 use super::votes::expect_one_leader;
 use super::waits::{QUICK_INTERVAL, SLACK};
 use super::{Coverage, Flaw, Graded, Trial};
@@ -33,7 +33,7 @@ impl Trial<'_> {
 /// A request with one entry is overtaken by requests with more, and arrives when the leader is gone.
 pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
-        let leader = trial.settle().await?;
+        let leader = trial.converge().await?;
         let [follower, other] = trial.shuffled_others(leader);
         let link = trial.network.link(leader, follower);
         trial.network.isolate(other);
@@ -56,14 +56,14 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
             return Ok(Coverage::Untested);
         }
 
-        // No later request may repair the damage.
+        // No later request may repair the truncated log.
         let last_call = trial.timeline().now();
         link.hold(Direction::Call, held_from..Duration::MAX);
-        sleep(HANDLING).await;
+        sleep(HANDLING_TIME).await;
         trial.timeline().note_fault(format!("that request arrives, but no further one of {}", name(leader)));
-        trial.suspect(TRUNCATES_ON_STALE_APPEND);
+        trial.set_failure_hint(TRUNCATES_ON_STALE_APPEND);
         link.hold(Direction::Call, last_call..Duration::MAX);
-        sleep(HANDLING * 4).await;
+        sleep(HANDLING_TIME * 4).await;
 
         trial.audit(&trial.connect_pair(follower, other), &[&write]).await.map(Coverage::from)
     };
@@ -72,7 +72,7 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
 
 /// The requests of a leader arrive when its successor has committed other entries.
 pub async fn late_leader(trial: &Trial<'_>) -> Graded {
-    let old = trial.settle().await?;
+    let old = trial.converge().await?;
     let rest = trial.others(old);
     // Right after a heartbeat, the next requests are those with the write.
     trial.next_message(rest[0], old).await;
@@ -98,13 +98,13 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
         .note_fault(format!("those requests arrive at {}, and all other links are cut", name(follower)));
 
     let is_misled = |statuses: &[Call]| {
-        (statuses[0].meaning.leader == Some(old) || before.is_ahead_of(&statuses[0])).then_some(())
+        (statuses[0].parsed.leader == Some(old) || before.is_ahead_of(&statuses[0])).then_some(())
     };
-    let misled = trial.until_every(HANDLING, &[follower], &Request::Status, HANDLING * 10, is_misled).await;
+    let misled = trial.until_every(HANDLING_TIME, &[follower], &Request::Status, HANDLING_TIME * 10, is_misled).await;
     let Ok(((), statuses)) = misled else { return Ok(()) };
 
     // A node may note the sender before it refuses, so only a loss is a fault.
-    trial.suspect(OLD_TERM_ACCEPTED);
+    trial.set_failure_hint(OLD_TERM_ACCEPTED);
     trial.timeline().show(&statuses[0]);
     trial.audit(&trial.connect_pair(old, follower), &[&write]).await
 }
@@ -118,7 +118,7 @@ pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
 
 /// The reply for one entry arrives when the leader has appended another, which no follower has.
 async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
-    let leader = trial.settle().await?;
+    let leader = trial.converge().await?;
     let [follower, other] = trial.shuffled_others(leader);
     let network = &trial.network;
     network.isolate(other);
@@ -127,10 +127,10 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.timeline().note_fault(format!("the replies of {} are held up on their way", name(follower)));
 
     let releasing = async {
-        sleep(HANDLING).await;
+        sleep(HANDLING_TIME).await;
         let released_at = trial.timeline().now();
         network.hold(follower, leader, Default::default());
-        sleep(HANDLING).await;
+        sleep(HANDLING_TIME).await;
         Ok(released_at)
     };
     let appending = async {
@@ -151,14 +151,15 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
         );
         let hint = if second.ended < released_at { NO_MAJORITY } else { MATCH_INDEX_FROM_LOG };
         return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
-            .shown_by([&second]));
+            .with_evidence([&second]));
     }
     Ok(Coverage::tested_if(has_reply && first.is_success()))
 }
 
-/// A vote arrives when its candidate has begun the next term. If that makes it the leader, the others elect a second one.
+/// A vote arrives when its candidate has begun the next term. If that makes it the leader, the others elect a second
+/// one.
 async fn late_vote(trial: &Trial<'_>) -> Graded {
-    let agreement = trial.whole().await?;
+    let agreement = trial.start_and_agree().await?;
     let (voter, old_term) = (agreement.leader, agreement.of_leader().term());
     let [candidate, other] = trial.shuffled_others(voter);
     let network = &trial.network;
@@ -175,7 +176,7 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     ));
 
     let has_voted = |statuses: &[Call]| statuses[0].term().filter(|term| Some(*term) > old_term);
-    let Ok((term, _)) = trial.until_every(HANDLING, &[voter], &Request::Status, limit, has_voted).await
+    let Ok((term, _)) = trial.until_every(HANDLING_TIME, &[voter], &Request::Status, limit, has_voted).await
     else {
         return Ok(());
     };
@@ -183,10 +184,10 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     trial.freeze(voter);
 
     let has_moved_on = |statuses: &[Call]| (statuses[0].term() > Some(term)).then_some(());
-    drop(trial.until_every(HANDLING, &[candidate], &Request::Status, limit, has_moved_on).await);
+    drop(trial.until_every(HANDLING_TIME, &[candidate], &Request::Status, limit, has_moved_on).await);
     network.hold(voter, candidate, Default::default());
     let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
-    if trial.until_every(HANDLING, &[candidate], &Request::Status, HANDLING * 5, leads).await.is_err() {
+    if trial.until_every(HANDLING_TIME, &[candidate], &Request::Status, HANDLING_TIME * 5, leads).await.is_err() {
         return Ok(());
     }
 

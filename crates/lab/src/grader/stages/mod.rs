@@ -2,9 +2,9 @@
 //!
 //! The stages of the chapter and its exercises (`routes`, `chapter`, `exercises`) accept everything that the chapter
 //! accepts: asynchronous replication, stale reads, and data in memory. So they check a write only after they have seen
-//! it on the followers. The others have no such mercy, and each brings about the situation for one of Raft's rules:
+//! it on the followers. The other stages are strict, and each sets up the scenario for one of Raft's rules:
 //!
-//! - `logs`: who may win an election, and what a follower does with a log that differs;
+//! - `logs`: which node may win an election, and what a follower does with a log that differs;
 //! - `commits`: when a write may be acknowledged or applied;
 //! - `messages`: requests and replies that arrive late;
 //! - `votes`: one vote in each term;
@@ -32,7 +32,7 @@ use serde::Serialize;
 
 pub use self::flaw::{Flaw, Graded};
 use self::trial::Trial;
-pub use self::trial::{Coverage, REPETITIONS_BY_CHANCE, attempt};
+pub use self::trial::{Coverage, FLAKY_RETRIES, attempt};
 use super::Api;
 
 /// The part of the course that asks for a stage.

@@ -9,13 +9,13 @@ use super::super::call::{Call, Request, Role};
 use super::super::network::{Direction, Rule};
 use super::super::{Api, name};
 use super::clients::{Clients, PAUSE};
-use super::steering::HANDLING;
+use super::steering::HANDLING_TIME;
 use super::votes::expect_one_leader;
 use super::waits::{NO_ELECTION, QUICK_INTERVAL, SLACK, returned};
 use super::{Coverage, Flaw, Graded, Trial};
 
 /// The time for which the clients work after each fault has had its effect.
-const WORK: Duration = Duration::from_secs(1);
+const WORK_TIME: Duration = Duration::from_secs(1);
 /// The chapter's servers ignore a query, and those that offer several kinds of reads need one of these.
 const QUERIES: [&str; 2] = ["?consistency=linearizable", "?consistency=strong"];
 const RANDOM_FAULTS: usize = 12;
@@ -54,7 +54,7 @@ impl Trial<'_> {
     /// A follower may return an old value, so a read counts only if it is known to come from a leader. `before` is an
     /// earlier status in which the node led.
     pub async fn is_from_leader(&self, read: &Call, before: Option<&Call>) -> bool {
-        if let Some(role) = read.meaning.role {
+        if let Some(role) = read.parsed.role {
             return role == Role::Leader;
         }
         let after = self.ask(read.node, Request::Status).await;
@@ -63,7 +63,7 @@ impl Trial<'_> {
 }
 
 pub async fn linearizability(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let clients = Clients::new(trial).await?;
     clients.work_during(replace_leaders(trial, &clients)).await?;
     clients.check()
@@ -71,12 +71,12 @@ pub async fn linearizability(trial: &Trial<'_>) -> Graded {
 
 /// Freezes the leader behind a cut until it is replaced, so that it wakes up with old data. Then kills the next one.
 async fn replace_leaders(trial: &Trial<'_>, clients: &Clients<'_>) -> Graded {
-    sleep(WORK).await;
-    let old = trial.whole().await?.leader;
+    sleep(WORK_TIME).await;
+    let old = trial.start_and_agree().await?.leader;
     trial.network.isolate(old);
     trial.freeze(old);
     let elected = trial.leader_among(&trial.others(old), NO_ELECTION).await;
-    sleep(WORK).await;
+    sleep(WORK_TIME).await;
 
     // This read waits for the node, so it has a chance to come before the node's timers.
     let waking = async {
@@ -85,33 +85,34 @@ async fn replace_leaders(trial: &Trial<'_>, clients: &Clients<'_>) -> Graded {
     };
     tokio::join!(clients.read(old, None), waking);
     elected?;
-    sleep(WORK).await;
+    sleep(WORK_TIME).await;
     trial.network.heal();
 
-    let next = trial.whole().await?.leader;
-    sleep(WORK).await;
+    let next = trial.start_and_agree().await?.leader;
+    sleep(WORK_TIME).await;
     trial.kill(next);
     trial.leader_among(&trial.others(next), NO_ELECTION).await?;
-    sleep(WORK).await;
-    trial.whole().await.map(drop)
+    sleep(WORK_TIME).await;
+    trial.start_and_agree().await.map(drop)
 }
 
-/// The way in which the voter comes to vote, although it has just heard the leader.
+/// The event that makes the voter grant its vote, although it has just heard from the leader.
 #[derive(Clone, Copy)]
-enum Persuasion {
-    /// Raft as in its paper needs none.
+enum VoteTrigger {
+    /// Raft as described in the paper needs no trigger.
     None,
     Restart,
-    /// It has not heard the leader for a timeout, but its last reply has reached the leader later than that.
+    /// The voter has not heard from the leader for a timeout, but its last reply has reached the leader later than
+    /// that.
     Timeout,
 }
 
 pub async fn deposed_leader(trial: &Trial<'_>) -> Graded<Coverage> {
     let mut coverage = Coverage::Untested;
-    for persuasion in [Persuasion::None, Persuasion::Restart, Persuasion::Timeout] {
+    for trigger in [VoteTrigger::None, VoteTrigger::Restart, VoteTrigger::Timeout] {
         // A longer delay leaves more time, unless the leader no longer waits for the reply.
         let round =
-            async |number: usize| depose(trial, persuasion, trial.timeout() * (1 + number as u32) / 5).await;
+            async |number: usize| depose(trial, trigger, trial.timeout() * (1 + number as u32) / 5).await;
         coverage = coverage.max(trial.rounds(round).await?);
     }
     trial.rounds(async |_| read_at_successor(trial).await).await?;
@@ -120,12 +121,12 @@ pub async fn deposed_leader(trial: &Trial<'_>) -> Graded<Coverage> {
 
 /// The leader is cut off before it has told anybody that its last write is committed.
 async fn read_at_successor(trial: &Trial<'_>) -> Graded<Coverage> {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let key = trial.key("price");
     let newest = trial.newest(&key).await?;
     let old_write = trial.replicate(&trial.all(), &key, "old").await?;
 
-    trial.network.delay((trial.timeout() / 10).min(HANDLING));
+    trial.network.delay((trial.timeout() / 10).min(HANDLING_TIME));
     let new_write = trial.write(&trial.all(), Request::put(&key, "new")).await?;
     trial.network.isolate(new_write.node);
     let successor = trial.leader_among(&trial.others(new_write.node), NO_ELECTION).await?;
@@ -144,22 +145,22 @@ fn stale(write: &Call, read: &Call, hint: &str) -> Box<Flaw> {
         name(write.node)
     );
     Flaw::new("a read at a leader returns the newest acknowledged value, or fails", happened, hint)
-        .shown_by([write, read])
+        .with_evidence([write, read])
 }
 
 /// The followers elect a new leader before the old one has missed them for a timeout.
-async fn depose(trial: &Trial<'_>, persuasion: Persuasion, reply_delay: Duration) -> Graded<Coverage> {
-    trial.whole().await?;
+async fn depose(trial: &Trial<'_>, trigger: VoteTrigger, reply_delay: Duration) -> Graded<Coverage> {
+    trial.start_and_agree().await?;
     let key = trial.key("price");
     let newest = trial.newest(&key).await?;
     let old_write = trial.replicate(&trial.all(), &key, "old").await?;
-    let agreement = trial.whole().await?;
+    let agreement = trial.start_and_agree().await?;
     let old = agreement.leader;
     let [candidate, voter] = trial.shuffled_others(old);
 
     // The leader keeps its majority through the voter, while the candidate's timer runs out.
     trial.network.isolate(candidate);
-    sleep(HANDLING).await;
+    sleep(HANDLING_TIME).await;
     trial.freeze(candidate);
     sleep(trial.longest_timeout()).await;
 
@@ -176,13 +177,13 @@ async fn depose(trial: &Trial<'_>, persuasion: Persuasion, reply_delay: Duration
         link.release(Direction::Reply);
     };
     let electing = async {
-        match persuasion {
-            Persuasion::None => {}
-            Persuasion::Restart => {
+        match trigger {
+            VoteTrigger::None => {}
+            VoteTrigger::Restart => {
                 trial.kill(voter);
                 trial.start(voter).await?;
             }
-            Persuasion::Timeout => sleep_until(heard_at + trial.timeout()).await,
+            VoteTrigger::Timeout => sleep_until(heard_at + trial.timeout()).await,
         }
         for (from, to) in [(candidate, voter), (voter, candidate)] {
             trial.network.link(from, to).change(|rule| *rule = Rule::default());
@@ -211,25 +212,25 @@ async fn depose(trial: &Trial<'_>, persuasion: Persuasion, reply_delay: Duration
 }
 
 pub async fn random(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     // Drawn first, because the clients draw as often as the nodes' timing lets them.
     let faults: Vec<[usize; 3]> =
         (0..RANDOM_FAULTS).map(|_| [trial.draw(7), trial.draw(3), 2 + trial.draw(5)]).collect();
     let clients = Clients::new(trial).await?;
-    trial.suspect(ANY_RULE);
+    trial.set_failure_hint(ANY_RULE);
 
-    let striking = async {
+    let injecting = async {
         for [kind, node, half_timeouts] in faults {
-            trial.waits("the effect of a random fault");
-            strike(trial, kind, node, trial.timeout() * half_timeouts as u32 / 2).await?;
+            trial.report_wait("the effect of a random fault");
+            inject_fault(trial, kind, node, trial.timeout() * half_timeouts as u32 / 2).await?;
             sleep(trial.timeout() / 2).await;
         }
         trial.network.heal();
-        trial.whole().await?;
-        sleep(WORK).await;
+        trial.start_and_agree().await?;
+        sleep(WORK_TIME).await;
         Ok(())
     };
-    clients.work_during(striking).await?;
+    clients.work_during(injecting).await?;
 
     expect_one_leader(trial, "")?;
     trial.audit(&trial.all(), &clients.take_receipts().iter().collect::<Vec<_>>()).await?;
@@ -237,7 +238,7 @@ pub async fn random(trial: &Trial<'_>) -> Graded {
 }
 
 /// A fault of the network lasts until the next one, so faults overlap.
-async fn strike(trial: &Trial<'_>, kind: usize, node: usize, time: Duration) -> Graded {
+async fn inject_fault(trial: &Trial<'_>, kind: usize, node: usize, time: Duration) -> Graded {
     let is_leader = |node: &usize| trial.timeline().last_status(*node).is_some_and(|status| status.leads());
     let leader = trial.all().into_iter().find(is_leader).unwrap_or(node);
     match kind {

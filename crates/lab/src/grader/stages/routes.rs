@@ -11,12 +11,12 @@ const NO_REPLY: &str =
     "The handler probably raised an error, or ended without sending a complete HTTP response.";
 
 pub async fn routes(trial: &Trial<'_>) -> Graded {
-    trial.waits("the command to listen on its PORT");
+    trial.report_wait("the command to listen on its PORT");
     trial.start_all().await?;
     // A server may open its port a moment before it is ready.
     let answers = |replies: &[Call]| replies[0].status().filter(|status| *status < 500);
     let (Ok((_, status)) | Err(status)) =
-        trial.until(&[0], &Request::Status, trial.patience(), answers).await;
+        trial.until(&[0], &Request::Status, trial.liveness_timeout(), answers).await;
     check_status(&status[0], trial.program.api).map_err(|flaw| flaw.fatal_if(true))?;
 
     match trial.program.api {
@@ -55,13 +55,13 @@ async fn store_routes(trial: &Trial<'_>) -> Graded {
 }
 
 async fn consensus_routes(trial: &Trial<'_>) -> Graded {
-    trial.whole().await?;
+    trial.start_and_agree().await?;
     let key = trial.key("name");
     for request in [Request::put(&key, "Alice"), Request::Delete(key.clone())] {
         let write = trial.write(&trial.all(), request).await?;
         let newest = trial.call(write.node, Request::ReadNewest { key: key.clone(), query: "" }).await;
         let hint = "POST /kv takes the fields key and value, and DELETE /kv/{key} removes a key. At the leader, GET /kv/{key} then returns the field value, which is null or absent for a missing key.";
-        expect_value(&write, &newest, hint).map_err(Flaw::perhaps_by_chance)?;
+        expect_value(&write, &newest, hint).map_err(Flaw::possibly_flaky)?;
 
         let own = trial.call(write.node, Request::Read(key.clone())).await;
         expect_value(
@@ -78,8 +78,8 @@ fn expect(call: &Call, status: u16, hint: &str) -> Graded {
         return Ok(());
     }
     let hint = call.status().map_or(NO_REPLY, |_| hint);
-    Err(Flaw::new(format!("{} gets {status}", call.line), format!("it got {}", call.answer()), hint)
-        .shown_by([call]))
+    Err(Flaw::new(format!("{} gets {status}", call.line), format!("it got {}", call.reply_text()), hint)
+        .with_evidence([call]))
 }
 
 fn expect_value(write: &Call, read: &Call, hint: &str) -> Graded {
@@ -89,7 +89,7 @@ fn expect_value(write: &Call, read: &Call, hint: &str) -> Graded {
     }
     let expected =
         value.map_or("the read finds no key".to_owned(), |it| format!("the read returns the value {it}"));
-    Err(Flaw::new(expected, format!("the node {}", returned(read)), hint).shown_by([write, read]))
+    Err(Flaw::new(expected, format!("the node {}", returned(read)), hint).with_evidence([write, read]))
 }
 
 fn check_status(status: &Call, api: Api) -> Graded {
@@ -103,15 +103,15 @@ fn check_status(status: &Call, api: Api) -> Graded {
     };
     expect(status, 200, hint)?;
 
-    let meaning = &status.meaning;
+    let parsed = &status.parsed;
     let wrong = [
-        (meaning.node_id == Some(api.node_id(0)), format!("nodeId is not the NODE_ID, {}", api.node_id(0))),
-        (meaning.role.is_some(), "the role is none of leader, follower and candidate".to_owned()),
-        (meaning.term.is_some(), "term is no number".to_owned()),
+        (parsed.node_id == Some(api.node_id(0)), format!("nodeId is not the NODE_ID, {}", api.node_id(0))),
+        (parsed.role.is_some(), "the role is none of leader, follower and candidate".to_owned()),
+        (parsed.term.is_some(), "term is no number".to_owned()),
     ];
     match wrong.into_iter().find(|(holds, _)| !holds) {
         Some((_, happened)) => {
-            Err(Flaw::new("the status describes the node", happened, hint).shown_by([status]))
+            Err(Flaw::new("the status describes the node", happened, hint).with_evidence([status]))
         }
         None => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! Chooses who wins an election, without knowing the nodes' protocol.
+//! Chooses the winner of an election, without knowing the nodes' protocol.
 //!
 //! A node whose own calls are cut can vote, but cannot win. Without pre-votes, though, it times out like the other
 //! one, and has always just voted for itself. So the grader first freezes it, until the candidate is two terms ahead.
@@ -19,13 +19,13 @@ use super::Trial;
 use super::waits::{POLL_INTERVAL, names};
 
 /// The time for a message that has passed a link to be handled, even on a busy machine.
-pub const HANDLING: Duration = Duration::from_millis(40);
+pub const HANDLING_TIME: Duration = Duration::from_millis(40);
 
 /// A node whose timeouts are spread more widely than usual gets the time for an election this often.
 const WIDE_TIMEOUTS: usize = 3;
 
 pub enum Campaign {
-    /// With the status that shows it. The winner's calls since then are held.
+    /// Holds the status that shows the win. The winner's calls since then are held.
     Won(Box<Call>),
     Lost,
     /// The candidate has not asked for the vote.
@@ -77,8 +77,8 @@ impl Trial<'_> {
     }
 
     /// Gives `candidate` its best chance to win with the vote of `voter`, while the third node is cut off.
-    pub async fn favour(&self, candidate: usize, voter: usize) -> Campaign {
-        self.waits(&format!("{} to ask {} for its vote", name(candidate), name(voter)));
+    pub async fn steer_election(&self, candidate: usize, voter: usize) -> Campaign {
+        self.report_wait(&format!("{} to ask {} for its vote", name(candidate), name(voter)));
         self.network.set(|_, _| Rule::cut_if(true));
         self.timeline().note_fault(format!(
             "the grader lets {} ask {} for its vote, and cuts all other links",
@@ -106,7 +106,7 @@ impl Trial<'_> {
             let opened_at = self.timeline().now();
             self.open_for_votes(candidate, voter, may_voter_call);
             let is_decided = |status: &Call| {
-                let follows_voter = status.meaning.leader == Some(voter) && status.term() > Some(term);
+                let follows_voter = status.parsed.leader == Some(voter) && status.term() > Some(term);
                 has_won(status) || follows_voter || status.term() > Some(term + 1)
             };
             for _ in 0..WIDE_TIMEOUTS {
@@ -114,7 +114,7 @@ impl Trial<'_> {
                 if let Some(victory) = status.filter(has_won) {
                     return Campaign::Won(Box::new(victory));
                 }
-                if self.has_sent(candidate, opened_at..self.timeline().now().saturating_sub(HANDLING * 4)) {
+                if self.has_sent(candidate, opened_at..self.timeline().now().saturating_sub(HANDLING_TIME * 4)) {
                     result = Campaign::Lost;
                     break;
                 }
@@ -152,7 +152,7 @@ impl Trial<'_> {
             let risen = |statuses: &[Call]| statuses[0].term().filter(|now| *now > term);
             match self.until(&[candidate], &Request::Status, self.longest_timeout(), risen).await {
                 Ok((now, _)) => term = now,
-                Err(_) if self.has_sent(candidate, began + HANDLING..Duration::MAX) => break,
+                Err(_) if self.has_sent(candidate, began + HANDLING_TIME..Duration::MAX) => break,
                 Err(_) => {}
             }
         }
@@ -160,7 +160,7 @@ impl Trial<'_> {
         // The voter's timer has run out. It should start again before the voter can call anybody.
         self.thaw(voter);
         self.ask(voter, Request::Status).await;
-        sleep(HANDLING).await;
+        sleep(HANDLING_TIME).await;
         term
     }
 }

@@ -1,4 +1,4 @@
-//! One attempt at a stage: the cluster, and what the stage has to remember.
+//! One attempt at a stage: the cluster and the stage's state.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -15,14 +15,14 @@ use super::super::cluster::{Cluster, OUTPUT_DELAY};
 use super::super::network::Rule;
 use super::{Flaw, Graded, Stage};
 
-/// The further attempts at a stage that has failed for an election without a fault.
-pub const REPETITIONS_BY_CHANCE: usize = 2;
-/// The attempts to bring about a situation, which an election or a timeout at the wrong moment can spoil.
+/// The number of retries of a stage that failed because of a spurious election.
+pub const FLAKY_RETRIES: usize = 2;
+/// The number of attempts to set up a scenario, which an election or a timeout at the wrong moment can spoil.
 const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coverage {
-    /// The nodes never got into the situation that the stage is about.
+    /// The nodes never reached the scenario that the stage tests.
     Untested,
     Tested,
 }
@@ -42,10 +42,10 @@ impl Coverage {
 pub struct Trial<'a> {
     cluster: &'a Cluster<'a>,
     pub is_chapter_only: bool,
-    tell: &'a dyn Fn(&str),
+    report_progress: &'a dyn Fn(&str),
     rng: RefCell<SmallRng>,
     next_key: Cell<u32>,
-    suspicion: Cell<Option<&'static str>>,
+    failure_hint: Cell<Option<&'static str>>,
 }
 
 impl<'a> Deref for Trial<'a> {
@@ -56,22 +56,23 @@ impl<'a> Deref for Trial<'a> {
     }
 }
 
-/// Runs a stage once. It also fails if a node ends by itself. `tell` learns what the stage waits for.
+/// Runs a stage once. It also fails if a node ends by itself. `report_progress` is called whenever the stage begins to
+/// wait.
 pub async fn attempt(
     stage: &Stage,
     cluster: &Cluster<'_>,
     options: &Options,
-    tell: &dyn Fn(&str),
+    report_progress: &dyn Fn(&str),
 ) -> io::Result<Graded<Coverage>> {
     let trial = Trial {
         cluster,
         is_chapter_only: options.is_chapter_only,
-        tell,
+        report_progress,
         // A stage then draws the same numbers when it runs alone.
         rng: RefCell::new(SmallRng::seed_from_u64(options.seed ^ stage.number() as u64)),
         // No earlier run has likely used these keys, even if the node keeps its data in a place of its own.
         next_key: Cell::new(rand::random_range(100..9_000)),
-        suspicion: Cell::new(None),
+        failure_hint: Cell::new(None),
     };
     trial.reset();
 
@@ -81,7 +82,7 @@ pub async fn attempt(
     };
     match cluster.own_error.take() {
         Some(error) => Err(error),
-        None => Ok(graded.map_err(|flaw| trial.blame(flaw))),
+        None => Ok(graded.map_err(|flaw| trial.add_failure_hint(flaw))),
     }
 }
 
@@ -100,23 +101,23 @@ impl<'a> Trial<'a> {
                 },
             },
         };
-        Err(crash.shown_by(flaw.iter().flat_map(|flaw| &flaw.evidence)))
+        Err(crash.with_evidence(flaw.iter().flat_map(|flaw| &flaw.evidence)))
     }
 
     /// Names the rule that the stage has just put to the test. A node that breaks it can fail in many ways from now on,
     /// for example by a crash, so this becomes the hint for all of them.
-    pub fn suspect(&self, hint: &'static str) {
-        self.suspicion.set(Some(hint));
+    pub fn set_failure_hint(&self, hint: &'static str) {
+        self.failure_hint.set(Some(hint));
     }
 
-    fn blame(&self, mut flaw: Box<Flaw>) -> Box<Flaw> {
-        if let Some(hint) = self.suspicion.get() {
+    fn add_failure_hint(&self, mut flaw: Box<Flaw>) -> Box<Flaw> {
+        if let Some(hint) = self.failure_hint.get() {
             flaw.hint = if flaw.hint.is_empty() {
                 hint.to_owned()
             } else {
                 format!("{hint} If that is not it: {}", flaw.hint)
             };
-            flaw.may_be_chance = false;
+            flaw.may_be_flaky = false;
         }
         flaw
     }
@@ -125,11 +126,11 @@ impl<'a> Trial<'a> {
     fn reset(&self) {
         self.network.set(|_, _| Rule::default());
         self.all().into_iter().filter(|node| self.is_frozen(*node)).for_each(|node| self.thaw(node));
-        self.suspicion.set(None);
+        self.failure_hint.set(None);
         self.timeline().take();
     }
 
-    /// Repeats `round` until it has brought about its situation. It gets its number.
+    /// Repeats `round` until it has reached its scenario. The argument is the number of the round.
     pub async fn rounds(&self, round: impl AsyncFn(usize) -> Graded<Coverage>) -> Graded<Coverage> {
         for number in 0..ROUNDS {
             self.reset();
@@ -140,8 +141,8 @@ impl<'a> Trial<'a> {
         Ok(Coverage::Untested)
     }
 
-    pub fn waits(&self, what: &str) {
-        (self.tell)(what);
+    pub fn report_wait(&self, what: &str) {
+        (self.report_progress)(what);
     }
 
     /// The node's shortest election timeout.

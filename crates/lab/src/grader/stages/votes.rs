@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
-use super::steering::HANDLING;
+use super::steering::HANDLING_TIME;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
 
@@ -25,7 +25,7 @@ enum Order {
     InTurn,
 }
 
-/// What happens to the voter between the two requests.
+/// The event at the voter between the two requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Between {
     Nothing,
@@ -42,14 +42,14 @@ pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
 
 /// The two candidates ask each other instead of the voter.
 async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
-    let agreement = trial.whole().await?;
+    let agreement = trial.start_and_agree().await?;
     let old_term = agreement.of_leader().term();
     let pair @ [one, other] = trial.shuffled_others(agreement.leader);
     freeze_until_timeout(trial, pair, None).await;
 
     // With a delay, both pre-votes are granted before either term rises.
     let held = trial.network.future();
-    let delay = (trial.timeout() / 10).min(HANDLING);
+    let delay = (trial.timeout() / 10).min(HANDLING_TIME);
     trial.network.set(|from, to| match pair.contains(&from) && pair.contains(&to) {
         true => Rule { delay, ..Rule::holding(Direction::Call, held.clone()) },
         false => Rule::cut_if(true),
@@ -65,11 +65,11 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     let is_campaigning = |status: &Call| status.term() > old_term;
     let statuses =
         join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, limit, is_campaigning))).await;
-    join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, HANDLING * 8, Call::leads))).await;
+    join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, HANDLING_TIME * 8, Call::leads))).await;
 
     expect_one_leader(trial, OWN_VOTE_FORGOTTEN)?;
     let has_asked =
-        |status: &Option<Call>| status.as_ref().is_some_and(|it| it.meaning.role != Some(Role::Follower));
+        |status: &Option<Call>| status.as_ref().is_some_and(|it| it.parsed.role != Some(Role::Follower));
     Ok(Coverage::tested_if(statuses.iter().all(has_asked)))
 }
 
@@ -80,7 +80,7 @@ pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Coverage> {
-    let agreement = trial.whole().await?;
+    let agreement = trial.start_and_agree().await?;
     let (voter, old_term) = (agreement.leader, agreement.of_leader().term());
     let [first, second] = trial.shuffled_others(voter);
     prepare(trial, voter, [first, second]).await?;
@@ -102,49 +102,49 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
             .network
             .link(second, voter)
             .until_sent(Direction::Call, trial.network.link(second, voter).rule().holds[0].start);
-        let _ = timeout(HANDLING * 2, sent).await;
-        sleep(HANDLING / 4).await;
+        let _ = timeout(HANDLING_TIME * 2, sent).await;
+        sleep(HANDLING_TIME / 4).await;
         trial.freeze(second);
     }
 
     let Some(victory) = trial.pass_calls_until(first, voter, limit, Call::leads).await else {
         return Ok(Coverage::Untested);
     };
-    interlude(trial, between, first, voter).await?;
+    between_requests(trial, between, first, voter).await?;
 
     let link = trial.network.link(second, voter);
     let released_at = trial.timeline().now();
     link.hold(Direction::Call, trial.network.future());
     if order == Order::Together {
-        let _ = timeout(HANDLING * 5, link.until_sent(Direction::Reply, released_at)).await;
-        sleep(HANDLING / 4).await;
+        let _ = timeout(HANDLING_TIME * 5, link.until_sent(Direction::Reply, released_at)).await;
+        sleep(HANDLING_TIME / 4).await;
     }
     trial.thaw(second);
 
     // A candidate that is refused stays in its term until it times out.
     let asked = trial.pass_calls_until(second, voter, limit, |status| status.term() >= victory.term()).await;
     let is_decided = |status: &Call| status.leads() || status.term() > victory.term();
-    trial.pass_calls_until(second, voter, (trial.timeout() / 2).max(HANDLING * 6), is_decided).await;
+    trial.pass_calls_until(second, voter, (trial.timeout() / 2).max(HANDLING_TIME * 6), is_decided).await;
     let hint = if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES };
     expect_one_leader(trial, hint).map_err(|flaw| flaw.about(voter))?;
 
     // The loser is still a candidate when it hears the winner.
     trial.network.heal();
-    trial.whole().await?;
+    trial.start_and_agree().await?;
 
     let asked = if order == Order::Together { asked_at } else { asked };
     let is_rival =
-        |status: Call| status.term() == victory.term() && status.meaning.role != Some(Role::Follower);
+        |status: Call| status.term() == victory.term() && status.parsed.role != Some(Role::Follower);
     Ok(Coverage::tested_if(asked.is_some_and(is_rival)))
 }
 
 /// Cuts all links, and freezes these nodes until their timers have run out. The `victim` is killed meanwhile.
 async fn freeze_until_timeout(trial: &Trial<'_>, nodes: [usize; 2], victim: Option<usize>) {
-    trial.waits(&format!("the timers of {} to run out", names(nodes)));
+    trial.report_wait(&format!("the timers of {} to run out", names(nodes)));
     // The logs must be equal, and no heartbeat may wait in a socket.
     sleep(trial.timeout() / 2).await;
     trial.network.set(|_, _| Rule::cut_if(true));
-    sleep(HANDLING).await;
+    sleep(HANDLING_TIME).await;
 
     nodes.into_iter().for_each(|node| trial.freeze(node));
     victim.into_iter().for_each(|node| trial.kill(node));
@@ -170,7 +170,7 @@ async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Gra
     Ok(())
 }
 
-async fn interlude(trial: &Trial<'_>, between: Between, leader: usize, voter: usize) -> Graded {
+async fn between_requests(trial: &Trial<'_>, between: Between, leader: usize, voter: usize) -> Graded {
     match between {
         Between::Nothing => {}
         Between::Heartbeats => {
@@ -189,5 +189,5 @@ async fn interlude(trial: &Trial<'_>, between: Between, leader: usize, voter: us
 pub fn expect_one_leader(trial: &Trial<'_>, hint: &str) -> Graded {
     let Some([one, other]) = trial.timeline().two_leaders() else { return Ok(()) };
     let happened = format!("{} both led term {}", names([one.node, other.node]), term_of(&one));
-    Err(Flaw::new("a term has at most one leader", happened, hint).shown_by([&one, &other]))
+    Err(Flaw::new("a term has at most one leader", happened, hint).with_evidence([&one, &other]))
 }

@@ -8,14 +8,14 @@ use super::super::call::{Call, Request, Role};
 use super::super::{excerpt, name};
 use super::{Flaw, Graded, Trial};
 
-/// The pause between two questions. Shorter ones would fill a student's log.
+/// The pause between two polls. Shorter ones would fill a student's log.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The same, where a stage must act within a few milliseconds.
+/// The poll interval where a stage must act within a few milliseconds.
 pub const QUICK_INTERVAL: Duration = Duration::from_millis(10);
 /// Added to each time for which the grader watches a node, for the node's own timer and for a busy machine.
 pub const SLACK: Duration = Duration::from_secs(1);
 /// The least time for anything that must happen eventually, whatever the timeout.
-const MIN_PATIENCE: Duration = Duration::from_secs(8);
+const MIN_LIVENESS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Without pre-votes, a node that cannot win may spoil one election after another. While the terms of a cluster that
 /// has had a leader keep rising, it gets the usual time this often.
 const SPOILED_ELECTIONS: usize = 4;
@@ -44,8 +44,8 @@ pub fn agreed_leader(statuses: &[Call]) -> Option<usize> {
 
 /// A node in a later term ignores the leader, whatever name it reports.
 fn follows(status: &Call, leader: &Call) -> bool {
-    let names_it = status.meaning.leader == Some(leader.node);
-    status.meaning.role == Some(Role::Follower) && names_it && !status.is_ahead_of(leader)
+    let names_it = status.parsed.leader == Some(leader.node);
+    status.parsed.role == Some(Role::Follower) && names_it && !status.is_ahead_of(leader)
 }
 
 pub fn names(nodes: impl IntoIterator<Item = usize>) -> String {
@@ -60,20 +60,20 @@ pub fn term_of(status: &Call) -> String {
     status.term().map_or("none".to_owned(), |term| term.to_string())
 }
 
-/// What a read has returned, in words.
+/// Describes the result of a read.
 pub fn returned(read: &Call) -> String {
     match read.value() {
         Some(Some(value)) => format!("returns {}", excerpt(&value.to_string(), 60)),
         Some(None) => "has no such key".to_owned(),
-        None => format!("answers: {}", read.answer()),
+        None => format!("answers: {}", read.reply_text()),
     }
 }
 
 impl Trial<'_> {
     /// The time for anything that must happen eventually. Random timeouts may be twice the nominal one, and a split
     /// vote needs two of them.
-    pub fn patience(&self) -> Duration {
-        (self.timeout() * 5).max(MIN_PATIENCE)
+    pub fn liveness_timeout(&self) -> Duration {
+        (self.timeout() * 5).max(MIN_LIVENESS_TIMEOUT)
     }
 
     /// Asks until the replies satisfy `holds`, or `limit` is over. The error has the last replies.
@@ -107,8 +107,8 @@ impl Trial<'_> {
     }
 
     /// Starts all nodes that are down, and returns their leader.
-    pub async fn whole(&self) -> Graded<Agreement> {
-        self.waits("the nodes to listen on their PORT");
+    pub async fn start_and_agree(&self) -> Graded<Agreement> {
+        self.report_wait("the nodes to listen on their PORT");
         self.start_all().await?;
         let hint = "A node that hears no leader for its timeout must start an election, and so must a candidate that has not won.";
         let agreed = self.leader_among(&self.all(), hint).await;
@@ -117,11 +117,11 @@ impl Trial<'_> {
 
     /// Waits until these nodes agree on one of them as their leader. `hint` is for the case that none leads.
     pub async fn leader_among(&self, nodes: &[usize], hint: &str) -> Graded<Agreement> {
-        self.waits(&format!("{} to agree on a leader", names(nodes.iter().copied())));
+        self.report_wait(&format!("{} to agree on a leader", names(nodes.iter().copied())));
         let mut newest_term =
             nodes.iter().filter_map(|node| self.timeline().last_status(*node)?.term()).max();
         for attempt in 1.. {
-            let statuses = match self.until(nodes, &Request::Status, self.patience(), agreed_leader).await {
+            let statuses = match self.until(nodes, &Request::Status, self.liveness_timeout(), agreed_leader).await {
                 Ok((leader, statuses)) => {
                     self.has_agreed.set(true);
                     return Ok(Agreement { leader, statuses });
@@ -142,7 +142,7 @@ impl Trial<'_> {
         let silent = statuses.iter().find(|status| !status.is_success());
         let names_url = statuses
             .iter()
-            .find(|status| status.meaning.leader_id.as_ref().is_some_and(|id| id.contains("://")));
+            .find(|status| status.parsed.leader_id.as_ref().is_some_and(|id| id.contains("://")));
         let leader = statuses.iter().find(|status| status.leads());
         let stray =
             statuses.iter().find(|it| !it.leads() && leader.is_some_and(|leader| !follows(it, leader)));
@@ -176,7 +176,7 @@ impl Trial<'_> {
                 "A node ignores a leader of an older term, and then times out again. Return the term in the reply to each heartbeat: a leader that sees a later one must adopt it, and win a term above it.",
                 Some(stray),
             ),
-            (_, _, [leader]) if stray.is_some_and(|it| it.meaning.role == Some(Role::Candidate)) => (
+            (_, _, [leader]) if stray.is_some_and(|it| it.parsed.role == Some(Role::Candidate)) => (
                 format!("{} leads, but {} stays a candidate", name(*leader), names(stray.map(|it| it.node))),
                 "A candidate that hears from a leader of its own term has lost the election, and must become a follower, although the term has not risen.",
                 stray,
@@ -195,11 +195,11 @@ impl Trial<'_> {
 
         let who = names(statuses.iter().map(|status| status.node));
         let expected = match statuses {
-            [_] => format!("{who} reports the role leader within {:.0?}", self.patience()),
-            _ => format!("{who} agree on one leader within {:.0?}", self.patience()),
+            [_] => format!("{who} reports the role leader within {:.0?}", self.liveness_timeout()),
+            _ => format!("{who} agree on one leader within {:.0?}", self.liveness_timeout()),
         };
         let others = statuses.iter().filter(|status| culprit.is_none_or(|it| it.node != status.node));
-        Flaw::new(expected, happened, hint).shown_by(others.chain(culprit))
+        Flaw::new(expected, happened, hint).with_evidence(others.chain(culprit))
     }
 
     /// Writes through whichever of these nodes leads, until one acknowledges it.
@@ -215,11 +215,11 @@ impl Trial<'_> {
                 return Ok(write);
             }
 
-            if Instant::now() >= *deadline.get_or_insert(Instant::now() + self.patience()) {
+            if Instant::now() >= *deadline.get_or_insert(Instant::now() + self.liveness_timeout()) {
                 let happened = format!("{} calls itself leader, but acknowledges no write", name(write.node));
                 let hint = "A leader that a majority follows must accept writes. It must not wait for every follower, and needs a timeout for each message to a peer.";
                 let flaw = Flaw::new("the leader answers a write with 200", happened, hint);
-                return Err(flaw.shown_by([agreement.of_leader(), &write]));
+                return Err(flaw.with_evidence([agreement.of_leader(), &write]));
             }
             sleep(POLL_INTERVAL * 2).await;
         }
@@ -231,17 +231,17 @@ impl Trial<'_> {
     }
 
     /// Waits until these nodes all return the result of `write`. `hint` is for the case that one does not.
-    pub async fn copies(&self, nodes: &[usize], write: &Call, hint: &str) -> Graded {
-        self.copies_among(nodes, nodes, write, hint).await
+    pub async fn wait_replicated(&self, nodes: &[usize], write: &Call, hint: &str) -> Graded {
+        self.wait_replicated_among(nodes, nodes, write, hint).await
     }
 
-    /// Like [`Trial::copies`], for some of the nodes in `group`, which reach each other.
-    pub async fn copies_among(&self, group: &[usize], nodes: &[usize], write: &Call, hint: &str) -> Graded {
+    /// Like [`Trial::wait_replicated`], for some of the nodes in `group`, which reach each other.
+    pub async fn wait_replicated_among(&self, group: &[usize], nodes: &[usize], write: &Call, hint: &str) -> Graded {
         let value = write.resulting_value();
         let is_current = |read: &Call| read.value() == Some(value.as_ref());
-        self.waits(&format!("{} to have the write", names(nodes.iter().copied())));
+        self.report_wait(&format!("{} to have the write", names(nodes.iter().copied())));
 
-        let deadline = Instant::now() + self.patience();
+        let deadline = Instant::now() + self.liveness_timeout();
         let mut last_write = write.began;
         let reads = loop {
             let is_last = Instant::now() >= deadline;
@@ -263,35 +263,36 @@ impl Trial<'_> {
         // A node that follows no leader gets no data, and that is then the fault to explain.
         let statuses = self.poll(group, &Request::Status).await;
         if agreed_leader(&statuses).is_none() {
-            return Err(self.disagreement(&statuses, NO_HEARTBEATS).perhaps_by_chance());
+            return Err(self.disagreement(&statuses, NO_HEARTBEATS).possibly_flaky());
         }
 
         let stale = reads.iter().find(|read| !is_current(read)).expect("not all were current");
         let result = value.as_ref().map_or("no value".to_owned(), ToString::to_string);
         let expected =
-            format!("every running node returns {result} for {} within {:.0?}", write.key(), self.patience());
+            format!("every running node returns {result} for {} within {:.0?}", write.key(), self.liveness_timeout());
         let hint = if stale.value().is_some() { hint } else { REFUSED_READ };
         let flaw = Flaw::new(expected, format!("{} {}", name(stale.node), returned(stale)), hint);
         // An election can lose a write that was acknowledged a moment before, which the chapter allows.
-        Err(if last_write == write.began { flaw } else { flaw.perhaps_by_chance() }.shown_by([write, stale]))
+        Err(if last_write == write.began { flaw } else { flaw.possibly_flaky() }.with_evidence([write, stale]))
     }
 
     /// Writes a value, and waits until these nodes all have it.
     pub async fn replicate(&self, nodes: &[usize], key: &str, value: &str) -> Graded<Call> {
         let write = self.write(nodes, Request::put(key, value)).await?;
         let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again.";
-        self.copies(nodes, &write, hint).await.map(|()| write)
+        self.wait_replicated(nodes, &write, hint).await.map(|()| write)
     }
 
-    /// Brings all nodes to the same log, and returns their leader.
-    pub async fn settle(&self) -> Graded<usize> {
-        self.whole().await?;
+    /// Waits until all nodes have the same log, and returns their leader.
+    pub async fn converge(&self) -> Graded<usize> {
+        self.start_and_agree().await?;
         self.replicate(&self.all(), &self.key("first"), "yes").await?;
-        Ok(self.whole().await?.leader)
+        Ok(self.start_and_agree().await?.leader)
     }
 
-    /// The leader must keep its role and its term, now and for this time, and none of these nodes may begin a later one.
-    pub async fn stays(
+    /// The leader must keep its role and its term, now and for this time, and none of these nodes may begin a later
+    /// one.
+    pub async fn expect_stable_leader(
         &self,
         nodes: &[usize],
         before: &Agreement,
@@ -308,9 +309,9 @@ impl Trial<'_> {
         let Ok((now, _)) = self.until(nodes, &Request::Status, time, changed).await else { return Ok(()) };
 
         let expected = format!("{} stays the leader of term {}", name(before.leader), term_of(was));
-        let role = now.meaning.role.map_or("without a role", Role::word);
+        let role = now.parsed.role.map_or("without a role", Role::word);
         let happened =
             format!("there was an election {when}: {} is {role} in term {}", name(now.node), term_of(&now));
-        Err(Flaw::new(expected, happened, hint).shown_by([was, &now]).perhaps_by_chance())
+        Err(Flaw::new(expected, happened, hint).with_evidence([was, &now]).possibly_flaky())
     }
 }

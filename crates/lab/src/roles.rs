@@ -1,7 +1,7 @@
 //! Finds the nodes that have the roles of a lesson, such as `leader`, `follower` or `old leader`.
 //!
-//! The player asks when it acts, and the web console asks for the label of the next step. Both get their answer
-//! here, so a button that says *Kill node-2* names the node that the step would kill at that moment.
+//! The player resolves roles when it acts, and the web console does so for the label of the next step. Both use this
+//! module, so a button that says *Kill node-2* names the node that the step would kill at that moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::lessons::LessonStep;
 
 /// All clones share the old leader, so a label needs no lock on the player and never delays a step.
 #[derive(Clone)]
-pub(crate) struct Cast {
+pub(crate) struct RoleResolver {
     /// The control socket of the `up` that runs the nodes.
     socket: PathBuf,
     client: Client,
@@ -23,7 +23,7 @@ pub(crate) struct Cast {
     old_leader: Arc<Mutex<Option<String>>>,
 }
 
-impl Cast {
+impl RoleResolver {
     pub fn new(socket: &Path, client: Client) -> Self {
         Self { socket: socket.to_owned(), client, old_leader: Arc::default() }
     }
@@ -80,7 +80,7 @@ impl Cast {
         Ok(supervisor::ask(&self.socket, &request).await.map_err(|error| error.to_string())??.nodes)
     }
 
-    /// The follower at this place in the order of names.
+    /// The follower at this position, sorted by name.
     async fn follower(&self, place: usize) -> Option<String> {
         let followers = self.nodes().await.into_iter().filter(|(_, status)| !status.leads());
         let names: BTreeSet<String> = followers.map(|(_, status)| status.node_id).collect();
