@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_are_numbers_for_people() {
+    fn labels_are_human_readable_numbers() {
         let large = labels(35_000.0);
         assert!(large.iter().any(|label| label == "35,000"), "{large:?}");
         assert!(large.iter().any(|label| label == "1,000"), "{large:?}");

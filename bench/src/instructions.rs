@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_to_as_many_as_do_the_same() {
+    fn a_ratio_compares_equal_amounts_of_work() {
         let counts = |large| BTreeMap::from([("small".to_owned(), 10), ("large".to_owned(), large)]);
         let bound = bound("so", "large", (64, "small"), 1.0);
         assert!(bound.ratio(&counts(640)).expect("counted") <= bound.most);

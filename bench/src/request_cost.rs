@@ -29,8 +29,8 @@ const VALUE_BYTES: usize = 256;
 /// keep the counts from depending on the duration of the run.
 const SETTINGS: [(&str, &str); 2] = [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEAT_MS", "500")];
 /// Runs a node under callgrind. valgrind removes the vDSO, but `prctl(PR_GET_AUXV)` still gives its address, at which
-/// rustix would crash. So strace lets that call fail, and rustix reads valgrind's `/proc/self/auxv` instead. A node gets no
-/// `PATH`, so the shell exports its default one.
+/// rustix would crash. So strace lets that call fail, and rustix reads valgrind's `/proc/self/auxv` instead. A node
+/// gets no `PATH`, so the shell exports its default one.
 const WRAPPER: &str = r#"#!/bin/sh
 export PATH
 exec strace -D -f --seccomp-bpf -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL \
@@ -98,7 +98,7 @@ async fn measure(program: &Path, dir: &Path) -> Result<Costs> {
     let cluster = Cluster::bellwether(&wrapper, &dir.join("cluster"), &SETTINGS)?;
     let etcd = EtcdTarget::new(&cluster.urls(), None)?;
     cluster.launch_all()?;
-    accepted::until_whole(&etcd).await?;
+    accepted::until_healthy(&etcd).await?;
 
     let http = HttpTarget::new(&cluster.urls(), Body::Json, None)?;
     let mut callgrind = Callgrind { pids: cluster.pids(), profiles, dumps: 0 };

@@ -11,23 +11,22 @@ use tokio::time::{Instant, sleep, timeout};
 use bellwether_load::target::{Freshness, Route, Session, Target};
 
 /// The time between two attempts at one node, which is the resolution of all times in this module.
-const RETRY: Duration = Duration::from_millis(5);
-/// The time after which an attempt is given up and repeated. A node may lose a request that it holds during
-/// an election.
-const TRY: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
+/// The timeout of an attempt, after which it is retried. A node may lose a request that it holds during an election.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time after which the cluster counts as failed.
-const GIVE_UP: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// This key is not among the keys of the loads.
 const KEY: &str = "accepted";
 
 /// Starts a new cluster. Returns when all nodes work.
 pub async fn start(cluster: &Cluster, target: &impl Target) -> Result<()> {
     cluster.launch_all()?;
-    until_whole(target).await
+    until_healthy(target).await
 }
 
 /// Returns when all nodes work.
-pub async fn until_whole(target: &impl Target) -> Result<()> {
+pub async fn until_healthy(target: &impl Target) -> Result<()> {
     by_any(target).await?;
     everywhere(target).await
 }
@@ -35,7 +34,7 @@ pub async fn until_whole(target: &impl Target) -> Result<()> {
 /// Returns as soon as any node has accepted a write. All nodes are asked continuously.
 pub async fn by_any<T: Target>(target: &T) -> Result<()> {
     let attempts = (0..target.nodes()).map(|node| Box::pin(until_accepted(target, node)));
-    timeout(GIVE_UP, select_all(attempts)).await.map(drop).context("no node accepted a write")
+    timeout(RECOVERY_TIMEOUT, select_all(attempts)).await.map(drop).context("no node accepted a write")
 }
 
 async fn until_accepted<T: Target>(target: &T, node: usize) {
@@ -53,15 +52,15 @@ pub async fn everywhere<T: Target>(target: &T) -> Result<()> {
                 false => bail!("it doesn't know what was accepted before"),
             }
         };
-        timeout(GIVE_UP, until_done(read)).await.context("a node didn't come back")?;
+        timeout(RECOVERY_TIMEOUT, until_done(read)).await.context("a node didn't come back")?;
     }
     Ok(())
 }
 
 /// Repeats the attempt until it succeeds.
 pub async fn until_done(mut attempt: impl AsyncFnMut() -> Result<()>) {
-    while !matches!(timeout(TRY, attempt()).await, Ok(Ok(()))) {
-        sleep(RETRY).await;
+    while !matches!(timeout(ATTEMPT_TIMEOUT, attempt()).await, Ok(Ok(()))) {
+        sleep(RETRY_INTERVAL).await;
     }
 }
 

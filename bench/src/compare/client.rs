@@ -35,7 +35,7 @@ pub struct Measured {
 
 /// The last line of the client.
 #[derive(Deserialize)]
-pub struct Counted {
+pub struct ClientSummary {
     seconds: f64,
     pub requests: f64,
     median_us: f64,
@@ -77,7 +77,7 @@ impl Run {
     /// Waits for the end of the window. `pids` are the nodes.
     pub fn measure(mut self, pids: &[u32]) -> Result<Measured> {
         let before = CpuTime::of(pids)?;
-        let Counted { seconds, requests, median_us, p99_us, .. } = self.counted()?;
+        let ClientSummary { seconds, requests, median_us, p99_us, .. } = self.counted()?;
         let cpu = CpuTime::of(pids)?.since(&before);
         Ok(Measured {
             per_second: requests / seconds,
@@ -88,8 +88,8 @@ impl Run {
     }
 
     /// Waits for the end of the window. Fails if a request has failed.
-    pub fn counted(&mut self) -> Result<Counted> {
-        let counted: Counted = self.result()?;
+    pub fn counted(&mut self) -> Result<ClientSummary> {
+        let counted: ClientSummary = self.result()?;
         let (errors, first) = (counted.errors, counted.first_error.as_deref().unwrap_or_default());
         ensure!(errors == 0, "{errors} errors, such as: {first}");
         Ok(counted)

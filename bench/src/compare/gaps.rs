@@ -1,6 +1,6 @@
 //! Measures the longest time between two accepted writes.
 //!
-//! A new write begins every few milliseconds, even if the earlier ones have no answer. So a write that hangs in one
+//! A new write begins every few milliseconds, even if the earlier ones have no response. So a write that hangs in one
 //! node delays no other, and the longest gap is the time that any application would have waited.
 
 use std::cell::Cell;
@@ -12,7 +12,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 /// The time between two writes, which is the resolution of a gap.
-pub const STEP: Duration = Duration::from_millis(5);
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Begins one of the `writes` at each step, and gives it up after `limit`.
 pub async fn keep_writing(
@@ -20,7 +20,7 @@ pub async fn keep_writing(
     limit: Duration,
     accepted: Rc<Accepted>,
 ) {
-    let mut steps = interval(STEP);
+    let mut steps = interval(WRITE_INTERVAL);
     steps.set_missed_tick_behavior(MissedTickBehavior::Skip);
     for write in writes {
         steps.tick().await;

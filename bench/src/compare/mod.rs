@@ -24,7 +24,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::probe::machine::Machine;
 
-use page::{Circumstances, Page};
+use page::{RunInfo, Page};
 
 #[derive(Debug, clap::Args)]
 pub struct Compare {
@@ -125,9 +125,9 @@ impl Compare {
         Ok(())
     }
 
-    fn circumstances(&self) -> Result<Circumstances> {
+    fn circumstances(&self) -> Result<RunInfo> {
         let said = Command::new(&self.bellwether).arg("--version").output().context("starting Bellwether")?;
         let version = String::from_utf8(said.stdout)?.trim().to_owned();
-        Ok(Circumstances { version, quick: self.quick, machine: Machine::here() })
+        Ok(RunInfo { version, quick: self.quick, machine: Machine::here() })
     }
 }

@@ -31,7 +31,7 @@ pub trait Page: Serialize {
 
 /// The version and the machine of a run.
 #[derive(Debug, Serialize)]
-pub struct Circumstances {
+pub struct RunInfo {
     /// The output of `bellwether --version`, which has the commit.
     pub version: String,
     pub quick: bool,
@@ -39,8 +39,8 @@ pub struct Circumstances {
 }
 
 /// The beginning of a page, which `bench/compare` writes with this option.
-pub fn head(title: &str, option: &str, about: &str, circumstances: &Circumstances) -> String {
-    let Circumstances { version, quick, machine } = circumstances;
+pub fn head(title: &str, option: &str, about: &str, circumstances: &RunInfo) -> String {
+    let RunInfo { version, quick, machine } = circumstances;
     let script = format!("bench/compare{option}");
     let (command, note) = match quick {
         true => (

@@ -48,11 +48,11 @@ impl System {
     }
 
     /// Returns when all nodes work.
-    pub async fn until_whole(&self, cluster: &Cluster) -> Result<()> {
+    pub async fn until_healthy(&self, cluster: &Cluster) -> Result<()> {
         if self.kind == Kind::ZooKeeper {
-            return zookeeper::until_whole(&cluster.urls()).await;
+            return zookeeper::until_healthy(&cluster.urls()).await;
         }
-        accepted::until_whole(&EtcdTarget::new(&cluster.urls(), None)?).await
+        accepted::until_healthy(&EtcdTarget::new(&cluster.urls(), None)?).await
     }
 }
 

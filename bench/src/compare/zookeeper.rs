@@ -15,9 +15,9 @@ use super::accepted;
 pub const JVM_FLAGS: [&str; 2] = ["-Xmx1g", "-XX:+UseSerialGC"];
 const SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nforceSync=yes\nadmin.enableServer=false\n\
     maxClientCnxns=0\nclientPortAddress=127.0.0.1\n";
-/// The time in which a node must tell its role.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
-const START_LIMIT: Duration = Duration::from_secs(60);
+/// The time in which a node must report its role.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prepares three nodes in `dir`.
 pub fn cluster(jars: &Path, dir: &Path) -> Result<Cluster> {
@@ -55,15 +55,15 @@ pub fn leader(urls: &[String]) -> Result<usize> {
     urls.iter().position(|url| role(url).is_ok_and(|role| role == "leader")).context("no node leads")
 }
 
-pub async fn until_whole(urls: &[String]) -> Result<()> {
+pub async fn until_healthy(urls: &[String]) -> Result<()> {
     let all_serve = async || urls.iter().try_for_each(|url| role(url).map(drop));
-    accepted::retry(START_LIMIT, Duration::from_millis(100), all_serve).await
+    accepted::retry(START_TIMEOUT, Duration::from_millis(100), all_serve).await
 }
 
 /// Asks with the command `srvr`. A node has a role only while it serves clients.
 fn role(url: &str) -> Result<String> {
     let mut node = TcpStream::connect(url.trim_start_matches("http://"))?;
-    node.set_read_timeout(Some(ANSWER_LIMIT))?;
+    node.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     node.write_all(b"srvr")?;
 
     let mut answer = String::new();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_version_of_a_kernel_is_told() {
+    fn only_the_kernel_version_is_reported() {
         assert_eq!(kernel("6.1.0-18-cloud-amd64\n"), "6.1.0");
         assert_eq!(kernel("6.12.3\n"), "6.12.3");
         assert_eq!(memory_gib("MemTotal:       24674012 kB\nMemFree: 1 kB"), 24);

@@ -71,7 +71,7 @@ impl Case {
     }
 
     /// Whether etcd also supports this request.
-    pub fn is_etcds(&self) -> bool {
+    pub fn is_supported_by_etcd(&self) -> bool {
         self.request != Request::HttpList
     }
 

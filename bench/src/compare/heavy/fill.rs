@@ -23,12 +23,12 @@ pub const PREFIX: &str = "heavy/";
 pub const END: &str = "heavy0";
 
 /// The time after which a write is given up.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of writers that both systems need to write quickly.
 const WRITERS: usize = 64;
 /// Keys in one transaction. Writing a million keys one by one would take minutes, and etcd allows at most
 /// 128.
-pub const KEYS_IN_A_WRITE: u64 = 100;
+pub const KEYS_PER_TXN: u64 = 100;
 /// Longer than any run.
 const LEASE_SECONDS: i64 = 3600;
 
@@ -79,12 +79,12 @@ impl Filler {
     async fn write(self: Rc<Self>, mut channel: Channel) -> Result<()> {
         while self.next.get() < self.keys {
             let first = self.next.get();
-            let end = self.keys.min(first + KEYS_IN_A_WRITE);
+            let end = self.keys.min(first + KEYS_PER_TXN);
             self.next.set(end);
             let success = (first..end).map(|number| self.put(number)).collect();
             let request = TxnRequest { success, ..TxnRequest::default() };
-            let written = timeout(LIMIT, channel.call(TXN, &request)).await;
-            let () = written.with_context(|| format!("no answer within {LIMIT:?}"))??;
+            let written = timeout(TIMEOUT, channel.call(TXN, &request)).await;
+            let () = written.with_context(|| format!("no answer within {TIMEOUT:?}"))??;
         }
         Ok(())
     }

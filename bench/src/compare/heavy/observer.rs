@@ -24,30 +24,30 @@ use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Instant, interval, sleep};
 
-use crate::compare::gaps::{self, Accepted, STEP};
+use crate::compare::gaps::{self, Accepted, WRITE_INTERVAL};
 
 /// The time after which a write is given up.
-const WRITE_LIMIT: Duration = Duration::from_secs(3);
-/// The time between two looks at a node's memory, and between two probes.
-const LOOK_STEP: Duration = Duration::from_millis(50);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between two samples of a node's memory, and between two probes.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time after the heavy requests in which their late effects are observed.
-const AFTER: Duration = Duration::from_secs(1);
+const AFTER_EFFECTS_WINDOW: Duration = Duration::from_secs(1);
 /// The time after the requests in which the cluster must accept a write again.
-pub const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
+pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Observer {
     /// Dropped when the heavy requests have ended.
     ended: oneshot::Sender<()>,
-    seen: oneshot::Receiver<Result<Seen>>,
+    seen: oneshot::Receiver<Result<Observations>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Seen {
+pub struct Observations {
     /// The longest time without an accepted write.
     pub gap_seconds: f64,
     /// True if the cluster still accepted no writes when the observer gave up.
     pub is_silent: bool,
-    /// The slowest answer of any node to `/livez`.
+    /// The slowest response of any node to `/livez`.
     pub livez_seconds: f64,
     /// `None` if no node reported its term in time.
     pub elections: Option<u64>,
@@ -67,13 +67,13 @@ impl Observer {
     }
 
     /// Ends the observation after the heavy requests. Returns when writes are accepted again.
-    pub async fn finish(self) -> Result<Seen> {
+    pub async fn finish(self) -> Result<Observations> {
         drop(self.ended);
         self.seen.await.context("the observer panicked")?
     }
 }
 
-fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Result<Seen> {
+fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Result<Observations> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
     LocalSet::new().block_on(&runtime, async {
         let target = EtcdTarget::new(urls, None)?;
@@ -81,8 +81,8 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
         let (accepted, growth) = (Rc::new(Accepted::default()), Rc::new(Cell::new(0)));
         let writers: Vec<_> = Address::parse_all(urls)?.into_iter().map(Writer::new).collect();
         let writes = writers.into_iter().cycle().map(Writer::write);
-        spawn_local(gaps::keep_writing(writes, WRITE_LIMIT, accepted.clone()));
-        spawn_local(keep_weighing(pids.to_vec(), growth.clone()));
+        spawn_local(gaps::keep_writing(writes, WRITE_TIMEOUT, accepted.clone()));
+        spawn_local(track_memory(pids.to_vec(), growth.clone()));
         let slowest = Rc::new(Cell::new(Duration::ZERO));
         for node in Address::parse_all(urls)? {
             spawn_local(keep_probing(node, slowest.clone()));
@@ -91,7 +91,7 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
         let _ = ended.await;
         let is_silent = !recovers(&accepted).await;
         let gap = accepted.longest_gap().context("no write was ever accepted")?;
-        Ok(Seen {
+        Ok(Observations {
             gap_seconds: gap.as_secs_f64(),
             is_silent,
             livez_seconds: slowest.get().as_secs_f64(),
@@ -104,9 +104,9 @@ fn observe(urls: &[String], pids: &[u32], ended: oneshot::Receiver<()>) -> Resul
 /// Whether writes are accepted again from now on.
 async fn recovers(accepted: &Accepted) -> bool {
     let ended = Instant::now();
-    sleep(AFTER).await;
-    while !accepted.any_since(ended) && ended.elapsed() < RECOVERY_LIMIT {
-        sleep(STEP).await;
+    sleep(AFTER_EFFECTS_WINDOW).await;
+    while !accepted.any_since(ended) && ended.elapsed() < RECOVERY_TIMEOUT {
+        sleep(WRITE_INTERVAL).await;
     }
     accepted.any_since(ended)
 }
@@ -137,23 +137,23 @@ impl Writer {
     }
 }
 
-/// Asks for `/livez` on a new connection each time, as Kubernetes does, and records the slowest answer.
+/// Asks for `/livez` on a new connection each time, as Kubernetes does, and records the slowest response.
 async fn keep_probing(node: Address, slowest: Rc<Cell<Duration>>) {
     loop {
         let began = Instant::now();
         // Only the time counts: a node that has ended is reported elsewhere.
         let _ = node.send(Method::GET, "/livez", Bytes::new()).await;
         slowest.set(slowest.get().max(began.elapsed()));
-        sleep(LOOK_STEP).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Records the largest growth of any node, in bytes.
-async fn keep_weighing(pids: Vec<u32>, growth: Rc<Cell<u64>>) {
+async fn track_memory(pids: Vec<u32>, growth: Rc<Cell<u64>>) {
     // A node that has ended counts as 0 bytes.
     let weigh = |pid: &u32| resident_bytes(*pid).unwrap_or(0);
     let before: Vec<u64> = pids.iter().map(weigh).collect();
-    let mut steps = interval(LOOK_STEP);
+    let mut steps = interval(POLL_INTERVAL);
     loop {
         steps.tick().await;
         let grown = pids.iter().zip(&before).map(|(pid, before)| weigh(pid).saturating_sub(*before));

@@ -1,12 +1,12 @@
 //! The page about heavy requests.
 
-use super::requests::Answers;
-use super::{Found, HeavyRequests, Measured, Row, fill, observer, requests};
+use super::requests::Responses;
+use super::{CaseResult, HeavyRequests, Measured, Row, fill, observer, requests};
 use crate::compare::page::{self, Page};
 use crate::number::{count, number};
 
 /// Limit of an error's text, so that the table stays readable.
-const MOST_LETTERS: usize = 120;
+const MAX_ERROR_CHARS: usize = 120;
 
 impl Page for HeavyRequests {
     fn markdown(&self, _: Option<&str>) -> String {
@@ -32,7 +32,7 @@ fn table(rows: &[Row]) -> String {
     )
 }
 
-fn line(title: &str, system: &str, found: &Found) -> Vec<String> {
+fn line(title: &str, system: &str, found: &CaseResult) -> Vec<String> {
     let cells: Vec<String> = match found {
         Ok(Measured { answers, seen, ended }) => {
             let longer = if seen.is_silent { "> " } else { "" };
@@ -55,15 +55,15 @@ fn line(title: &str, system: &str, found: &Found) -> Vec<String> {
     [title.to_owned(), system.to_owned()].into_iter().chain(cells).collect()
 }
 
-fn failures(answers: &Answers) -> Option<String> {
-    let Answers { clients, failed, first_error, .. } = answers;
+fn failures(answers: &Responses) -> Option<String> {
+    let Responses { clients, failed, first_error, .. } = answers;
     Some(format!("{failed} of {clients} failed: {}", short(first_error.as_deref()?)))
 }
 
 /// Shortens a text for a cell of the table.
 fn short(text: &str) -> String {
     let letters = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    letters.take(MOST_LETTERS).collect::<String>().replace('|', "/")
+    letters.take(MAX_ERROR_CHARS).collect::<String>().replace('|', "/")
 }
 
 fn method() -> String {
@@ -78,23 +78,23 @@ fn method() -> String {
         {recovery} s after the requests.\n\
         - Each node is asked for `/livez` every 50 ms, on a new connection.\n\
         - Elections are the growth of the Raft term. Memory is the growth of `VmRSS`, of the node that grew most.\n",
-        together = fill::KEYS_IN_A_WRITE,
-        limit = requests::LIMIT.as_secs(),
-        recovery = observer::RECOVERY_LIMIT.as_secs(),
+        together = fill::KEYS_PER_TXN,
+        limit = requests::TIMEOUT.as_secs(),
+        recovery = observer::RECOVERY_TIMEOUT.as_secs(),
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::observer::Seen;
+    use super::observer::Observations;
     use super::*;
 
     fn measured(first_error: Option<&str>) -> Measured {
         let failed = first_error.map_or(0, |_| 2);
         let first_error = first_error.map(str::to_owned);
         Measured {
-            answers: Answers { seconds: 1.25, clients: 20, failed, first_error },
-            seen: Seen {
+            answers: Responses { seconds: 1.25, clients: 20, failed, first_error },
+            seen: Observations {
                 gap_seconds: 0.5,
                 is_silent: failed > 0,
                 livez_seconds: 0.25,

@@ -22,15 +22,15 @@ use super::cases::{Case, HTTP_LIMIT, LARGE_VALUES, LIST_LIMIT, Request};
 use super::fill::{END, Filled, PREFIX};
 
 /// The time after which a request is given up.
-pub const LIMIT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A range from the key `\0` on.
 const ALL_AS_JSON: &str = r#"{"key":"AA==","range_end":"AA=="}"#;
 
 /// The results of a case's requests.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Answers {
-    /// The time until the last client had its answer or gave up.
+pub struct Responses {
+    /// The time until the last client had its response or gave up.
     pub seconds: f64,
     pub clients: usize,
     /// Clients whose request was refused, and clients that gave up.
@@ -39,19 +39,19 @@ pub struct Answers {
 }
 
 /// The first of the `nodes` must be the leader.
-pub async fn send(case: Case, nodes: &[Address], filled: &Filled) -> Answers {
+pub async fn send(case: Case, nodes: &[Address], filled: &Filled) -> Responses {
     let began = Instant::now();
     let mut clients = JoinSet::new();
     for (number, node) in nodes.iter().cycle().take(case.clients).enumerate() {
         let (node, filled) = (node.clone(), filled.clone());
         clients.spawn(async move {
-            let answer = timeout(LIMIT, ask(case, node, number, filled)).await;
-            answer.unwrap_or_else(|_| Err(anyhow!("no answer within {LIMIT:?}")))
+            let answer = timeout(TIMEOUT, ask(case, node, number, filled)).await;
+            answer.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}")))
         });
     }
     let ended = clients.join_all().await;
     let errors: Vec<_> = ended.into_iter().filter_map(Result::err).collect();
-    Answers {
+    Responses {
         seconds: began.elapsed().as_secs_f64(),
         clients: case.clients,
         failed: errors.len(),

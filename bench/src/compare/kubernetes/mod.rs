@@ -1,7 +1,8 @@
-//! A store under a Kubernetes control plane: its size on disk, its cost while idle, and its speed under updates of pods.
+//! A store under a Kubernetes control plane: its size on disk, its cost while idle, and its speed under updates of
+//! pods.
 //!
-//! Bytes and idle CPU time are measured on all systems at once. For speed, the systems take short turns, because that of
-//! a shared machine drifts within a minute.
+//! Bytes and idle CPU time are measured on all systems at once. For speed, the systems take short turns, because that
+//! of a shared machine drifts within a minute.
 
 mod report;
 
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 
 use super::Compare;
 use super::client::Measured;
-use super::page::Circumstances;
+use super::page::RunInfo;
 use super::ratios::Results;
 use super::round;
 use super::system::Kind;
@@ -28,7 +29,7 @@ const CLIENTS: usize = 64;
 const SLOW_PUTS_PER_SECOND: u32 = 5;
 const SLOW_PUT_BYTES: usize = 500;
 /// The time for a system to finish its compaction, before the next one has its turn.
-const REST: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Plan {
@@ -54,7 +55,7 @@ impl Plan {
 #[derive(Debug, Serialize)]
 pub struct Kubernetes {
     plan: Plan,
-    circumstances: Circumstances,
+    circumstances: RunInfo,
     etcd_version: String,
     /// This version comes first.
     systems: Vec<Results<Round>>,
@@ -122,7 +123,7 @@ pub async fn run(compare: &Compare) -> Result<Kubernetes> {
 async fn fill(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     for Side { system, cluster, client, .. } in &*sides {
         cluster.launch_all()?;
-        system.until_whole(cluster).await.context(system.name.clone())?;
+        system.until_healthy(cluster).await.context(system.name.clone())?;
         client.fill(&cluster.urls(), "fill-pods")?;
     }
     sleep(plan.settle).await;
@@ -172,7 +173,7 @@ async fn measure_updates(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     let flags = [format!("-clients={CLIENTS}"), format!("-window={:?}", plan.turn)];
     for _ in 0..plan.turns {
         for Side { system, cluster, client, round } in &mut *sides {
-            sleep(REST).await;
+            sleep(QUIET_PERIOD).await;
             let run = client.start(&cluster.urls(), "kubernetes", &flags)?;
             let measured = run.measure(&cluster.pids()).context(system.name.clone())?;
             eprintln!("{}: {:.0}/s, p99 {} µs", system.name, measured.per_second, measured.p99_us);

@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 
 use super::client::Measured;
-use super::page::Circumstances;
+use super::page::RunInfo;
 use super::ratios::Results;
 use super::round;
 use super::system::Kind;
@@ -29,7 +29,7 @@ use outages::OUTAGES;
 const CLIENTS: usize = 64;
 const VALUE_BYTES: usize = 256;
 /// The time for a system to write what it has buffered, before the next one is measured.
-const REST: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Workload {
@@ -100,7 +100,7 @@ impl Plan {
 #[derive(Debug, Serialize)]
 pub struct Ordinary {
     plan: Plan,
-    circumstances: Circumstances,
+    circumstances: RunInfo,
     etcd_version: String,
     zookeeper_version: Option<String>,
     workloads: Vec<Workload>,
@@ -159,10 +159,10 @@ pub async fn run(compare: &Compare) -> Result<Ordinary> {
 async fn start(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     for Side { system, cluster, .. } in &*sides {
         cluster.launch_all()?;
-        system.until_whole(cluster).await.context(system.name.clone())?;
+        system.until_healthy(cluster).await.context(system.name.clone())?;
     }
 
-    sleep(REST).await;
+    sleep(QUIET_PERIOD).await;
     let before = sides.iter().map(|side| CpuTime::of(&side.cluster.pids())).collect::<Result<Vec<_>>>()?;
     sleep(plan.idle).await;
     for (Side { cluster, round, .. }, before) in sides.iter_mut().zip(before) {
@@ -172,7 +172,7 @@ async fn start(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
 
     for side in sides {
         side.client.fill(&side.cluster.urls(), "fill")?;
-        sleep(REST).await;
+        sleep(QUIET_PERIOD).await;
         side.round.filled_mib = memory_mib(&side.cluster)?;
         if side.system.kind == Kind::ZooKeeper {
             measure(side, &workload("", "put", CLIENTS), &Plan { window: plan.jit, ..*plan }).await?;
@@ -184,7 +184,7 @@ async fn start(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
 async fn measure_loads(sides: &mut [Side<'_>], workloads: &[Workload], plan: &Plan) -> Result<()> {
     for workload in workloads {
         for side in sides.iter_mut().filter(|side| workload.runs_on(side.system.kind)) {
-            sleep(REST).await;
+            sleep(QUIET_PERIOD).await;
             let title = format!("{}: {}", side.system.name, workload.title);
             let measured = measure(side, workload, plan).await.context(title.clone())?;
             let Measured { per_second, cpu_us, median_us, .. } = measured;

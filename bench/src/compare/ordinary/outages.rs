@@ -12,9 +12,9 @@ use crate::compare::accepted;
 
 /// The time for which writes go on after a new leader has taken over, and for which a node is back before the next
 /// outage. It is longer than the election timeouts of Bellwether and etcd.
-const SETTLE: Duration = Duration::from_secs(2);
+const STABILIZE_TIME: Duration = Duration::from_secs(2);
 /// The time after which the search for a new leader fails.
-const GIVE_UP: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The name of the row, and the signal that the leader gets.
 pub const OUTAGES: [(&str, Signal); 3] = [
@@ -30,9 +30,9 @@ struct Gap {
     recovered: bool,
 }
 
-/// Returns the longest time between two accepted writes in seconds, and leaves the cluster whole.
+/// Returns the longest time between two accepted writes in seconds, and leaves all nodes running.
 pub async fn measure(Side { system, cluster, client, .. }: &Side<'_>, signal: Signal) -> Result<f64> {
-    sleep(SETTLE).await;
+    sleep(STABILIZE_TIME).await;
     let mut others = cluster.urls();
     let leader = system.leader(&others).await?;
     others.remove(leader);
@@ -42,9 +42,9 @@ pub async fn measure(Side { system, cluster, client, .. }: &Side<'_>, signal: Si
     if signal != Signal::STOP {
         cluster.wait_end(leader).await;
     }
-    let led = accepted::retry(GIVE_UP, Duration::from_millis(100), async || system.leader(&others).await);
+    let led = accepted::retry(FAILOVER_TIMEOUT, Duration::from_millis(100), async || system.leader(&others).await);
     led.await.context("nobody took over")?;
-    sleep(SETTLE).await;
+    sleep(STABILIZE_TIME).await;
     let Gap { gap_seconds, recovered } = writes.result()?;
     ensure!(recovered, "the new leader accepts no writes");
 
@@ -52,6 +52,6 @@ pub async fn measure(Side { system, cluster, client, .. }: &Side<'_>, signal: Si
         Signal::STOP => cluster.signal(leader, Signal::CONT)?,
         _ => cluster.launch(leader)?,
     }
-    system.until_whole(cluster).await?;
+    system.until_healthy(cluster).await?;
     Ok(gap_seconds)
 }

@@ -126,7 +126,7 @@ impl Ordinary {
 mod tests {
     use super::super::{Plan, at_rate, workload};
     use super::*;
-    use crate::compare::page::Circumstances;
+    use crate::compare::page::RunInfo;
     use crate::probe::machine::Machine;
 
     #[test]
@@ -152,7 +152,7 @@ mod tests {
         ];
         let results = Ordinary {
             plan: Plan::new(false, None),
-            circumstances: Circumstances {
+            circumstances: RunInfo {
                 version: "bellwether 0.4.0".into(),
                 quick: false,
                 machine: Machine::here(),

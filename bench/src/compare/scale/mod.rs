@@ -1,7 +1,7 @@
 //! Ten times the usual size: the operations whose time depends on all data, at two sizes, and a million
 //! [`watches`].
 //!
-//! The cluster begins with one node, and a second one joins. That member is filled exactly like a replacement, and
+//! The cluster begins with one node, and a second one joins. That member catches up exactly like a replacement, and
 //! three copies of the data would measure how they share one disk and one page cache.
 
 mod report;
@@ -24,8 +24,8 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::heavy::fill;
-use super::heavy::observer::{Observer, Seen};
-use super::page::Circumstances;
+use super::heavy::observer::{Observer, Observations};
+use super::page::RunInfo;
 use super::{Compare, accepted};
 use crate::probe::disk::{allocated_bytes, read_bytes};
 use crate::probe::memory::memory_mib;
@@ -35,13 +35,13 @@ const QUICK_SIZES: [u64; 2] = [10_000, 100_000];
 const VALUE_BYTES: usize = 1000;
 const MIB: f64 = 1024.0 * 1024.0;
 /// The time after which a step counts as failed.
-const LIMIT: Duration = Duration::from_secs(1200);
+const TIMEOUT: Duration = Duration::from_secs(1200);
 /// The time for the observer's first writes.
-const REST: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize)]
 pub struct Scale {
-    circumstances: Circumstances,
+    circumstances: RunInfo,
     sizes: Vec<Size>,
     watches: Vec<watches::Measured>,
 }
@@ -57,12 +57,12 @@ struct Size {
 struct Step {
     title: &'static str,
     seconds: f64,
-    /// What the nodes have used for it. This shows whether a step waits for the CPU or for the disk.
+    /// The resources that the nodes used for the step. This shows whether a step waits for the CPU or for the disk.
     usage: Usage,
     /// The memory of the largest node afterwards.
     memory_mib: f64,
     /// The effect on another client. `None` for a restart.
-    seen: Option<Seen>,
+    seen: Option<Observations>,
 }
 
 /// The sums over all nodes.
@@ -175,7 +175,7 @@ async fn observed(
     work: impl Future<Output = Result<()>>,
 ) -> Result<Step> {
     let observer = Observer::start(vec![cluster.url(0)], vec![cluster.pid(0)]);
-    sleep(REST).await;
+    sleep(QUIET_PERIOD).await;
     let step = timed(cluster, title, work).await?;
     let seen = observer.finish().await?;
     eprintln!("{}", serde_json::to_string(&seen)?);
@@ -189,7 +189,7 @@ async fn timed(
 ) -> Result<Step> {
     let before = cluster.pids().into_iter().map(|pid| Ok((pid, Usage::of(pid)?))).collect::<Result<_>>()?;
     let began = Instant::now();
-    timeout(LIMIT, work).await.context(title)?.context(title)?;
+    timeout(TIMEOUT, work).await.context(title)?.context(title)?;
     let seconds = began.elapsed().as_secs_f64();
 
     let usage = Usage::since(&before, cluster)?;

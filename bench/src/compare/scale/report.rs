@@ -62,7 +62,7 @@ fn method() -> String {
         - Memory is `VmRSS` of the largest node. Every watch has its own key or range, and the watches share {streams} \
         streams.\n",
         value = count(VALUE_BYTES as u64),
-        together = fill::KEYS_IN_A_WRITE,
+        together = fill::KEYS_PER_TXN,
         streams = watches::STREAMS,
     )
 }
