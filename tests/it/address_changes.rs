@@ -94,7 +94,7 @@ async fn a_node_alone_finds_out_by_itself_that_it_moved() {
 /// After the first move, there is no leader to record the node's address. After the second move, the node
 /// leads itself.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_moved_twice_leads_nobody_to_its_last_address() {
+async fn a_node_that_moved_twice_is_not_advertised_at_its_stale_address() {
     let cluster = Cluster::started(3, &[("ELECTION", "highest-id")]).await;
     works(&cluster, "1").await;
     (0..3).for_each(|i| cluster.kill9(i));
@@ -104,7 +104,7 @@ async fn a_node_that_moved_twice_leads_nobody_to_its_last_address() {
     slow.iter_mut().for_each(|env| env.push(("ELECTION_TIMEOUT_MS".to_owned(), "60000".to_owned())));
     cluster.start_with(0, &slow[0]).await;
     cluster.start_with(moved, &slow[1]).await;
-    cluster.wait_told(moved, &format!("node-3 is reached at {}", cluster.url(moved))).await;
+    cluster.wait_logged(moved, &format!("node-3 is reached at {}", cluster.url(moved))).await;
     cluster.kill9(0);
     cluster.kill9(moved);
     cluster.move_to_another_port(moved);
@@ -130,7 +130,7 @@ async fn a_new_advertise_url_is_taken_over_if_it_leads_to_the_node() {
         works(&cluster, "1").await;
         wait_for_urls(&cluster, &expected).await;
     }
-    cluster.wait_told(changed, "does not find this node there").await;
+    cluster.wait_logged(changed, "does not find this node there").await;
 }
 
 /// No node knows where the others are. Each node says what to do.
@@ -149,7 +149,7 @@ async fn nodes_that_moved_without_new_peers_say_so() {
         cluster.start_with(i, &env).await;
     }
     for i in 0..3 {
-        cluster.wait_told(i, "put its new URL into PEERS").await;
+        cluster.wait_logged(i, "put its new URL into PEERS").await;
     }
 }
 
@@ -165,10 +165,10 @@ async fn call(cluster: &Cluster, i: usize) -> PeerClient<Channel> {
     PeerClient::new(endpoint.connect_with_connector(connector).await.expect("it listens"))
 }
 
-/// A client that knows a member's ids and its run can send messages in its name, but cannot answer at its
-/// address, whether the member is running or down.
+/// A client that knows a member's ids and its boot id can send messages in its name, but cannot answer at its address,
+/// whether the member is running or down.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_moves_nobody() {
+async fn an_impostor_cannot_change_a_member_s_address() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     let [member, other] = others(leader);

@@ -67,7 +67,7 @@ async fn an_alarm_forbids_what_it_says_on_every_node_until_it_is_cleared() {
 
 /// The alarm is part of the state, so it survives a restart and is part of a snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alarm_outlives_restarts_and_reaches_a_node_that_lost_its_disk() {
+async fn an_alarm_survives_restarts_and_reaches_a_node_that_lost_its_disk() {
     let cluster = Cluster::started(3, &[("SNAPSHOT_EVERY_ENTRIES", "20"), ("LOG_KEEP_ENTRIES", "0")]).await;
     alarm(&cluster, 0, "ACTIVATE", "NOSPACE").await;
     // The writes purge the log entry with the alarm.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Etcd, Lab, PATIENCE, PATIENT, Raw, Request, as_user, eventually, slow};
-use crate::users::{ask_everybody, base64, call, log_in};
+use crate::support::{Cluster, Etcd, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, eventually, slow};
+use crate::users::{enable_auth, base64, call, log_in};
 
 /// The file of an audit log, in a directory of its own.
 struct Audit {
@@ -110,7 +110,7 @@ async fn changes_over_every_protocol_are_recorded_without_their_values() {
 async fn logins_denials_and_changes_of_users_are_recorded_without_credentials() {
     let audit = Audit::new();
     let cluster = Cluster::started(1, &[audit.setting()]).await;
-    ask_everybody(&cluster, &[("ann", "READWRITE", "ann/", "ann0")]).await;
+    enable_auth(&cluster, &[("ann", "READWRITE", "ann/", "ann0")]).await;
     let token = log_in(&cluster, "ann").await;
     let as_ann = async |request: Request| cluster.ask(0, request.header("authorization", &token)).await;
 
@@ -156,7 +156,7 @@ async fn a_denied_request_has_one_record() {
     let audit = Audit::new();
     let cluster = Cluster::started(1, &[audit.setting(), ("METRICS_NEED_LOGIN", "true")]).await;
     cluster.put(0, "/key/a", "1").await.expect(200);
-    ask_everybody(&cluster, &[("ann", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("ann", "READ", "a", "b")]).await;
     let token = log_in(&cluster, "ann").await;
     let as_ann = async |request: Request| cluster.ask(0, request.header("authorization", &token)).await;
 
@@ -205,11 +205,11 @@ async fn changes_of_members_without_an_operator_are_recorded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_without_an_answer_is_recorded_as_unknown() {
+async fn a_write_without_a_response_is_recorded_as_unknown() {
     let audit = Audit::new();
-    let lab = Lab::started_with(&[PATIENT, audit.setting()]).await;
+    let lab = Lab::started_with(&[LONGER_ELECTION_TIMEOUT, audit.setting()]).await;
     let (cluster, leader) = (&lab.cluster, lab.cluster.wait_leader().await);
-    lab.spoil_all(leader, slow(1500)).await;
+    lab.set_all_faults(leader, slow(1500)).await;
 
     let last_entry = async || cluster.status(leader).await.expect("a status")["lastLogIndex"].as_u64();
     let before = last_entry().await;
@@ -262,8 +262,8 @@ async fn with_a_full_disk_every_record_is_written_later_or_counted() {
     for _ in 0..WRITES {
         etcd.put(&key, "1", 0).await.expect("the node keeps serving");
     }
-    cluster.wait_told(0, "Cannot write the audit log").await;
-    cluster.wait_told(0, "Dropping audit records").await;
+    cluster.wait_logged(0, "Cannot write the audit log").await;
+    cluster.wait_logged(0, "Dropping audit records").await;
     let metrics = cluster.get(0, "/metrics").await.text();
 
     fs::remove_file(&audit.path).expect("removed");

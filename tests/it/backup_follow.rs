@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::process::Child;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, PATIENCE, PATIENT, Request, Rng, child, copy_dir, eventually, seed, told};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, Rng, child, copy_dir, eventually, seed, output_text};
 
 const ALL_KEYS: &str = "get k --prefix --output jsonl";
 
@@ -39,7 +39,7 @@ async fn wait_read(cluster: &Cluster, dir: &Path, command: &str) -> String {
             .status
             .success()
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
-            .ok_or(told(&output))
+            .ok_or(output_text(&output))
     })
     .await
 }
@@ -133,7 +133,7 @@ async fn any_revision_comes_back_despite_failovers_and_kills() {
         );
     }
     for revision in [random(), random()] {
-        let new = Cluster::new(1, &[PATIENT]);
+        let new = Cluster::new(1, &[LONGER_ELECTION_TIMEOUT]);
         let (data, port) = (new.data_dir(0), new.port(0));
         let place = format!("--data-dir {} --port {port} --node-id {}", data.display(), new.name(0));
         out(&new, &format!("snapshot restore {} --at {revision} {place}", dir.display()));
@@ -147,8 +147,8 @@ async fn any_revision_comes_back_despite_failovers_and_kills() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_is_damaged_missing_or_cut_off_is_named_and_gives_no_wrong_data() {
-    let (node, dir) = (Cluster::started(1, &[PATIENT]).await, tempfile::tempdir().expect("a directory"));
+async fn a_corrupt_missing_or_truncated_file_is_named_and_gives_no_wrong_data() {
+    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
     let read = |at: &str| run(&node, &format!("get k/0 --from {}{at}", dir.display()));
     // The full backup has revision 2, and the file with the number N ends at revision N + 1.
@@ -161,10 +161,10 @@ async fn a_file_that_is_damaged_missing_or_cut_off_is_named_and_gives_no_wrong_d
 
     let (full, third) = (&files(dir, ".db.zst")[0], &files(dir, ".changes")[2]);
     for file in [third, full] {
-        let (sound, name) = (fs::read(file).expect("a file"), file.display().to_string());
-        let flipped = |at: usize| [&sound[..at], &[!sound[at]], &sound[at + 1..]].concat();
+        let (intact, name) = (fs::read(file).expect("a file"), file.display().to_string());
+        let flipped = |at: usize| [&intact[..at], &[!intact[at]], &intact[at + 1..]].concat();
         let mut versions =
-            vec![Some(flipped(20)), Some(flipped(80)), Some(sound[..sound.len() / 2].to_vec())];
+            vec![Some(flipped(20)), Some(flipped(80)), Some(intact[..intact.len() / 2].to_vec())];
         versions.extend((file == third).then_some(None));
         for version in versions {
             version.map_or_else(|| fs::remove_file(file), |bytes| fs::write(file, bytes)).expect("changed");
@@ -178,7 +178,7 @@ async fn a_file_that_is_damaged_missing_or_cut_off_is_named_and_gives_no_wrong_d
                 "what comes before the file is still there"
             );
         }
-        fs::write(file, sound).expect("written");
+        fs::write(file, intact).expect("written");
     }
 
     // A copy may have caught the last file while it was written.
@@ -194,7 +194,7 @@ async fn a_file_that_is_damaged_missing_or_cut_off_is_named_and_gives_no_wrong_d
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
-    let (node, root) = (Cluster::started(1, &[PATIENT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, root) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let (dir, copy) = (&root.path().join("backups"), root.path().join("copy"));
     let write =
         async |value: &str| drop(node.ask_until(0, Request::put("/key/k/0", value.to_owned()), 200).await);
@@ -256,7 +256,7 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_selects_keys_leases_and_users() {
-    let (node, dir) = (Cluster::started(1, &[PATIENT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let (dir, now) = (dir.path(), || humantime::format_rfc3339_millis(SystemTime::now()).to_string());
     node.put(0, "/key/k/0", "0").await.expect(200);
     let _archiver = follow(&node, dir, &[]);
@@ -281,7 +281,7 @@ async fn a_time_selects_keys_leases_and_users() {
     );
     assert_eq!(out(&node, &format!("history k/week --from {}", dir.display())), out(&node, "history k/week"));
 
-    let new = Cluster::new(1, &[PATIENT]);
+    let new = Cluster::new(1, &[LONGER_ELECTION_TIMEOUT]);
     let place =
         format!("--data-dir {} --port {} --node-id {}", new.data_dir(0).display(), new.port(0), new.name(0));
     out(&new, &format!("snapshot restore --from {} --at {before} {place}", dir.display()));
@@ -293,8 +293,8 @@ async fn a_time_selects_keys_leases_and_users() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_status_calls_covered_can_be_read_despite_damage_elsewhere() {
-    let (node, dir) = (Cluster::started(1, &[PATIENT]).await, tempfile::tempdir().expect("a directory"));
+async fn covered_revisions_can_be_read_despite_corruption_elsewhere() {
+    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
     out(&node, "role add reader");
     // Each run has a file of changes and at least one full backup.
@@ -307,7 +307,7 @@ async fn what_status_calls_covered_can_be_read_despite_damage_elsewhere() {
         stop(archiver).await;
     }
     let read = || run(&node, &format!("get k/0 --from {}", dir.display()));
-    let damage = |file: &Path| {
+    let corrupt = |file: &Path| {
         let mut bytes = fs::read(file).expect("a file");
         bytes[80] ^= 1;
         fs::write(file, bytes).expect("written");
@@ -320,9 +320,9 @@ async fn what_status_calls_covered_can_be_read_despite_damage_elsewhere() {
     assert_eq!(read().stdout, b"4\n");
     fs::rename(&aside, &changes[2]).expect("moved");
 
-    damage(&changes[0]);
+    corrupt(&changes[0]);
     assert_eq!(read().stdout, b"4\n");
-    files(dir, "-r4.db.zst").iter().for_each(|full| damage(full));
+    files(dir, "-r4.db.zst").iter().for_each(|full| corrupt(full));
     expect_failure(&read(), 0, "-r4.db.zst");
     assert_eq!(read().stdout, b"4\n");
 }

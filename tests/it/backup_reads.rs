@@ -8,8 +8,8 @@ use std::process::Output;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, PATIENT, Request, bare_command, bellwether, child, cut, done, eventually, others,
-    told,
+    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bare_command, bellwether, child, cut, done, eventually, others,
+    output_text,
 };
 
 /// Runs a command with all nodes as its endpoints. Its words have no spaces.
@@ -21,22 +21,22 @@ pub fn run(cluster: &Cluster, command: &str) -> Output {
 /// The standard output of a command that must succeed.
 pub fn out(cluster: &Cluster, command: &str) -> String {
     let output = run(cluster, command);
-    assert!(output.status.success(), "{command}: {}", told(&output));
+    assert!(output.status.success(), "{command}: {}", output_text(&output));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 pub fn expect_failure(output: &Output, code: i32, text: &str) {
-    assert!(output.status.code() == Some(code) && told(output).contains(text), "{output:?}");
+    assert!(output.status.code() == Some(code) && output_text(output).contains(text), "{output:?}");
 }
 
 /// A node with keys of every kind, of which `app/color` has three versions. Its revision is 9.
 async fn filled() -> Cluster {
-    let node = Cluster::started(1, &[PATIENT]).await;
+    let node = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     for (key, value) in [("color", "\"red\""), ("color", "\"blue\""), ("db/port", "1.00"), ("gone", "1")] {
         node.put(0, &format!("/key/app/{key}"), value).await.expect(200);
     }
     node.delete(0, "/key/app/gone").await.expect(200);
-    // `app/\xff` with a value that is no text, and `app/line` with white space after its JSON.
+    // `app/\xff` with a value that is not UTF-8, and `app/line` with white space after its JSON.
     for (key, value) in [("YXBwL/8=", "AP8="), ("YXBwL2xpbmU=", "MQo=")] {
         node.post(0, "/v3/kv/put", &json!({"key": key, "value": value}).to_string()).await.expect(200);
     }
@@ -91,7 +91,7 @@ async fn a_backup_reads_like_its_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn packed_backups_are_read_and_damaged_ones_give_nothing() {
+async fn compressed_backups_are_read_and_corrupt_ones_are_rejected() {
     let (node, dir) = (filled().await, tempfile::tempdir().expect("a directory"));
     let plain = fs::read(save(&node, dir.path(), "backup.db")).expect("a backup");
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -109,9 +109,9 @@ async fn packed_backups_are_read_and_damaged_ones_give_nothing() {
         assert_eq!(read(&packed).stdout, b"\"blue\"\n");
         expect_failure(&read(&packed[..packed.len() / 2]), 1, "cannot read");
     }
-    let mut damaged = plain.clone();
-    damaged[plain.windows(4).position(|text| text == b"blue").expect("the value")] = b'g';
-    let output = read(&damaged);
+    let mut corrupt = plain.clone();
+    corrupt[plain.windows(4).position(|text| text == b"blue").expect("the value")] = b'g';
+    let output = read(&corrupt);
     expect_failure(&output, 1, "its hash does not match");
     assert!(output.stdout.is_empty());
 }
@@ -126,7 +126,7 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
     let lease = node.put(0, "/key/app/session?ttl=1h", "1").await.expect(200).json()["lease"].clone();
     let file = save(&node, dir.path(), "backup.db");
     let revert = |flags: &str| run(&node, &format!("revert --prefix app/ --from {file} {flags}"));
-    assert!(told(&revert("--yes")).contains("nothing to revert"));
+    assert!(output_text(&revert("--yes")).contains("nothing to revert"));
 
     out(&node, &format!("lease revoke {}", lease.as_str().expect("an id")));
     out(&node, "del --prefix app/ --yes");
@@ -134,7 +134,7 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
         node.put(0, &format!("/key/{key}"), "2").await.expect(200);
     }
     out(&node, "compact --yes");
-    let preview = told(&revert("--dry-run"));
+    let preview = output_text(&revert("--dry-run"));
     assert!(preview.contains("253 to restore, 1 to change, 1 to delete; 1 left out"), "{preview}");
 
     // A key that is written after the preview stays, also if the revert is repeated.
@@ -143,14 +143,14 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
         expect_failure(&revert(&format!("--since={since}")), 4, "1 key changed meanwhile");
         assert_eq!(out(&node, "get app/new"), "3\n");
     }
-    assert!(told(&revert("--yes")).contains("0 restored, 0 changed, 1 deleted"));
+    assert!(output_text(&revert("--yes")).contains("0 restored, 0 changed, 1 deleted"));
     assert_eq!(out(&node, "export app/ --format jsonl"), before);
     assert_eq!((out(&node, "get app/line --raw"), out(&node, "get other")), ("1\n".into(), "2\n".into()));
 
-    assert!(told(&revert("--yes")).contains("nothing to revert"));
+    assert!(output_text(&revert("--yes")).contains("nothing to revert"));
     // `app/db/port` gets a line end after its number.
     node.post(0, "/v3/kv/put", r#"{"key":"YXBwL2RiL3BvcnQ=","value":"MS4wMAo="}"#).await.expect(200);
-    assert!(told(&revert("--yes")).contains("0 restored, 1 changed"));
+    assert!(output_text(&revert("--yes")).contains("0 restored, 1 changed"));
 
     out(&node, &format!("revert app/color --from {file} --at 2"));
     assert_eq!(out(&node, "get app/color"), "\"red\"\n");
@@ -161,7 +161,7 @@ async fn a_backup_of_a_cut_off_member_is_avoided_or_says_so() {
     let lab = Lab::started_with(&[("REQUEST_TIMEOUT_MS", "1000")]).await;
     let (cluster, dir) = (&lab.cluster, tempfile::tempdir().expect("a directory"));
     let [lone, _] = others(cluster.wait_leader().await);
-    lab.spoil_all(lone, cut()).await;
+    lab.set_all_faults(lone, cut()).await;
     let leader = cluster.wait_leader_among(&others(lone)).await;
     cluster.ask_until(leader, Request::put("/key/late", "1"), 200).await;
 

@@ -19,7 +19,7 @@ fn path(dir: &Path, file: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_cluster_of_another_size_goes_on_with_a_backup() {
+async fn a_backup_restores_into_a_cluster_of_another_size() {
     let old = Arc::new(Cluster::started(3, &[]).await);
     let workload = Workload::start(&old, Settings { seed: 8, clients: 4 });
     workload.wait_progress(100).await;
@@ -82,7 +82,7 @@ async fn slow_save(cluster: &Cluster, file: &Path) -> Child {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a large download: .ci/run slow"]
-async fn a_backup_goes_on_with_another_node() {
+async fn a_backup_fails_over_to_another_node() {
     let cluster = Cluster::started(3, &[]).await;
     fill(&cluster).await;
     cluster.wait_equal_hashes().await;
@@ -93,8 +93,8 @@ async fn a_backup_goes_on_with_another_node() {
     // Followers are asked before the leader, in their order.
     cluster.kill9(if leader == 0 { 1 } else { 0 });
     let output = saving.wait_with_output().expect("it ends");
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success() && told.contains("another node"), "{told}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success() && printed.contains("another node"), "{printed}");
     assert!(done(&["snapshot", "status", file.to_str().expect("utf-8")]).contains("complete"));
 }
 
@@ -113,7 +113,7 @@ async fn an_interrupted_save_leaves_nothing_behind() {
 }
 
 const ROUNDS: usize = 8;
-const SAVES_A_ROUND: usize = 25;
+const SAVES_PER_ROUND: usize = 25;
 /// The files of the saves. Several saves at a time write to each of them.
 const NAMES: [&str; 4] = ["backup.db", "backup.east", "backup.west", "backup.db.zst"];
 /// With this rate, a save takes a third of a second.
@@ -159,7 +159,7 @@ async fn interrupted_and_overlapping_saves_leave_whole_backups_only() {
         add_key(&cluster, &mut states, "1").await;
         let max_rate = if round % 2 == 1 { SLOW } else { 1000 };
         let start = |name| (name, start_save(&cluster, &dir.path().join(name), max_rate));
-        let mut saves: Vec<_> = (0..SAVES_A_ROUND).map(|_| start(NAMES[rng.below(NAMES.len())])).collect();
+        let mut saves: Vec<_> = (0..SAVES_PER_ROUND).map(|_| start(NAMES[rng.below(NAMES.len())])).collect();
         if round % 2 == 1 {
             wait_for_saves(&mut saves, dir.path(), 1 + rng.below(4)).await;
         }
@@ -186,13 +186,13 @@ async fn interrupted_and_overlapping_saves_leave_whole_backups_only() {
             if checked.insert(content(&file)) {
                 let data = path(dir.path(), &format!("restored-{}", checked.len()));
                 let file = file.to_str().expect("utf-8");
-                let told = done(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
-                assert!(states.iter().any(|state| told.contains(state)), "{file} in round {round}: {told}");
+                let printed = done(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
+                assert!(states.iter().any(|state| printed.contains(state)), "{file} in round {round}: {printed}");
             }
         }
     }
-    println!("{saved} of {} saves were reported", ROUNDS * SAVES_A_ROUND);
-    assert!(saved >= ROUNDS / 2 * SAVES_A_ROUND, "only {saved} saves were reported");
+    println!("{saved} of {} saves were reported", ROUNDS * SAVES_PER_ROUND);
+    assert!(saved >= ROUNDS / 2 * SAVES_PER_ROUND, "only {saved} saves were reported");
     assert!(left_behind > 0, "no client was killed in the middle of a save");
     done(&["snapshot", "save", &path(dir.path(), "last.db"), "--endpoint", &cluster.url(0)]);
     assert_eq!(temporary_files(dir.path()), 0, "the next save removes what killed clients have left");
@@ -209,7 +209,7 @@ fn content(file: &Path) -> Vec<u8> {
 
 /// A file would otherwise take the place of /dev/null.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_written_to_what_is_there() {
+async fn a_backup_is_written_through_links_and_into_special_files() {
     let cluster = Cluster::started(1, &[]).await;
     let dir = tempfile::tempdir().expect("a directory");
     let (real, link) = (path(dir.path(), "real.db"), path(dir.path(), "link.db"));
@@ -258,18 +258,18 @@ async fn an_interrupted_restore_becomes_no_empty_cluster() {
     killed.wait().expect("ended");
     assert!(mark.exists(), "the restore was complete before it was killed");
     let served = bellwether(&["serve", "--data-dir", &data, "--port", &port, "--node-id", &name]);
-    let told = String::from_utf8_lossy(&served.stderr).into_owned();
-    assert!(!served.status.success() && told.contains("was interrupted"), "{told}");
+    let printed = String::from_utf8_lossy(&served.stderr).into_owned();
+    assert!(!served.status.success() && printed.contains("was interrupted"), "{printed}");
 
     assert!(done(&restore).contains("history begins at"), "a second try begins again");
     new.start_alone(0).await;
     assert_eq!(new.get(0, "/key/39").await.expect(200).json()["key"], "39");
 }
 
-/// What was written meanwhile is not in it.
+/// Writes made during the download are not in the backup.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a large download: .ci/run slow"]
-async fn a_download_goes_on_where_its_connection_broke() {
+async fn a_download_resumes_where_its_connection_broke() {
     let cluster = Cluster::started(1, &[]).await;
     // More data than the connection buffers by itself.
     for n in 0..40 {
@@ -335,8 +335,8 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     );
     let missing = path(&old.data_dir(0), "missing");
     let refused = recover(&[&missing], &[]);
-    let told = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(told.contains(&format!("{missing} is missing")), "{told}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(printed.contains(&format!("{missing} is missing")), "{printed}");
     let inside = bellwether(&["recover", &dirs[0], "--data-dir", &missing, "--apply"]);
     assert!(String::from_utf8_lossy(&inside.stderr).contains("is in the old directory"), "{inside:?}");
     let refused = recover(&[&dirs[0], &dirs[1]], &["--apply"]);

@@ -6,15 +6,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use crate::support::{Cluster, Files, Request, as_user, basic_login, child, copy_dir, told};
-use crate::users::ask_everybody;
+use crate::support::{Cluster, Files, Request, as_user, basic_login, child, copy_dir, output_text};
+use crate::users::enable_auth;
 
 const OPEN_IN_ETCD: &str = "etcd restores this backup with authentication off";
 
 async fn with_users(env: &[(&str, &str)]) -> (Cluster, tempfile::TempDir) {
     let cluster = Cluster::started(1, env).await;
     cluster.put(0, "/key/a", "1").await.expect(200);
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let home = tempfile::tempdir().expect("a directory");
     fs::write(home.path().join("password"), "root\n").expect("written");
     (cluster, home)
@@ -36,8 +36,8 @@ async fn run(cluster: &Cluster, home: &Path, line: &str, input: &str) -> Output 
 
 async fn done(cluster: &Cluster, home: &Path, line: &str, input: &str) -> String {
     let output = run(cluster, home, line, input).await;
-    assert!(output.status.success(), "{line}: {}", told(&output));
-    told(&output)
+    assert!(output.status.success(), "{line}: {}", output_text(&output));
+    output_text(&output)
 }
 
 fn mode(path: &Path) -> u32 {
@@ -67,8 +67,8 @@ async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     }
     done(&cluster, home, "user passwd root", "another\n").await;
     let ended = child::finish(saving).await;
-    assert_eq!(ended.status.code(), Some(7), "{}", told(&ended));
-    assert!(told(&ended).contains("no more backups are saved"), "{}", told(&ended));
+    assert_eq!(ended.status.code(), Some(7), "{}", output_text(&ended));
+    assert!(output_text(&ended).contains("no more backups are saved"), "{}", output_text(&ended));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,7 +135,7 @@ async fn a_backup_without_users_has_no_warning_and_no_password_to_reset() {
 
     let refused =
         run(&cluster, home, "snapshot restore backup.db --data-dir new --reset-root-password", "x\n").await;
-    assert!(told(&refused).contains("no user root") && !home.join("new").exists(), "{}", told(&refused));
+    assert!(output_text(&refused).contains("no user root") && !home.join("new").exists(), "{}", output_text(&refused));
 
     // A service may get its directory from its unit, and not from this file.
     fs::write(home.join("node.toml"), "port = 4100\n").expect("written");

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, eventually};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, eventually};
 
 const HTTP: &str = "--endpoints";
 const ETCD: &str = "--etcd";
@@ -30,9 +30,9 @@ async fn bench_on(urls: Vec<String>, protocol: &str, arguments: &str) -> Output 
 async fn outcome(cluster: &Cluster, protocol: &str, arguments: &str) -> Value {
     let arguments = format!("{arguments} --clients 4 --keys 50 --warmup 1ms --output json");
     let output = bench(cluster, protocol, &arguments).await;
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{protocol} {arguments}: {told}");
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{arguments}: {error}: {told}"))
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{protocol} {arguments}: {printed}");
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{arguments}: {error}: {printed}"))
 }
 
 fn number(outcome: &Value, field: &str) -> f64 {
@@ -42,7 +42,7 @@ fn number(outcome: &Value, field: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "one run for each workload: .ci/run slow"]
 async fn every_workload_runs_in_both_protocols() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     for (protocol, workloads) in [
         (HTTP, &["put --fill", "get", "get --local", "mixed", "range --range-size 20"][..]),
         (ETCD, &["put --fill", "get", "get --local --connections 2", "mixed", "range --range-size 20"]),
@@ -63,8 +63,8 @@ async fn every_workload_runs_in_both_protocols() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swaps_win_or_lose_and_nothing_else() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+async fn compare_and_swap_either_succeeds_or_conflicts() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     for protocol in [HTTP, ETCD] {
         let outcome = outcome(&cluster, protocol, "txn --count 300").await;
         let (won, lost) = (number(&outcome, "operations"), number(&outcome, "lost_races"));
@@ -74,8 +74,8 @@ async fn swaps_win_or_lose_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_node_is_enough_where_it_passes_writes_on() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+async fn one_endpoint_is_enough_if_it_forwards_writes() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let follower = (cluster.wait_leader().await + 1) % cluster.len();
     let on_follower =
         async |protocol, arguments| bench_on(vec![cluster.url(follower)], protocol, arguments).await;
@@ -89,8 +89,8 @@ async fn one_node_is_enough_where_it_passes_writes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watchers_hear_of_every_write() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+async fn watchers_receive_every_write() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let outcome = outcome(&cluster, ETCD, "watch --watchers 7 --count 200 --connections 3").await;
     assert_eq!(outcome["errors"], 0, "{outcome}");
     // The run itself fails if a watcher misses a write. The number of events inside the window depends on
@@ -100,7 +100,7 @@ async fn watchers_hear_of_every_write() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_given_by_process_id_are_accounted() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let own = std::process::id();
     let outcome = outcome(&cluster, ETCD, &format!("put --count 50 --pids {own}")).await;
     assert!(number(&outcome, "server_resident_bytes") > 0.0, "{outcome}");
@@ -110,7 +110,7 @@ async fn servers_given_by_process_id_are_accounted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn outcomes_have_other_forms_and_failures_their_codes() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let csv = bench(&cluster, HTTP, "put --count 50 --warmup 1ms --output csv").await;
     let csv = String::from_utf8(csv.stdout).expect("text");
     let lines: Vec<Vec<&str>> = csv.lines().map(|line| line.split(',').collect()).collect();
@@ -135,7 +135,7 @@ async fn outcomes_have_other_forms_and_failures_their_codes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_find_another_node_when_theirs_dies() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let urls = cluster.urls();
     let etcd = EtcdTarget::new(&urls, Some(1)).expect("URLs");
     let http = HttpTarget::new(&urls, Body::Json, None).expect("URLs");

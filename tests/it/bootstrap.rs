@@ -52,7 +52,7 @@ async fn a_single_node_leads_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn while_one_is_late_the_others_say_whom_they_wait_for() {
+async fn waiting_nodes_name_the_missing_initial_member() {
     let cluster = Cluster::new(3, &[]);
     cluster.start(0).await;
     cluster.start(1).await;
@@ -111,11 +111,11 @@ async fn a_wiped_leader_comes_back_as_another_member() {
 
 /// The counter-test is [`comes_back_wiped`]: if only one disk is lost, the other nodes let the node in again.
 #[tokio::test(flavor = "multi_thread")]
-async fn with_two_of_three_disks_lost_nobody_makes_up_a_past() {
+async fn with_two_of_three_disks_lost_no_new_cluster_is_bootstrapped() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/kept?ack=all", "1").await.expect(200);
-    // The nodes stop gracefully, so the last write is in the table of the remaining disk.
+    // The nodes stop gracefully, so the last write is in the database of the remaining disk.
     for i in 0..3 {
         cluster.term(i);
         cluster.wait_exit(i).await;
@@ -201,7 +201,7 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_with_different_sets_are_explained() {
+async fn mismatched_initial_clusters_are_explained() {
     let cluster = Cluster::new(3, &[]);
     let mut env = cluster.env_of(0);
     set(&mut env, "PEERS", cluster.url(1));
@@ -228,7 +228,7 @@ async fn nodes_with_different_secrets_say_so() {
         set(&mut env, "CLUSTER_SECRET_FILE", file.display().to_string());
         env
     };
-    // Two nodes that could found a cluster.
+    // Two nodes that could bootstrap a cluster.
     let pair = |i: usize| {
         let mut env = cluster.env_of(i);
         set(&mut env, "PEERS", cluster.url(1 - i));
@@ -238,23 +238,23 @@ async fn nodes_with_different_secrets_say_so() {
         cluster.start_with(i, &with_secret(pair(i), secret)).await;
     }
     for i in 0..2 {
-        cluster.wait_told(i, REFUSED).await;
+        cluster.wait_logged(i, REFUSED).await;
         eventually(PATIENCE, || async {
             let ready = cluster.get(i, "/readyz").await.expect(503).text();
             if ready.contains(REFUSED) { Ok(()) } else { Err(ready) }
         })
         .await;
     }
-    // With the same secret they found it. A new node and a member that returns have another one.
+    // With the same secret they bootstrap it. A new node and a member that returns have another one.
     cluster.kill9(1);
     cluster.start_with(1, &with_secret(pair(1), "ours")).await;
     cluster.ask_until(0, Request::get("/readyz"), 200).await;
     cluster.start_with(2, &with_secret(cluster.env_to_join(2, 0), "theirs")).await;
-    cluster.wait_told(2, REFUSED).await;
+    cluster.wait_logged(2, REFUSED).await;
     cluster.kill9(1);
     std::fs::remove_file(cluster.log_path(cluster.name(1))).expect("it was there");
     cluster.start_with(1, &with_secret(pair(1), "theirs")).await;
-    cluster.wait_told(1, REFUSED).await;
+    cluster.wait_logged(1, REFUSED).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -265,8 +265,8 @@ async fn a_node_without_tls_and_one_with_tls_say_so() {
     env.extend(certs.env_of(cluster.name(1)));
     set(&mut env, "PEERS", cluster.url(0).replace("http:", "https:"));
     cluster.start_with(1, &env).await;
-    cluster.wait_told(0, "uses TLS, and this node does not").await;
-    cluster.wait_told(1, "does not use TLS, and this node does").await;
+    cluster.wait_logged(0, "uses TLS, and this node does not").await;
+    cluster.wait_logged(1, "does not use TLS, and this node does").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -279,7 +279,7 @@ async fn members_with_certificates_of_two_cas_say_so() {
         cluster.start_with(i, &env).await;
     }
     for i in 0..2 {
-        cluster.wait_told(i, "use certificates of the same CA on every node").await;
+        cluster.wait_logged(i, "use certificates of the same CA on every node").await;
     }
 }
 
@@ -296,7 +296,7 @@ async fn a_peer_url_that_leads_to_another_program_is_named() {
     });
     let cluster = Cluster::new(1, &[("PEERS", &url)]);
     cluster.start(0).await;
-    cluster.wait_told(0, &format!("{url} is another program")).await;
-    cluster.wait_told(0, "404 Not Found").await;
+    cluster.wait_logged(0, &format!("{url} is another program")).await;
+    cluster.wait_logged(0, "404 Not Found").await;
     other.abort();
 }

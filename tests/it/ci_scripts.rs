@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::docs::sources;
 use crate::support::repository::{entries, read, root};
-use crate::support::{PATIENCE, eventually, told};
+use crate::support::{PATIENCE, eventually, output_text};
 
 /// A shell script in the place of a test binary.
 struct Script {
@@ -111,7 +111,7 @@ const SETTINGS: [(&str, &str); 5] = [
 #[test]
 fn a_test_sees_none_of_the_caller_s_settings() {
     let script = Script::as_test("env; ls -A \"$HOME\" >home");
-    let env = told(&script.run(&[&SETTINGS[..], &[("TEST_SEED", "7 8")]].concat()));
+    let env = output_text(&script.run(&[&SETTINGS[..], &[("TEST_SEED", "7 8")]].concat()));
 
     for (name, _) in SETTINGS {
         assert!(!env.lines().any(|line| line.starts_with(&format!("{name}="))), "{env}");
@@ -134,7 +134,7 @@ fn a_test_s_temporary_directory_needs_no_quotes() {
 fn the_program_of_cargo_run_sees_all_of_them() {
     let output = Script::at("debug/bellwether", "env; echo arguments: $#; exit 3").run(&SETTINGS);
 
-    let env = told(&output);
+    let env = output_text(&output);
     assert!(SETTINGS.iter().all(|(name, value)| env.contains(&format!("{name}={value}\n"))), "{env}");
     assert!(env.contains("arguments: 0\n"), "{env}");
     assert_eq!(output.status.code(), Some(3));
@@ -149,7 +149,7 @@ async fn a_process_that_is_left_behind_is_killed_and_fails_the_run() {
     );
     let output = script.run(&[]);
 
-    let text = told(&output);
+    let text = output_text(&output);
     assert!(!output.status.success() && text.contains("sleep 601") && text.contains("sleep 602"), "{text}");
     script.wait_gone("first").await;
     script.wait_gone("second").await;
@@ -176,11 +176,11 @@ fn a_skip_is_listed_last_and_fails_in_ci_unless_it_is_allowed() {
     for env in [&[][..], &[("CI", "false")], &[("CI", "true"), ("TEST_ALLOWED_SKIPS", "other, disks::*")]] {
         let output = script.run(env);
         assert!(output.status.success(), "{env:?}");
-        assert_eq!(told(&output), "results\nSKIPPED disks::full: no root\n", "{env:?}");
+        assert_eq!(output_text(&output), "results\nSKIPPED disks::full: no root\n", "{env:?}");
     }
     for env in [&[("CI", "true")][..], &[("CI", "1")], &[("CI", "true"), ("TEST_ALLOWED_SKIPS", "disks")]] {
         let output = script.run(env);
-        assert!(!output.status.success() && told(&output).contains("no root"), "{env:?}: {output:?}");
+        assert!(!output.status.success() && output_text(&output).contains("no root"), "{env:?}: {output:?}");
     }
 }
 
@@ -212,7 +212,7 @@ fn an_editor_may_pass_the_runner_s_own_flags() {
     let script = Script::as_test("echo \"$@\"");
     let flags = ["-Z", "unstable-options", "--report-time"];
     let output = script.command(runner()).arg(&script.path).args(flags).output().expect("the runner starts");
-    assert_eq!(told(&output).trim(), flags.join(" "));
+    assert_eq!(output_text(&output).trim(), flags.join(" "));
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn the_verdict_of_a_run_has_the_skips_whatever_happens_to_the_logs() {
     let steps = r#"first() { "$testkit/bin/cargo-runner" "$script"; }; second() { : >"$logs/first.log"; }"#;
     let output = script.steps(steps).output().expect("bash starts");
 
-    let text = told(&output);
+    let text = output_text(&output);
     assert!(output.status.success() && text.contains("\nSKIPPED disks: no root\nci: INCOMPLETE"), "{text}");
 }
 
@@ -235,7 +235,7 @@ fn a_step_in_the_background_runs_beside_the_next_and_can_fail_the_run() {
         second() { touch "$dir/second"; }"#;
     let output = script.steps(steps).output().expect("bash starts");
 
-    let text = told(&output);
+    let text = output_text(&output);
     assert!(text.contains("priority 19\n") && !text.contains("continued"), "{text}");
     assert!(!output.status.success() && text.contains("ci: FAILED") && text.ends_with(" first\n"), "{text}");
 }
@@ -382,8 +382,8 @@ fn every_ignored_test_names_the_step_that_runs_it() {
 fn a_tag_must_be_the_version_of_everything() {
     let check = root().join("packaging/check-version");
     let own = Command::new(&check).arg(concat!("v", env!("CARGO_PKG_VERSION"))).output().expect("it runs");
-    assert!(own.status.success(), "{}", told(&own));
+    assert!(own.status.success(), "{}", output_text(&own));
 
     let other = Command::new(&check).arg("v0.3.0").output().expect("it runs");
-    assert!(!other.status.success() && told(&other).contains("pyproject.toml"), "{}", told(&other));
+    assert!(!other.status.success() && output_text(&other).contains("pyproject.toml"), "{}", output_text(&other));
 }

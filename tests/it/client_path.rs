@@ -1,5 +1,5 @@
-//! What only clients meet: a client that takes all connections, a node that fails its requests, an endpoint that does
-//! not work, and a stranger at a member's advertised address.
+//! Problems that only clients encounter: a client that takes all connections, a node that fails its requests, an
+//! endpoint that does not work, and another program at a member's advertised address.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -9,15 +9,15 @@ use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, PATIENCE, PATIENT, Raw, Request, as_user, bellwether, done, eventually, free_ports,
-    others, skip, told,
+    Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, bellwether, done, eventually, free_ports,
+    others, skip, output_text,
 };
 
 /// Waits until `doctor` has a finding of this cause.
 async fn finding(endpoints: &str, cause: &str) -> Value {
     eventually(PATIENCE, || async {
         let output = bellwether(&["doctor", "--output=json", "--endpoint", endpoints]);
-        let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| told(&output))?;
+        let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| output_text(&output))?;
         let findings = report["findings"].as_array().expect("a list");
         findings.iter().find(|it| it["cause"] == cause).cloned().ok_or(format!("{report:#}"))
     })
@@ -25,7 +25,7 @@ async fn finding(endpoints: &str, cause: &str) -> Value {
 }
 
 /// A port that accepts connections and never answers, and its URL.
-fn stranger() -> (TcpListener, String) {
+fn silent_listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     listener.set_nonblocking(true).expect("a listener");
     let url = format!("http://{}", listener.local_addr().expect("bound"));
@@ -36,7 +36,7 @@ fn stranger() -> (TcpListener, String) {
 async fn send_from(host: u8, port: u16, request: &str) -> std::io::Result<(Option<u16>, Raw)> {
     let mut raw = Raw::connect_from([127, 0, 0, host].into(), port).await?;
     raw.send(format!("{request} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await;
-    Ok((raw.hear_head().await.status(), raw))
+    Ok((raw.read_head().await.status(), raw))
 }
 
 /// Opens watches from this address until one is refused.
@@ -50,7 +50,7 @@ async fn leak(host: u8, port: u16) -> std::io::Result<Vec<Raw>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
-    let cluster = Cluster::started(1, &[PATIENT, ("MAX_CONNECTIONS", "128")]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT, ("MAX_CONNECTIONS", "128")]).await;
     cluster.wait_leader().await;
     let port = cluster.port(0);
     let Ok(leaked) = leak(2, port).await else { return skip("this system has no address 127.0.0.2") };
@@ -70,7 +70,7 @@ async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
     eventually(PATIENCE, || async {
         let leaked = leak(2, port).await.expect("accepted");
         more.lock().extend(leaked);
-        let report = told(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
+        let report = output_text(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
         report.contains("serious: node-1 refuses new connections from 127.0.0.2.").then_some(()).ok_or(report)
     })
     .await;
@@ -86,7 +86,7 @@ async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_free_connections_says_so_and_stays_alive() {
-    let cluster = Cluster::started(3, &[PATIENT, ("MAX_CONNECTIONS", "32")]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_CONNECTIONS", "32")]).await;
     let leader = cluster.wait_leader().await;
     let full = others(leader)[0];
     if Raw::connect_from([127, 0, 0, 2].into(), cluster.port(full)).await.is_err() {
@@ -102,8 +102,8 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
         let output = bellwether(&["doctor", "--endpoint", &cluster.url(leader)]);
         let expected = format!("serious: {} refuses new clients.", cluster.name(full));
         let ready = cluster.get(full, "/readyz").await.text();
-        let is_full = told(&output).contains(&expected) && ready.contains("all 32 connections are in use");
-        if is_full { Ok(()) } else { Err(told(&output) + &ready) }
+        let is_full = output_text(&output).contains(&expected) && ready.contains("all 32 connections are in use");
+        if is_full { Ok(()) } else { Err(output_text(&output) + &ready) }
     })
     .await;
 
@@ -119,7 +119,7 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_with_slow_bodies_leaves_requests_for_others_and_its_refusals_are_a_finding() {
-    let cluster = Cluster::started(1, &[PATIENT, ("MAX_INFLIGHT_REQUESTS", "16")]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", "16")]).await;
     cluster.wait_leader().await;
     let port = cluster.port(0);
     if Raw::connect_from([127, 0, 0, 2].into(), port).await.is_err() {
@@ -148,7 +148,7 @@ async fn a_client_with_slow_bodies_leaves_requests_for_others_and_its_refusals_a
 
 #[tokio::test(flavor = "multi_thread")]
 async fn refusals_that_clients_ask_for_are_no_failures() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let follower = others(cluster.wait_leader().await)[0];
 
     let seconds = eventually(PATIENCE, || async {
@@ -166,10 +166,10 @@ async fn refusals_that_clients_ask_for_are_no_failures() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_denied_write_counts_as_a_write_and_a_hint_has_the_flags_of_the_command() {
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
     let url = cluster.url(0);
-    let missing = told(&bellwether(&["history", "folder/", "--endpoint", &url]));
+    let missing = output_text(&bellwether(&["history", "folder/", "--endpoint", &url]));
     assert!(missing.contains(&format!("`bellwether ls --endpoint {url} -- folder/`")), "{missing}");
 
     for (path, body) in [
@@ -191,8 +191,8 @@ async fn a_denied_write_counts_as_a_write_and_a_hint_has_the_flags_of_the_comman
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endpoint_that_does_not_work_is_a_finding_although_all_members_report() {
-    let (_listener, broken) = stranger();
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let (_listener, broken) = silent_listener();
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
 
     let found = finding(&format!("{},{broken}", cluster.url(0)), "endpoint").await;
@@ -202,8 +202,8 @@ async fn an_endpoint_that_does_not_work_is_a_finding_although_all_members_report
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
     // Behind a tunnel, each member's loopback address belongs to another program.
-    let strangers = [stranger(), stranger(), stranger()];
-    let (cluster, ports) = (Cluster::new(3, &[PATIENT]), free_ports(3));
+    let strangers = [silent_listener(), silent_listener(), silent_listener()];
+    let (cluster, ports) = (Cluster::new(3, &[LONGER_ELECTION_TIMEOUT]), free_ports(3));
     let urls: Vec<String> = ports.iter().map(|port| format!("http://127.0.0.1:{port}")).collect();
     for (i, (_, advertised)) in strangers.iter().enumerate() {
         let mut env = cluster.env_of(i);
@@ -243,14 +243,14 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
 
     // Writes and calls for the leader reach it through the endpoint.
     done(&as_root(&["put", "a", "1"]));
-    let moved = told(&bellwether(&as_root(&["leader", "move"])));
+    let moved = output_text(&bellwether(&as_root(&["leader", "move"])));
     assert!(
         others(leader).iter().any(|i| moved.contains(&format!("{} leads now", cluster.name(*i)))),
         "{moved}"
     );
     cluster.kill9(far);
     for command in ["doctor", "status", "top"] {
-        let text = told(&bellwether(&as_root(&[command])));
+        let text = output_text(&bellwether(&as_root(&[command])));
         assert!(command != "status" || text.contains("silent"), "{text}");
     }
 
@@ -261,7 +261,7 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_count() {
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
     let Ok(mut other) = Raw::connect_from([127, 0, 0, 2].into(), cluster.port(0)).await else {
         return skip("this system has no address 127.0.0.2");
@@ -277,14 +277,14 @@ async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_c
         }
     }
     other.send(b"GET /v1/watch?prefix=a HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    assert_eq!(other.hear_head().await.status(), Some(200));
+    assert_eq!(other.read_head().await.status(), Some(200));
     assert!(cluster.get(0, "/metrics").await.text().contains("bellwether_responses_total{status=\"429\"} 1"));
-    cluster.wait_told(0, "Refusing a watch").await;
+    cluster.wait_logged(0, "Refusing a watch").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not() {
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     // The responses of the first seconds under a leader do not count.
     cluster.wait_text(0, "/v1/facts", r#""responses":[{"#).await;
     let failed = async || {
@@ -297,8 +297,8 @@ async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not()
     cluster.post(0, "/v3/kv/put", &json!({"key": "YQ==", "value": "A".repeat(3_000_000)}).to_string()).await;
     let head = b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
     let mut stalled = Raw::request(cluster.port(0), head).await;
-    assert_eq!(stalled.hear_head().await.status(), Some(100));
-    // The client's patience is part of the test's input.
+    assert_eq!(stalled.read_head().await.status(), Some(100));
+    // The client's timeout is part of the test's input.
     tokio::time::sleep(Duration::from_millis(1200)).await;
     stalled.half_close().await;
 
@@ -308,7 +308,7 @@ async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_whose_requests_are_all_refused_is_a_finding() {
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
     for value in ["1", "2", "3"] {
         cluster.put(0, "/key/a", value).await.expect(200);

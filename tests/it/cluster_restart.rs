@@ -23,8 +23,8 @@ async fn fill(cluster: &Cluster, from: usize, to: usize) -> u64 {
     last
 }
 
-/// Checks the first answers after a restart. A local read may say that it has no answer yet, but its value
-/// must not be older than the last acknowledged write.
+/// Checks the first responses after a restart. A local read may say that it has no data yet, but its value must not
+/// be older than the last acknowledged write.
 async fn never_empty_or_older(cluster: &Cluster, i: usize, key: usize, value: usize) {
     match cluster.send(i, Request::get(format!("/key/k{key}"))).await {
         Ok(reply) if reply.status == 200 => {
@@ -152,7 +152,7 @@ async fn applied_by_all(ending: impl AsyncFn(&Cluster, usize)) -> Cluster {
 /// After a crash, a single running node does not know what it had applied. It says so, and returns its data
 /// only on request, which includes the serializable reads of etcd's clients.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_alone_after_a_crash_shows_the_past_only_when_asked_for_it() {
+async fn a_lone_node_after_a_crash_serves_stale_reads_only_on_request() {
     let cluster = applied_by_all(async |cluster, i| cluster.kill9(i)).await;
     cluster.get(0, "/key/a").await.expect(503);
     // The value depends on how soon the node was killed.
@@ -174,9 +174,9 @@ async fn a_node_alone_after_a_crash_shows_the_past_only_when_asked_for_it() {
     assert_eq!(local.header("x-bellwether-may-be-older"), None);
 }
 
-/// The counter-test: after a graceful stop, the node's table has everything that the node ever returned.
+/// The counter-test: after a graceful stop, the node's database has everything that the node ever returned.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stopped_in_order_serves_local_reads_without_a_leader() {
+async fn a_node_that_stopped_gracefully_serves_local_reads_without_a_leader() {
     let cluster = applied_by_all(async |cluster, i| {
         cluster.term(i);
         cluster.wait_exit(i).await;
@@ -188,7 +188,7 @@ async fn a_node_that_stopped_in_order_serves_local_reads_without_a_leader() {
     cluster.kill9(0);
     cluster.start(0).await;
     cluster.get(0, "/key/a").await.expect(503);
-    // Nor does a run leave the mark that has not recovered from that crash.
+    // A boot that has not recovered from that crash does not leave the mark either.
     cluster.term(0);
     cluster.wait_exit(0).await;
     cluster.start(0).await;
@@ -218,8 +218,8 @@ async fn a_node_without_a_leader_stops_while_requests_still_wait_for_one() {
 async fn the_command_waits_until_the_restarted_node_is_ready() {
     let up = Up::start(&[]).await;
     for node in ["node-1", "node-2", "node-3"] {
-        let told = up.run(&format!("bellwether node restart {node}")).expect("restarted");
-        assert!(told.ends_with("was started again\n"), "{told}");
+        let printed = up.run(&format!("bellwether node restart {node}")).expect("restarted");
+        assert!(printed.ends_with("was started again\n"), "{printed}");
         let table = up.run("bellwether status").expect("a leader");
         assert_eq!(table.lines().filter(|line| line.ends_with(" yes")).count(), 3, "{table}");
     }

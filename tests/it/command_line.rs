@@ -63,12 +63,12 @@ async fn a_full_disk_is_reported_once_and_a_closed_pipe_is_no_error() {
     for command in &commands {
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
         let output = bellwether(&command, full_disk());
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(1), "{command:?}: {told}");
-        assert_eq!(told.matches("error:").count(), 1, "{command:?}: {told}");
-        assert!(told.contains("cannot write to standard output"), "{command:?}: {told}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(1), "{command:?}: {printed}");
+        assert_eq!(printed.matches("error:").count(), 1, "{command:?}: {printed}");
+        assert!(printed.contains("cannot write to standard output"), "{command:?}: {printed}");
         if command[0] == "put" {
-            assert!(told.contains("did its work"), "{told}");
+            assert!(printed.contains("did its work"), "{printed}");
             cluster.get(0, "/key/name").await.expect(200);
         }
     }
@@ -89,10 +89,10 @@ async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).to_str().expect("utf-8").to_owned();
     let is_reported_once =
-        |told: &str| told.matches("error:").count() == 1 && told.contains("cannot write to standard output");
+        |printed: &str| printed.matches("error:").count() == 1 && printed.contains("cannot write to standard output");
     let output = bellwether(&["lab", "run", "1-replication", "--record", &path("lesson.html")], full_disk());
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && is_reported_once(&told), "{told}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!output.status.success() && is_reported_once(&printed), "{printed}");
     let recording = std::fs::read_to_string(path("lesson.html")).expect("saved");
     assert!(!recording.contains("PUT /key/name"), "the lesson went on");
 
@@ -113,8 +113,8 @@ async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
     .await;
     child::signal(&up, Signal::INT);
     assert!(up.wait().await.expect("it ends").success());
-    let told = std::fs::read_to_string(path("errors")).expect("text");
-    assert!(is_reported_once(&told), "{told}");
+    let printed = std::fs::read_to_string(path("errors")).expect("text");
+    assert!(is_reported_once(&printed), "{printed}");
 }
 
 #[test]
@@ -138,10 +138,10 @@ fn the_error_of_a_file_names_the_path_and_what_was_tried() {
         &["up", "--data-dir", &below, "--port", &port],
     ] {
         let output = bellwether(command, Stdio::piped());
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success(), "{command:?}");
         for part in ["cannot", &below, "os error 20"] {
-            assert!(told.contains(part), "{command:?} does not say {part:?}: {told}");
+            assert!(printed.contains(part), "{command:?} does not say {part:?}: {printed}");
         }
     }
     assert!(!Path::new(&new).exists(), "nothing was made for a backup that cannot be read");

@@ -53,7 +53,7 @@ async fn put(client: &Client, key: &str, value: Value) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_format_goes_out_and_in() {
+async fn each_format_round_trips() {
     let (cluster, dir) = (Cluster::started(3, &[]).await, tempfile::tempdir().expect("a directory"));
     let (dir, client) = (dir.path(), client(&cluster));
     let json = |json: &str| Value::Json(json.to_owned());
@@ -64,25 +64,25 @@ async fn each_format_goes_out_and_in() {
     }
     let before = values(&client, "c/").await;
     for file in ["keys.json", "keys.yaml", "keys.jsonl"] {
-        let told = done(&cluster, dir, &format!("export c/ --file {file}")).await;
-        assert!(told.starts_with(&format!("{file}: 3 keys at revision ")), "{told}");
-        assert!(told.ends_with(", to import with --prefix c/\n"), "{told}");
-        let told = done(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
-        assert_eq!(told, "3 added, 0 changed, 0 removed, 0 unchanged\n");
+        let printed = done(&cluster, dir, &format!("export c/ --file {file}")).await;
+        assert!(printed.starts_with(&format!("{file}: 3 keys at revision ")), "{printed}");
+        assert!(printed.ends_with(", to import with --prefix c/\n"), "{printed}");
+        let printed = done(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
+        assert_eq!(printed, "3 added, 0 changed, 0 removed, 0 unchanged\n");
         let texts = |keys: Vec<(String, Value)>| -> Vec<_> {
             keys.into_iter().map(|(key, value)| (key, value.plain().into_owned())).collect()
         };
         assert_eq!(texts(values(&client, &format!("{file}/")).await), texts(before.clone()));
     }
-    let told = done(&cluster, dir, "export c/ --format env").await;
-    assert!(told.starts_with("DB_HOST='a é'\nDB_PORT=1.00\nON=true\nnote: "), "{told}");
+    let printed = done(&cluster, dir, "export c/ --format env").await;
+    assert!(printed.starts_with("DB_HOST='a é'\nDB_PORT=1.00\nON=true\nnote: "), "{printed}");
     assert!(
         done(&cluster, dir, "export c/db --full-keys").await.starts_with("{\n  \"c\": {\n    \"db\": {\n")
     );
 
     put(&client, "c/on/below", Value::string("x")).await;
-    let (code, told) = run(&cluster, dir, "export c/").await;
-    assert!(code == Some(1) && told.contains("\"on\"") && told.contains("--format jsonl"), "{told}");
+    let (code, printed) = run(&cluster, dir, "export c/").await;
+    assert!(code == Some(1) && printed.contains("\"on\"") && printed.contains("--format jsonl"), "{printed}");
     put(&client, "c/bytes", Value::bytes(&b"\xff\0"[..])).await;
     done(&cluster, dir, "export c/ --file keys.jsonl").await;
     done(&cluster, dir, "import keys.jsonl --prefix exact/").await;
@@ -99,18 +99,18 @@ async fn an_import_shows_the_difference_and_leaves_the_changes_of_others() {
     let since = put(&client, "a/theirs", Value::string("old")).await;
     let yaml = "# as people write it\r\nsame: old\r\nchanged: new\r\nadded: {deep: 1}\r\ntheirs: new\r\n";
     std::fs::write(dir.join("a.yaml"), yaml).expect("written");
-    let told = done(&cluster, dir, "import a.yaml --prefix a/ --delete --dry-run").await;
+    let printed = done(&cluster, dir, "import a.yaml --prefix a/ --delete --dry-run").await;
     for line in
         ["+ a/added/deep  1", "~ a/changed  \"old\" -> \"new\"", "- a/extra", "1 added, 2 changed, 1 removed"]
     {
-        assert!(told.contains(line), "{line:?} is not in {told}");
+        assert!(printed.contains(line), "{line:?} is not in {printed}");
     }
     assert_eq!(list(&client, "a/").await.len(), 4, "nothing was written");
 
     put(&client, "a/theirs", Value::string("theirs")).await;
     let command = format!("import a.yaml --prefix a/ --delete --since {since}");
-    let (code, told) = run(&cluster, dir, &command).await;
-    assert!(code == Some(4) && told.contains("conflict: a/theirs"), "{told}");
+    let (code, printed) = run(&cluster, dir, &command).await;
+    assert!(code == Some(4) && printed.contains("conflict: a/theirs"), "{printed}");
     let text = |text: &str| Value::string(text);
     let expected = [("added/deep", Value::Json("1".into())), ("changed", text("new")), ("same", text("old"))];
     let expected = expected.into_iter().chain([("theirs", text("theirs"))]);
@@ -119,8 +119,8 @@ async fn an_import_shows_the_difference_and_leaves_the_changes_of_others() {
 
     // A mistake in the last line is found before the first key is written.
     std::fs::write(dir.join("b.jsonl"), "{\"key\":\"b\",\"value\":1}\n{\"key\":\"c\"}\n").expect("written");
-    let (code, told) = run(&cluster, dir, "import b.jsonl --prefix b/").await;
-    assert!(code == Some(2) && told.contains("b.jsonl: line 2"), "{told}");
+    let (code, printed) = run(&cluster, dir, "import b.jsonl --prefix b/").await;
+    assert!(code == Some(2) && printed.contains("b.jsonl: line 2"), "{printed}");
     assert!(list(&client, "b/").await.is_empty());
 }
 
@@ -149,8 +149,8 @@ async fn an_import_completes_while_the_leader_dies() {
         *key == format!("{index:06}") && *value == Value::Json(index.to_string())
     };
     assert!(keys.iter().enumerate().all(is_right), "a value is wrong");
-    let told = done(&cluster, dir, "import many.jsonl --prefix many/").await;
-    assert_eq!(told, format!("0 added, 0 changed, 0 removed, {MANY} unchanged\n"));
+    let printed = done(&cluster, dir, "import many.jsonl --prefix many/").await;
+    assert_eq!(printed, format!("0 added, 0 changed, 0 removed, {MANY} unchanged\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,8 +160,8 @@ async fn a_template_follows_its_keys() {
     let template =
         "port={{ get('t/port') }}\n{% for s in list('t/s/') %}\n{{ s.name }}={{ s.value }}\n{% endfor %}\n";
     std::fs::write(dir.join("a.tmpl"), template).expect("written");
-    let (code, told) = run(&cluster, dir, "template a.tmpl").await;
-    assert!(code == Some(3) && told.contains("a.tmpl:1: ") && told.contains("\"t/port\""), "{told}");
+    let (code, printed) = run(&cluster, dir, "template a.tmpl").await;
+    assert!(code == Some(3) && printed.contains("a.tmpl:1: ") && printed.contains("\"t/port\""), "{printed}");
 
     put(&client, "t/port", Value::Json("1".into())).await;
     assert_eq!(done(&cluster, dir, "template a.tmpl").await, "port=1\n");
@@ -234,8 +234,8 @@ async fn an_import_copies_a_running_etcd_and_follows_it() {
     assert!(output.status.success(), "{output:?}");
 
     old_etcd.revoke(lease).await.expect("revoked");
-    let told = done(&new, dir.path(), &format!("{command} --until-caught-up")).await;
-    assert!(told.contains("copied up to revision"), "{told}");
+    let printed = done(&new, dir.path(), &format!("{command} --until-caught-up")).await;
+    assert!(printed.contains("copied up to revision"), "{printed}");
     have_the_same(&from, &to, "c/").await.expect("the same keys");
     assert!(values(&to, "other").await.is_empty());
 }

@@ -134,7 +134,7 @@ async fn log(dir: &Path, length: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_outlives_its_leader_and_goes_to_one_after_the_other() {
+async fn a_lock_survives_a_failover_and_is_granted_in_turn() {
     let (cluster, dir) = (Cluster::started(3, &[]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
     let lock = |name: &str, code| {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Request, bellwether, done, eventually, told};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bellwether, done, eventually, output_text};
 
 const QUOTA: (&str, &str) = ("QUOTA_BACKEND_BYTES", "10MB");
 
@@ -12,9 +12,9 @@ fn large_put() -> Request {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn by_default_one_key_can_be_rewritten_far_beyond_the_quota() {
-    let node = Cluster::started(1, &[PATIENT, QUOTA]).await;
+    let node = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT, QUOTA]).await;
     for _ in 0..40 {
-        // This writer fills the quota faster than the node looks at it.
+        // This writer fills the quota faster than the node checks it.
         node.ask_until(0, large_put(), 200).await;
     }
     assert_eq!(node.log(0).matches("Compacting history that is younger than an hour").count(), 1);
@@ -22,7 +22,7 @@ async fn by_default_one_key_can_be_rewritten_far_beyond_the_quota() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_a_retention_doctor_and_du_lead_to_compact() {
-    let node = Cluster::started(1, &[PATIENT, QUOTA, ("HISTORY_AGE_MS", "1h")]).await;
+    let node = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT, QUOTA, ("HISTORY_AGE_MS", "1h")]).await;
     let url = node.url(0);
     let run = |words: &[&str]| bellwether(&[words, &["--endpoint", &url]].concat());
     for _ in 0..18 {
@@ -30,9 +30,9 @@ async fn with_a_retention_doctor_and_du_lead_to_compact() {
     }
 
     let compact = format!("`bellwether compact --endpoint {url}`");
-    let report = told(&run(&["doctor"]));
+    let report = output_text(&run(&["doctor"]));
     assert!(report.contains("a history of 17 old versions") && report.contains(&compact), "{report}");
-    let usage = told(&run(&["du"]));
+    let usage = output_text(&run(&["du"]));
     assert!(
         usage.contains("about 8.5 MB in 17 old versions, which is 94%") && usage.contains(&compact),
         "{usage}"
@@ -51,7 +51,7 @@ async fn with_a_retention_doctor_and_du_lead_to_compact() {
     assert!(done(&["compact", "--yes", "--endpoint", &url]).contains("already gone"));
     node.get(0, "/key/state?revision=2").await.expect(410);
     eventually(PATIENCE, || async {
-        let usage = told(&run(&["du"]));
+        let usage = output_text(&run(&["du"]));
         if usage.contains("history") { Err(usage) } else { Ok(()) }
     })
     .await;

@@ -1,11 +1,11 @@
-//! The page, its events, and the laboratory behind it. `tests/browser` tests the page in a browser.
+//! The page, its events, and the lab behind it. `tests/browser` tests the page in a browser.
 
 use std::process::Command;
 
 use crate::support::{Cluster, Raw, Request, alone};
 
 /// Reads a node's events until they contain all `parts`.
-async fn hear_events(cluster: &Cluster, node: usize, parts: &[&str]) {
+async fn read_events(cluster: &Cluster, node: usize, parts: &[&str]) {
     let mut client = Raw::request(cluster.port(node), b"GET /v1/events HTTP/1.1\r\nHost: a\r\n\r\n").await;
     let has_all = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
@@ -16,15 +16,15 @@ async fn hear_events(cluster: &Cluster, node: usize, parts: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_node_tells_what_happens_to_it() {
+async fn every_node_streams_its_events() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     let by_leader =
         ["event: node", "Became LEADER", r#""role":"leader""#, r#""granted":true"#, r#""kind":"heartbeat""#];
-    hear_events(&cluster, leader, &by_leader).await;
-    hear_events(&cluster, leader, &[r#""election":{"step":"won","term":"#]).await;
+    read_events(&cluster, leader, &by_leader).await;
+    read_events(&cluster, leader, &[r#""election":{"step":"won","term":"#]).await;
     let by_follower = ["event: node", r#""role":"follower""#, r#""election":{"step":"followed","term":"#];
-    hear_events(&cluster, (leader + 1) % 3, &by_follower).await;
+    read_events(&cluster, (leader + 1) % 3, &by_follower).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,20 +42,20 @@ async fn the_page_runs_only_its_own_scripts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_hear_nothing_and_break_nothing() {
+async fn foreign_origins_get_no_events_and_lab_routes_are_off_by_default() {
     let cluster = Cluster::started(1, &[]).await;
     cluster.ask(0, Request::get("/v1/events").header("origin", "http://elsewhere.example")).await.expect(403);
     for path in ["/v1/lab/nodes", "/v1/lab/lessons", "/v1/lab/verdict", "/v1/lab/network"] {
         cluster.get(0, path).await.expect(404);
     }
-    // Without `up`, a laboratory has no processes that it could kill.
+    // Without `up`, a lab has no processes that it could kill.
     let lab = Cluster::started(1, &[("LAB", "true")]).await;
     lab.get(0, "/v1/lab/lessons").await.expect(200);
     lab.get(0, "/v1/lab/nodes").await.expect(404);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_fills_the_store_is_told_by_prefix() {
+async fn usage_is_reported_by_prefix() {
     let cluster = Cluster::started(1, &[]).await;
     for key in ["app/db/url", "app/name", "top"] {
         cluster.ask(0, Request::put(format!("/key/{key}"), "1")).await.expect(200);

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, Loss, Mishap, PATIENCE, Request, Rng, bellwether, done, eventually, seed, told,
+    Cluster, Files, Loss, FileFault, PATIENCE, Request, Rng, bellwether, done, eventually, seed, output_text,
 };
 
 /// Values of this size fill a segment with a few writes.
@@ -37,7 +37,7 @@ async fn put_keys(cluster: &Cluster, keys: std::ops::Range<usize>) {
     }
 }
 
-/// Brings the table on disk up to date, as every backup does.
+/// Brings the database on disk up to date, as every backup does.
 async fn flush(cluster: &Cluster) {
     cluster.get(0, "/v1/snapshot").await.expect(200);
 }
@@ -49,7 +49,7 @@ async fn end(cluster: &Cluster, end: End) {
     }
 }
 
-/// A node that has ended with [`KEYS`] keys, its files, and its files from two runs before.
+/// A node that has ended with [`KEYS`] keys, its files, and its files from two boots earlier.
 async fn ended_node(how: End, settings: &[(&str, &str)]) -> (Cluster, Files, Files) {
     let cluster = Cluster::started(1, &[&[("LOG_SEGMENT_BYTES", "65536")], settings].concat()).await;
     put_keys(&cluster, 0..LARGE_KEYS).await;
@@ -69,7 +69,7 @@ async fn ended_node(how: End, settings: &[(&str, &str)]) -> (Cluster, Files, Fil
     (cluster, files, older)
 }
 
-/// Starts the node. Returns its last words if it refuses to start, after checking them and its files.
+/// Starts the node. Returns its final error if it refuses to start, after checking them and its files.
 pub async fn refusal(
     cluster: &Cluster,
     env: &[(String, String)],
@@ -89,8 +89,8 @@ pub async fn refusal(
     log.lines().last().map(str::to_owned)
 }
 
-/// All single mishaps, and `pairs` of the pairs.
-pub fn choose((singles, mut all): (Vec<Vec<Mishap>>, Vec<Vec<Mishap>>), pairs: usize) -> Vec<Vec<Mishap>> {
+/// All single faults, and `pairs` of the pairs.
+pub fn choose((singles, mut all): (Vec<Vec<FileFault>>, Vec<Vec<FileFault>>), pairs: usize) -> Vec<Vec<FileFault>> {
     let seed = seed();
     println!("TEST_SEED={seed}: {} single mishaps, {} pairs", singles.len(), all.len());
     let mut rng = Rng::new(seed);
@@ -108,13 +108,13 @@ async fn matrix(how: End, pairs: usize) {
     let (cluster, files, older) =
         ended_node(how, &[("SNAPSHOT_EVERY_ENTRIES", "8"), ("LOG_KEEP_ENTRIES", "16")]).await;
     let (mut served, mut refused) = (0, 0);
-    for mishaps in choose(files.mishaps(&older, "log/"), pairs) {
-        let case = format!("{how:?}, {mishaps:?}");
-        match refusal(&cluster, &cluster.env_of(0), &files.after(&mishaps, &older), &case).await {
+    for faults in choose(files.faults(&older, "log/"), pairs) {
+        let case = format!("{how:?}, {faults:?}");
+        match refusal(&cluster, &cluster.env_of(0), &files.after(&faults, &older), &case).await {
             Some(why) => {
                 let part =
-                    |(path, _): &Mishap| format!("DATA_DIR/{}", path.split('/').next().unwrap_or_default());
-                assert!(mishaps.iter().any(|mishap| why.contains(&part(mishap))), "{case}: {why}");
+                    |(path, _): &FileFault| format!("DATA_DIR/{}", path.split('/').next().unwrap_or_default());
+                assert!(faults.iter().any(|fault| why.contains(&part(fault))), "{case}: {why}");
                 assert!(why.contains("bellwether recover"), "{case}: {why}");
                 refused += 1;
             }
@@ -142,12 +142,12 @@ async fn after_a_crash_a_node_has_all_data_or_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn with_any_two_mishaps_a_node_has_all_data_or_changes_nothing() {
+async fn with_any_two_file_faults_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Stopped, usize::MAX).await;
     matrix(End::Killed, usize::MAX).await;
 }
 
-/// The table cannot tell: it is from before the writes that only this segment has.
+/// The database cannot reveal the loss, because it predates the writes that only this segment has.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_loss_of_the_newest_segment_is_noticed_by_the_log_alone() {
     let cluster = Cluster::started(1, &[("LOG_SEGMENT_BYTES", "65536")]).await;
@@ -160,8 +160,8 @@ async fn the_loss_of_the_newest_segment_is_noticed_by_the_log_alone() {
 
     let files = Files::read(&cluster.data_dir(0));
     let newest = files.0.keys().rfind(|path| path.ends_with(".seg")).expect("a segment");
-    let mishaps = [(newest.clone(), Loss::Missing), ("state.redb".to_owned(), Loss::Older)];
-    let why = refusal(&cluster, &cluster.env_of(0), &files.after(&mishaps, &older), newest).await;
+    let faults = [(newest.clone(), Loss::Missing), ("state.redb".to_owned(), Loss::Older)];
+    let why = refusal(&cluster, &cluster.env_of(0), &files.after(&faults, &older), newest).await;
     assert!(why.as_ref().is_some_and(|why| why.contains(newest)), "{why:?}");
 }
 
@@ -193,7 +193,7 @@ async fn a_removed_member_keeps_its_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
+async fn a_lone_database_or_log_is_salvaged_and_never_overwritten() {
     let (cluster, files, _) = ended_node(End::Stopped, &[("SNAPSHOT_EVERY_ENTRIES", "8")]).await;
     let (dir, place) = (cluster.data_dir(0), tempfile::tempdir().expect("a directory"));
     let backup = place.path().join("backup.db");
@@ -204,18 +204,18 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         (&["identity", "state.redb"], true),
         (&["log/00000001.seg", "state.redb"], false),
     ] {
-        let mishaps: Vec<Mishap> = missing.iter().map(|path| ((*path).to_owned(), Loss::Missing)).collect();
-        let left = files.after(&mishaps, &Files::default());
+        let faults: Vec<FileFault> = missing.iter().map(|path| ((*path).to_owned(), Loss::Missing)).collect();
+        let left = files.after(&faults, &Files::default());
         left.write(&dir);
 
         let saved = bellwether(&["snapshot", "save", text(&backup), "--data-dir", text(&dir)]);
         let code = Some(if has_all { 0 } else { 9 });
         assert!(
-            saved.status.code() == code && told(&saved).contains("may be missing"),
+            saved.status.code() == code && output_text(&saved).contains("may be missing"),
             "{missing:?}: {saved:?}"
         );
-        assert_eq!(told(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
-        assert_eq!(told(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
+        assert_eq!(output_text(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
+        assert_eq!(output_text(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
         let status = done(&["snapshot", "status", text(&backup)]);
         let keys: usize = status.split(' ').nth(1).and_then(|keys| keys.parse().ok()).expect(&status);
         assert!(
@@ -224,9 +224,9 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
         );
 
         let restored = bellwether(&["snapshot", "restore", text(&backup), "--data-dir", text(&dir)]);
-        assert!(told(&restored).contains("choose another --data-dir"), "{missing:?}: {restored:?}");
+        assert!(output_text(&restored).contains("choose another --data-dir"), "{missing:?}: {restored:?}");
         let up = bellwether(&["up", "--data-dir", text(&dir), "--port", &cluster.port(0).to_string()]);
-        assert!(told(&up).contains("has the data of a single node"), "{missing:?}: {up:?}");
+        assert!(output_text(&up).contains("has the data of a single node"), "{missing:?}: {up:?}");
 
         let new = Cluster::new(1, &[]);
         let (to, port) = (new.data_dir(0), new.port(0).to_string());
@@ -242,23 +242,23 @@ async fn a_lone_table_or_log_is_salvaged_and_never_overwritten() {
 
 /// The older files stand for a member that was behind.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sound_directory_is_completed_with_a_longer_log_that_has_lost_its_table() {
+async fn an_intact_directory_is_completed_with_a_longer_log_that_has_lost_its_database() {
     let (_cluster, files, older) = ended_node(End::Stopped, &[("SNAPSHOT_EVERY_ENTRIES", "8")]).await;
     let place = tempfile::tempdir().expect("a directory");
-    let [sound, longer, backup] = ["sound", "longer", "backup.db"].map(|name| place.path().join(name));
-    let mishaps = ["log/00000001.seg", "state.redb"].map(|path| (path.to_owned(), Loss::Missing));
-    older.write(&sound);
-    files.after(&mishaps, &Files::default()).write(&longer);
+    let [intact, longer, backup] = ["sound", "longer", "backup.db"].map(|name| place.path().join(name));
+    let faults = ["log/00000001.seg", "state.redb"].map(|path| (path.to_owned(), Loss::Missing));
+    older.write(&intact);
+    files.after(&faults, &Files::default()).write(&longer);
 
-    let dirs = ["--data-dir", text(&longer), "--data-dir", text(&sound)];
+    let dirs = ["--data-dir", text(&longer), "--data-dir", text(&intact)];
     let saved = bellwether(&[&["snapshot", "save", text(&backup)], &dirs[..]].concat());
-    assert!(saved.status.success() && told(&saved).contains("is completed with"), "{saved:?}");
-    let status = told(&bellwether(&["snapshot", "status", text(&backup)]));
+    assert!(saved.status.success() && output_text(&saved).contains("is completed with"), "{saved:?}");
+    let status = output_text(&bellwether(&["snapshot", "status", text(&backup)]));
     assert!(status.contains(&format!(": {KEYS} keys")), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_cluster_is_founded_above_or_beside_other_data() {
+async fn no_cluster_is_bootstrapped_above_or_beside_other_data() {
     let (cluster, node, _) = ended_node(End::Stopped, &[]).await;
     let below = |dir: &str| {
         Files(node.0.iter().map(|(path, bytes)| (format!("{dir}/{path}"), bytes.clone())).collect())
@@ -275,7 +275,7 @@ async fn no_cluster_is_founded_above_or_beside_other_data() {
     for (files, says) in [(below("node-1"), "add --nodes 1"), (below("bellwether"), "of etcd")] {
         files.write(&dir);
         let up = bellwether(&["up", "--data-dir", text(&dir), "--port", &port]);
-        assert!(told(&up).contains(says) && !dir.join("cluster.json").exists(), "{up:?}");
+        assert!(output_text(&up).contains(says) && !dir.join("cluster.json").exists(), "{up:?}");
     }
 }
 
@@ -295,11 +295,11 @@ async fn the_command_that_a_restore_prints_has_the_settings_of_the_user() {
     {
         let dir = place.path().join(name);
         let flags = ["--config", text(&config), "--node-id", "other", "--data-dir", text(&dir)];
-        let said = told(&bellwether(&[&command[..], &flags].concat()));
+        let said = output_text(&bellwether(&[&command[..], &flags].concat()));
         let serve = said.split('`').find_map(|part| part.strip_prefix("bellwether serve")).expect(&said);
         let check = || {
             let script = format!("exec \"$0\" serve {serve} --check");
-            told(
+            output_text(
                 &Command::new("/bin/sh")
                     .args(["-c", &script, env!("CARGO_BIN_EXE_bellwether")])
                     .output()
@@ -313,7 +313,7 @@ async fn the_command_that_a_restore_prints_has_the_settings_of_the_user() {
     }
 }
 
-/// For example, a node has started on an empty volume, and has founded a new cluster at the same address.
+/// For example, a node has started on an empty volume, and has bootstrapped a new cluster at the same address.
 #[tokio::test(flavor = "multi_thread")]
 async fn automatic_backups_of_another_cluster_are_kept() {
     let (cluster, dir) = (Cluster::started(1, &[]).await, tempfile::tempdir().expect("a directory"));
@@ -342,7 +342,7 @@ async fn automatic_backups_of_another_cluster_are_kept() {
     assert!(second.contains("not known to be of this cluster"), "{second}");
     let oldest = |said: &str| said.split(": revision").next().map(|file| Path::new(file).exists());
     assert_eq!((oldest(&first), oldest(&second)), (Some(false), Some(false)), "{first}\n{second}");
-    let status = |file: &String| told(&bellwether(&["snapshot", "status", text(&dir.path().join(file))]));
+    let status = |file: &String| output_text(&bellwether(&["snapshot", "status", text(&dir.path().join(file))]));
     let left: Vec<String> = Files::read(dir.path()).0.keys().map(status).collect();
     assert!(left.iter().any(|status| status.contains(": 1 keys")), "{left:?}");
 }

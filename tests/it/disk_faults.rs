@@ -9,11 +9,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
-    eventually, others, skip, wait_disk_struck,
+    Cluster, Lab, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
+    eventually, others, skip, wait_disk_fault_hit,
 };
 
-/// The size has room for the table, a few segments of the log, and the reserve.
+/// The size has room for the database, a few segments of the log, and the reserve.
 const DISK_BYTES: u64 = 32 << 20;
 /// Settings with which a node can run on such a disk.
 pub const SMALL: [(&str, &str); 2] = [("LOG_SEGMENT_BYTES", "1048576"), ("MIN_FREE_BYTES", "8388608")];
@@ -28,12 +28,12 @@ const STUCK_MS: u64 = 60_000;
 const MANY_VALUES: usize = 2 * DISK_BYTES as usize / VALUE_BYTES;
 
 /// Three nodes, each on a small disk. The disks are dropped before the cluster.
-pub struct Cramped {
+pub struct SmallDiskCluster {
     pub disks: Vec<SmallDisk>,
     pub cluster: Arc<Cluster>,
 }
 
-impl Cramped {
+impl SmallDiskCluster {
     /// Reports a skip and returns `None` if no small disk can be mounted here.
     pub async fn started(env: &[(&str, &str)]) -> Option<Self> {
         let cluster = Cluster::new(3, env);
@@ -64,7 +64,7 @@ async fn eventually_deletes(cluster: &Cluster, at: usize, target: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn below_the_reserve_growth_is_refused_and_the_rest_goes_on() {
-    let Some(Cramped { disks, cluster }) = Cramped::started(&SMALL).await else { return };
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&SMALL).await else { return };
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
     for key in 0..SOME_KEYS {
@@ -96,10 +96,10 @@ async fn below_the_reserve_growth_is_refused_and_the_rest_goes_on() {
 
 /// As long as any voter has free space, that voter leads and writes continue.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
+async fn a_leader_without_disk_space_transfers_leadership_to_a_voter_with_space() {
     for policy in ["raft", "lowest-id", "highest-id"] {
         let env = [&SMALL[..], &[("ELECTION", policy)]].concat();
-        let Some(Cramped { disks, cluster }) = Cramped::started(&env).await else { return };
+        let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&env).await else { return };
         // Only this policy replaces a leader that works: another node may lead first, until node-3 takes over.
         if policy == "highest-id" {
             cluster.wait_leader_among(&[2]).await;
@@ -116,14 +116,14 @@ async fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
         let last = 3 - old - new;
         cluster.wait_leader_among(&[last]).await;
         eventually_answers(&cluster, old, "/key/more?forward=true", 200).await;
-        cluster.wait_told(old, "whose disk has more room").await;
+        cluster.wait_logged(old, "whose disk has more room").await;
     }
 }
 
 /// Continuous writes reach the reserve, but never fill the disk completely.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_filled_by_writes_is_never_filled_to_its_end() {
-    let Some(Cramped { disks, cluster }) = Cramped::started(&SMALL).await else { return };
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&SMALL).await else { return };
     let leader = cluster.wait_leader().await;
     let acknowledged = write_until_refused(&cluster).await;
     println!("{acknowledged} values before the reserve, {} bytes left", disks[leader].free());
@@ -174,7 +174,7 @@ async fn a_follower_whose_disk_is_full_stops_and_loses_nothing() {
 }
 
 async fn full_to_the_end(leads: bool) {
-    let Some(Cramped { disks, cluster }) = Cramped::started(&NO_RESERVE).await else { return };
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&NO_RESERVE).await else { return };
     let observer = Observer::start(&cluster.ports());
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
     workload.wait_progress(50).await;
@@ -191,7 +191,7 @@ async fn full_to_the_end(leads: bool) {
     cluster.wait_leader().await;
     workload.wait_progress(50).await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     cluster.wait_equal_hashes().await;
 }
 
@@ -244,15 +244,15 @@ async fn a_disk_that_fails_ends_its_node_and_loses_nothing() {
             cluster.start(victim).await;
         }
     }
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
 }
 
 /// A single node has no other copy of its writes. So a write that its disk failed to sync must not be
 /// acknowledged, although the next sync would succeed.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_could_not_be_synced_is_not_acknowledged() {
+async fn a_write_whose_sync_failed_is_not_acknowledged() {
     for ack in ["leader", "quorum", "all"] {
         let lab = Lab { cluster: Arc::new(Cluster::started(1, &[("LAB", "true")]).await) };
         let cluster = &lab.cluster;
@@ -274,7 +274,7 @@ async fn what_could_not_be_synced_is_not_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_disk_can_be_failed_in_the_laboratory_only() {
+async fn disk_faults_can_be_injected_only_in_lab_mode() {
     let cluster = Cluster::started(1, &[]).await;
     for request in [Request::get("/v1/lab/disk"), Request::put("/v1/lab/disk", r#"{"fail":"sync"}"#)] {
         let reply = cluster.ask(0, request).await.expect_json(404, json!({"error": "Not found"}));
@@ -297,7 +297,7 @@ async fn slow_disks_elect_a_leader_again() {
         for i in 0..cluster.len() {
             lab.slow_disk(i, ".seg", delay_ms).await;
         }
-        // A leader that is handing over, or that no majority has answered yet, refuses writes.
+        // A leader that is transferring leadership, or that no majority has answered yet, refuses writes.
         let wait_written = |node| {
             eventually(PATIENCE, move || async move {
                 let reply = cluster.put(node, "/key/a?forward=true", "1").await;
@@ -335,7 +335,7 @@ async fn disks_that_become_slow_cost_no_leader() {
 
 /// The node can still send heartbeats, so only its own decision ends its leadership.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_hangs_hands_over() {
+async fn a_leader_whose_disk_hangs_transfers_leadership() {
     for policy in ["raft", "highest-id"] {
         let lab = Lab::started_with(&[("ELECTION", policy)]).await;
         let cluster = &lab.cluster;
@@ -372,10 +372,10 @@ async fn a_follower_whose_disk_hangs_is_not_ready_and_no_candidate() {
     }
 }
 
-/// A member that starts makes the others write its run to the file `peers`.
+/// A member that starts makes the others write its boot id to the file `peers`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_goes_on_while_it_cannot_write_down_a_member_s_start() {
-    let lab = Lab::started_with(&[PATIENT]).await;
+async fn a_leader_keeps_serving_while_it_cannot_persist_a_member_s_boot() {
+    let lab = Lab::started_with(&[LONGER_ELECTION_TIMEOUT]).await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let term = cluster.status(leader).await.expect("it answers")["term"].clone();
@@ -384,7 +384,7 @@ async fn a_leader_goes_on_while_it_cannot_write_down_a_member_s_start() {
     let restarted = others(leader)[0];
     cluster.kill9(restarted);
     cluster.start(restarted).await;
-    wait_disk_struck(cluster, leader).await;
+    wait_disk_fault_hit(cluster, leader).await;
 
     cluster.put(leader, "/key/a", "1").await.expect(200);
     assert_eq!(cluster.status(leader).await.expect("it answers")["term"], term);
@@ -410,12 +410,12 @@ async fn a_follower_shows_nothing_that_its_own_disk_does_not_have() {
     cluster.get(follower, "/key/a").await.expect_json(200, json!({"value": 1}));
 }
 
-/// A large table takes minutes to install. Here a slow sync takes longer than a leader keeps entries for a member
-/// that does not answer.
+/// A large database takes minutes to install. Here a slow sync takes longer than a leader keeps entries for a member
+/// that does not respond.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a slow disk: .ci/run slow"]
 async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
-    let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
+    let lab = Lab::started_with(&[SHORT_LOGS, &[LONGER_ELECTION_TIMEOUT]].concat()).await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let [behind, healthy] = others(leader);
@@ -427,11 +427,11 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
     };
 
     let catching_up = async {
-        lab.spoil_all(behind, cut()).await;
-        cluster.wait_told(leader, "sending a snapshot").await;
+        lab.set_all_faults(behind, cut()).await;
+        cluster.wait_logged(leader, "sending a snapshot").await;
         lab.slow_disk(behind, "state.redb.new", 26_000).await;
         lab.heal().await;
-        wait_disk_struck(cluster, behind).await;
+        wait_disk_fault_hit(cluster, behind).await;
         // The sync that has begun stays slow.
         cluster.put(behind, "/v1/lab/disk", r#"{"fail":null}"#).await.expect(200);
         cluster.wait_text(leader, "/status", "\"snapshot\":{").await;
@@ -453,7 +453,7 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
     assert_eq!(log.matches("installed a snapshot").count(), 1, "{log}");
 }
 
-/// The log takes all writes, but the table gets none of them.
+/// The log takes all writes, but the database gets none of them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a slow disk: .ci/run slow"]
 async fn writes_are_refused_when_the_disk_does_not_keep_up() {

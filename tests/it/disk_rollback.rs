@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{
-    Cluster, Files, PATIENCE, PATIENT, Request, bellwether, copy_dir, eventually, others, told,
+    Cluster, Files, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bellwether, copy_dir, eventually, others, output_text,
 };
 
 const WRITES: usize = 50;
@@ -23,7 +23,7 @@ pub fn keep_copy(cluster: &Cluster, i: usize) -> PathBuf {
 }
 
 /// Kills a node and replaces its directory by the copy.
-pub fn put_back(cluster: &Cluster, i: usize, copy: &Path) {
+pub fn roll_back_disk(cluster: &Cluster, i: usize, copy: &Path) {
     cluster.kill9(i);
     cluster.wipe(i);
     copy_dir(copy, &cluster.data_dir(i));
@@ -58,7 +58,7 @@ async fn comes_back_empty(cluster: &Cluster, i: usize) {
 
 /// Waits until `witness` has recorded the present boot of `member`, because a start does not wait for a slow member.
 /// The file also changes for other reasons, such as a member that stops.
-async fn wait_met(cluster: &Cluster, witness: usize, member: usize) {
+async fn wait_boot_recorded(cluster: &Cluster, witness: usize, member: usize) {
     const HEADER_BYTES: usize = 20;
     let body = |node: usize, file: &str| {
         let bytes = std::fs::read(cluster.data_dir(node).join(file)).map_err(|error| error.to_string())?;
@@ -85,26 +85,26 @@ async fn roles(cluster: &Cluster) -> [usize; 3] {
 
 /// Only the node that was down during the writes can notice the older copy.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+async fn an_older_copy_is_refused_by_a_peer_that_saw_a_later_boot() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let [_, restored, _] = roles(&cluster).await;
     cluster.stop(restored).await;
     let copy = keep_copy(&cluster, restored);
     let leader = cluster.wait_leader_among(&others(restored)).await;
     let witness = 3 - restored - leader;
     cluster.start(restored).await;
-    wait_met(&cluster, witness, restored).await;
+    wait_boot_recorded(&cluster, witness, restored).await;
     cluster.kill9(witness);
     write(&cluster, leader).await;
 
-    put_back(&cluster, restored, &copy);
+    roll_back_disk(&cluster, restored, &copy);
     cluster.kill9(leader);
     cluster.start(witness).await;
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    cluster.wait_told(restored, "put back to an older one").await;
+    cluster.wait_logged(restored, "put back to an older one").await;
 
-    // It stays out of consensus while nobody who knows better is running.
+    // It stays out of consensus while no node that saw its later boot is running.
     cluster.kill9(witness);
     cluster.start(restored).await;
     wait_unready(&cluster, restored, "not answering").await;
@@ -127,7 +127,7 @@ async fn an_older_copy_is_refused_by_who_met_a_later_run_of_it() {
 
 /// The repair gives the copy entries of a later term, as if the cluster had already accepted it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_does_not_pass_by_having_its_table_repaired() {
+async fn a_database_repair_does_not_get_an_older_copy_accepted() {
     let cluster = Cluster::started(3, &[]).await;
     let [first, restored, _] = roles(&cluster).await;
     cluster.stop(restored).await;
@@ -140,7 +140,7 @@ async fn a_copy_does_not_pass_by_having_its_table_repaired() {
     write(&cluster, cluster.wait_leader().await).await;
     (0..3).for_each(|i| cluster.kill9(i));
 
-    put_back(&cluster, restored, &copy);
+    roll_back_disk(&cluster, restored, &copy);
     std::fs::write(cluster.data_dir(restored).join("state.redb"), "").expect("written");
     cluster.start(first).await;
     cluster.spawn(restored);
@@ -148,10 +148,10 @@ async fn a_copy_does_not_pass_by_having_its_table_repaired() {
     assert!(cluster.told(restored, "Repaired") && cluster.told(restored, "put back to an older one"));
 }
 
-/// The copy has more starts than the original when it first meets a member.
+/// The copy has more boots than the original when it first meets a member.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_has_restarted_alone_is_refused_and_leaves_no_trace() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let [_, cloned, _] = roles(&cluster).await;
     cluster.stop(cloned).await;
     let copy = keep_copy(&cluster, cloned);
@@ -176,13 +176,13 @@ async fn a_copy_that_has_restarted_alone_is_refused_and_leaves_no_trace() {
     cluster.spawn(cloned);
     assert_eq!(cluster.wait_exit(cloned).await, Some(1));
 
-    put_back(&cluster, cloned, &original);
+    roll_back_disk(&cluster, cloned, &original);
     cluster.start(cloned).await;
     cluster.wait_equal_hashes().await;
     expect_all_writes(&cluster, cloned).await;
 }
 
-/// The only member that runs when the copy starts has missed the original's last start.
+/// The only member that runs when the copy starts has missed the original's last boot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_is_refused_late_takes_its_registration_back() {
     let (cluster, cloned, unaware) = (Cluster::started(5, &[]).await, 1, 4);
@@ -198,12 +198,12 @@ async fn a_copy_that_is_refused_late_takes_its_registration_back() {
     copy_dir(&copy, &dir);
     cluster.start(unaware).await;
     cluster.start(cloned).await;
-    wait_met(&cluster, unaware, cloned).await;
+    wait_boot_recorded(&cluster, unaware, cloned).await;
 
     // Two members are no majority, so the copy cannot promise anything before this one refuses it.
     cluster.start(0).await;
-    cluster.wait_told(cloned, "Starting again").await;
-    put_back(&cluster, cloned, &original);
+    cluster.wait_logged(cloned, "Starting again").await;
+    roll_back_disk(&cluster, cloned, &original);
     for i in [cloned, 2, 3] {
         cluster.start(i).await;
     }
@@ -215,7 +215,7 @@ async fn a_copy_that_is_refused_late_takes_its_registration_back() {
 /// The copy leads the same term as the original did, so the logs have other entries with the same ids.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_term_that_a_copy_leads_again_raises_the_alarm_at_once() {
-    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), PATIENT]).await;
+    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), LONGER_ELECTION_TIMEOUT]).await;
     let (restored, has_all, unaware) = (0, 1, 2);
     cluster.put(restored, "/key/first?forward=true&ack=all", "1").await.expect(200);
     [unaware, has_all, restored].into_iter().for_each(|i| cluster.kill9(i));
@@ -223,7 +223,7 @@ async fn a_term_that_a_copy_leads_again_raises_the_alarm_at_once() {
 
     let mut terms = Vec::new();
     for (voter, writes) in [(has_all, 10), (unaware, 20)] {
-        put_back(&cluster, restored, &copy);
+        roll_back_disk(&cluster, restored, &copy);
         cluster.start(restored).await;
         cluster.start(voter).await;
         let leader = cluster.wait_leader().await;
@@ -241,10 +241,10 @@ async fn a_term_that_a_copy_leads_again_raises_the_alarm_at_once() {
     wait_unready(&cluster, has_all, "are missing in the cluster").await;
 }
 
-/// A copy of a running node knows all its runs, but not the last acknowledgements.
+/// A copy of a running node knows all its boots, but not the last acknowledgements.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let [leader, restored, other] = roles(&cluster).await;
     cluster.pause(restored);
     let copy = keep_copy(&cluster, restored);
@@ -253,10 +253,10 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
     cluster.kill9(other);
     write(&cluster, leader).await;
 
-    put_back(&cluster, restored, &copy);
+    roll_back_disk(&cluster, restored, &copy);
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    cluster.wait_told(restored, "but it acknowledged entry").await;
+    cluster.wait_logged(restored, "but it acknowledged entry").await;
 
     cluster.start(other).await;
     assert_eq!(cluster.wait_exit(restored).await, Some(1));
@@ -265,11 +265,11 @@ async fn a_copy_whose_log_ends_before_what_it_acknowledged_is_refused() {
     comes_back_empty(&cluster, restored).await;
 }
 
-/// No node that met the later run is available, so the two running nodes lose the writes. The node that still
-/// has the writes must report that as soon as it returns.
+/// No node that saw the later boot is available, so the two running nodes lose the writes. The node that still has the
+/// writes must report that as soon as it returns.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_what_the_cluster_lost_raises_the_alarm() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+async fn a_node_with_writes_that_the_cluster_lost_raises_the_alarm() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let [_, restored, unaware] = roles(&cluster).await;
     cluster.stop(restored).await;
     let copy = keep_copy(&cluster, restored);
@@ -281,7 +281,7 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
 
     let last_term = cluster.current_term(has_all).await;
     cluster.kill9(has_all);
-    put_back(&cluster, restored, &copy);
+    roll_back_disk(&cluster, restored, &copy);
     cluster.start(restored).await;
     cluster.start(unaware).await;
     let mut leader = cluster.wait_leader().await;
@@ -297,8 +297,8 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
     cluster.start(has_all).await;
     eventually(PATIENCE, || async {
         let ready = cluster.send(has_all, Request::get("/readyz")).await.map_err(|e| e.to_string())?;
-        let told = ready.status == 503 && ready.text().contains("are missing in the cluster");
-        if told { Ok(()) } else { Err(ready.text()) }
+        let is_reported = ready.status == 503 && ready.text().contains("are missing in the cluster");
+        if is_reported { Ok(()) } else { Err(ready.text()) }
     })
     .await;
     // The other nodes continue, and accept the node again with an empty disk.
@@ -311,14 +311,14 @@ async fn who_has_what_the_cluster_lost_raises_the_alarm() {
 /// The followers know what the leader has applied, also after their own restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_the_running_leader_is_refused() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let [leader, one, other] = roles(&cluster).await;
     cluster.pause(leader);
     let copy = keep_copy(&cluster, leader);
     cluster.resume(leader);
     write(&cluster, cluster.wait_leader().await).await;
 
-    put_back(&cluster, leader, &copy);
+    roll_back_disk(&cluster, leader, &copy);
     for i in [one, other] {
         cluster.stop(i).await;
         cluster.start(i).await;
@@ -329,7 +329,7 @@ async fn a_copy_of_the_running_leader_is_refused() {
     expect_all_writes(&cluster, one).await;
 }
 
-/// The procedure of the recovery guide, for the worst case: each copy knows of a start that the one before it lacks.
+/// The procedure of the recovery guide, for the worst case: each copy knows of a boot that the one before it lacks.
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
     let cluster = Cluster::started(3, &[]).await;
@@ -341,7 +341,7 @@ async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
         cluster.start(i).await;
         cluster.wait_leader().await;
     }
-    (0..3).for_each(|i| put_back(&cluster, i, &copies[i]));
+    (0..3).for_each(|i| roll_back_disk(&cluster, i, &copies[i]));
     (0..3).for_each(|i| cluster.spawn(i));
 
     wait_choice(&cluster, "node-1 and node-2", 2).await;
@@ -353,7 +353,7 @@ async fn copies_that_were_made_one_at_a_time_become_one_cluster() {
 /// No boot shows this rollback, and the older copies may use the terms of the newest one again.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_snapshot_of_running_nodes_can_be_chosen_after_the_others_have_continued() {
-    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), PATIENT]).await;
+    let cluster = Cluster::started(3, &[("ELECTION", "lowest-id"), LONGER_ELECTION_TIMEOUT]).await;
     let (older, newest) = ([0, 1], 2);
     let snapshot = |i: usize| {
         cluster.pause(i);
@@ -369,7 +369,7 @@ async fn the_newest_snapshot_of_running_nodes_can_be_chosen_after_the_others_hav
     cluster.wait_equal_hashes().await;
     cluster.stop(newest).await;
 
-    older.into_iter().for_each(|i| put_back(&cluster, i, &copies[i]));
+    older.into_iter().for_each(|i| roll_back_disk(&cluster, i, &copies[i]));
     older.into_iter().for_each(|i| cluster.spawn(i));
     let leader = cluster.wait_leader_among(&older).await;
     for key in 0..2 * WRITES {
@@ -407,7 +407,7 @@ async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
     cluster.wait_equal_hashes().await;
 
     // The learner keeps running, and objects to each of them.
-    voters.into_iter().for_each(|i| put_back(&cluster, i, &copies[i]));
+    voters.into_iter().for_each(|i| roll_back_disk(&cluster, i, &copies[i]));
     voters.into_iter().for_each(start);
     let leader = cluster.wait_leader_among(&voters).await;
     cluster.put(leader, "/key/new", "1").await.expect(200);
@@ -416,8 +416,8 @@ async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
     (0..4).for_each(|i| cluster.kill9(i));
     let dirs = [leader, learner].map(|i| cluster.data_dir(i).display().to_string());
     let refused = bellwether(&["recover", &dirs[0], &dirs[1]]);
-    assert!(!refused.status.success() && told(&refused).contains("has forked"), "{refused:?}");
-    assert!(told(&refused).contains("50 keys") && told(&refused).contains("1 key,"), "{refused:?}");
+    assert!(!refused.status.success() && output_text(&refused).contains("has forked"), "{refused:?}");
+    assert!(output_text(&refused).contains("50 keys") && output_text(&refused).contains("1 key,"), "{refused:?}");
 
     (0..4).for_each(start);
     cluster.wait_leader_among(&voters).await;

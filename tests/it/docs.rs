@@ -245,7 +245,7 @@ pub fn anchor(heading: &str) -> String {
         .replace(' ', "-")
 }
 
-/// Why a link in this page is broken, if it is. Links to other sites are not checked.
+/// The reason why a link in this page is broken, if it is. Links to other sites are not checked.
 fn fault(page: &Path, link: &str) -> Option<&'static str> {
     let (file, heading) = link.split_once('#').unwrap_or((link, ""));
     if file.contains("://") {

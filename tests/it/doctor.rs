@@ -11,12 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, PATIENT, ProxiedCluster, Request, Route, Session, alone, as_user, bellwether,
-    cut, eventually, others, skip, slow, told,
+    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, Session, alone, as_user, bellwether,
+    cut, eventually, others, skip, slow, output_text,
 };
 
 /// The time in which a finding must follow its cause.
-const PROMISED: Duration = Duration::from_secs(15);
+const FINDING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Stands for every severity.
 const ANY: &str = "";
 const DAY_MS: u64 = 86_400_000;
@@ -34,7 +34,7 @@ async fn doctor(cluster: &Cluster, flags: &[&str]) -> Output {
 /// The report, after a check that the exit code agrees with it.
 async fn report(cluster: &Cluster, flags: &[&str]) -> Result<Value, String> {
     let output = doctor(cluster, &[&["--output", "json"], flags].concat()).await;
-    let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| told(&output))?;
+    let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| output_text(&output))?;
     assert_eq!(output.status.code(), Some(is_serious(&report).into()), "{report}");
     Ok(report)
 }
@@ -58,7 +58,7 @@ async fn finds_with(
 ) -> Value {
     let mut nodes: Vec<&str> = nodes.iter().map(|i| cluster.name(*i)).collect();
     nodes.sort_unstable();
-    eventually(PROMISED, || async {
+    eventually(FINDING_TIMEOUT, || async {
         sleep(Duration::from_millis(250)).await;
         let mut report = report(cluster, flags).await?;
         let findings = report["findings"].as_array_mut().expect("a list");
@@ -85,7 +85,7 @@ fn paste(report: &Value, dir: &std::path::Path) -> String {
         Command::new("sh").args(["-c", &script, env!("CARGO_BIN_EXE_bellwether")]).current_dir(dir).output();
     let output = output.expect("a shell");
     assert!(output.status.success(), "{command}: {output:?}");
-    told(&output)
+    output_text(&output)
 }
 
 /// Clients that write to one node until the set is dropped.
@@ -100,9 +100,9 @@ fn writers(cluster: &Cluster, node: usize, clients: usize, pause_ms: u64) -> Joi
     (0..clients).map(write).collect()
 }
 
-/// A cluster with a laboratory and a little load. Returns the leader and a follower, too.
+/// A cluster in lab mode and a little load. Returns the leader and a follower, too.
 async fn busy_lab() -> (Lab, usize, usize, JoinSet<()>) {
-    let lab = Lab::started_with(&[PATIENT]).await;
+    let lab = Lab::started_with(&[LONGER_ELECTION_TIMEOUT]).await;
     let leader = lab.cluster.wait_leader().await;
     let load = writers(&lab.cluster, leader, 2, 50);
     (lab, leader, others(leader)[0], load)
@@ -128,7 +128,7 @@ async fn members_that_are_down_and_the_lost_quorum() {
     let cluster = Cluster::started(3, &[]).await;
     let [first, second] = others(cluster.wait_leader().await);
     eventually(PATIENCE, || async {
-        let text = told(&doctor(&cluster, &[]).await);
+        let text = output_text(&doctor(&cluster, &[]).await);
         if text.contains("3 of 3 voters work, so the cluster survives 1 more failure.") {
             Ok(())
         } else {
@@ -141,7 +141,7 @@ async fn members_that_are_down_and_the_lost_quorum() {
     assert_eq!(finds(&cluster, "serious", "member-down", &[first]).await["failuresTolerated"], 0);
     cluster.kill9(second);
     finds(&cluster, "serious", "no-quorum", &[first, second]).await;
-    let text = told(&doctor(&cluster, &[]).await);
+    let text = output_text(&doctor(&cluster, &[]).await);
     assert!(text.starts_with("serious: The cluster has no quorum"), "{text}");
 }
 
@@ -160,7 +160,7 @@ async fn a_majority_of_lost_disks_leads_to_recover() {
     }
 
     eventually(PATIENCE, || async {
-        let said = [cluster.get(1, "/readyz").await.text(), told(&doctor(&cluster, &[]).await)];
+        let said = [cluster.get(1, "/readyz").await.text(), output_text(&doctor(&cluster, &[]).await)];
         let is_safe =
             |said: &String| said.contains("keep the remaining") && said.contains("bellwether recover");
         if said.iter().all(is_safe) { Ok(()) } else { Err(said.join("\n")) }
@@ -176,15 +176,15 @@ async fn a_hung_disk() {
     assert_eq!(report["failuresTolerated"], 0);
 }
 
-/// The follower gets no answer until the leader has written its start down, which looks like a cut link.
+/// The follower gets no response until the leader has persisted its boot, which looks like a cut link.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hung_small_file() {
     let (lab, leader, follower, _load) = busy_lab().await;
     let fault = json!({"fail": "slow", "path": "peers", "delayMs": 60_000}).to_string();
     lab.cluster.put(leader, "/v1/lab/disk", &fault).await.expect(200);
     lab.cluster.kill9(follower);
-    // The other follower misses it, too, and gets no answer either while it waits for the leader.
-    eventually(PROMISED, || async {
+    // The other follower misses it, too, and gets no response either while it waits for the leader.
+    eventually(FINDING_TIMEOUT, || async {
         let facts = lab.cluster.get(others(leader)[1], "/v1/facts").await.json();
         let is_missed = |member: &Value| member["silent"] == true && member["failure"].is_string();
         let members = facts["members"].as_array().expect("a list");
@@ -213,7 +213,7 @@ async fn slow_disks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_link() {
     let (lab, _, follower, _load) = busy_lab().await;
-    lab.spoil_all(follower, cut()).await;
+    lab.set_all_faults(follower, cut()).await;
     assert_eq!(finds(&lab.cluster, "serious", "cut-link", &[follower]).await["failuresTolerated"], 0);
 }
 
@@ -222,9 +222,9 @@ async fn a_cut_link() {
 async fn slow_links() {
     let _alone = alone().await;
     let (lab, leader, follower, _load) = busy_lab().await;
-    lab.spoil(leader, follower, slow(1000)).await;
+    lab.set_faults(leader, follower, slow(1000)).await;
     finds(&lab.cluster, "serious", "slow-link", &[follower]).await;
-    lab.spoil_all(leader, slow(1000)).await;
+    lab.set_all_faults(leader, slow(1000)).await;
     finds(&lab.cluster, "serious", "slow-link", &[leader]).await;
 }
 
@@ -234,7 +234,7 @@ async fn a_lagging_member() {
     let _alone = alone().await;
     let (lab, leader, follower, _load) = busy_lab().await;
     // Heartbeats still pass, and no entry is acknowledged whose time could be measured.
-    lab.spoil(leader, follower, slow(60_000)).await;
+    lab.set_faults(leader, follower, slow(60_000)).await;
     let mut watch = crate::support::Events::open(lab.cluster.port(follower), "/v1/watch?prefix=load/", None)
         .await
         .expect("a watch");
@@ -244,7 +244,7 @@ async fn a_lagging_member() {
     let unready = lab.cluster.ask_until(follower, Request::get("/readyz"), 503).await.text();
     assert!(unready.contains("stopped applying"), "{unready}");
     let ends = async { while watch.next().await.is_ok() {} };
-    tokio::time::timeout(PROMISED, ends).await.expect("the watch ends");
+    tokio::time::timeout(FINDING_TIMEOUT, ends).await.expect("the watch ends");
     lab.cluster.get(follower, "/v1/watch?prefix=load/").await.expect(503);
     lab.heal().await;
     lab.cluster.ask_until(follower, Request::get("/readyz"), 200).await;
@@ -255,7 +255,7 @@ async fn a_lagging_member() {
 #[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_starved_leader_and_the_command_that_avoids_it() {
     let _alone = alone().await;
-    let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
+    let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let leader = cluster.wait_leader().await;
     let _load = writers(&cluster, leader, 2, 50);
     let throttle = async {
@@ -300,7 +300,7 @@ async fn frequent_elections() {
 #[ignore = "keeps the machine busy: .ci/run faults"]
 async fn a_heavy_client() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/polled/a", "1").await.expect(200);
     let port = cluster.port(others(leader)[0]);
@@ -399,7 +399,7 @@ async fn an_old_backup_also_after_a_restart() {
 
 /// No report has a serious finding while the whole window of the facts passes.
 async fn stays_calm(cluster: &Cluster) -> Value {
-    let end = Instant::now() + PROMISED;
+    let end = Instant::now() + FINDING_TIMEOUT;
     loop {
         sleep(Duration::from_secs(1)).await;
         let report = report(cluster, &[]).await.expect("a report");
@@ -415,21 +415,21 @@ async fn stays_calm(cluster: &Cluster) -> Value {
 #[ignore = "keeps the machine busy: .ci/run faults"]
 async fn load_is_not_serious() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let _load = writers(&cluster, cluster.wait_leader().await, 16, 0);
     assert_eq!(stays_calm(&cluster).await["failuresTolerated"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes twenty seconds: .ci/run faults"]
-async fn distance_is_explained_but_not_serious() {
+async fn a_high_rtt_is_explained_but_not_serious() {
     let _alone = alone().await;
     let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };
     let ProxiedCluster { cluster, .. } = &ProxiedCluster::start(Cluster::new(3, &[]), far, Some(3000)).await;
     let _load = writers(cluster, cluster.wait_leader().await, 4, 20);
     stays_calm(cluster).await;
     eventually(PATIENCE, || async {
-        let text = told(&doctor(cluster, &[]).await);
+        let text = output_text(&doctor(cluster, &[]).await);
         if text.contains("Members are up to") { Ok(()) } else { Err(text) }
     })
     .await;
@@ -469,7 +469,7 @@ async fn a_login_is_needed_and_works_without_a_quorum() {
     finds_with(&cluster, &flags, "serious", "no-quorum", &others(leader)).await;
 
     // Even without a login, `status` leaves no dead member out.
-    let status = told(&bellwether(&["status", &ca, "--endpoint", &cluster.url(leader)]));
+    let status = output_text(&bellwether(&["status", &ca, "--endpoint", &cluster.url(leader)]));
     for dead in others(leader) {
         let is_its_row =
             |line: &str| line.contains(&cluster.url(dead)) || line.starts_with(cluster.name(dead));

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::backups::state_of;
-use crate::support::{Cluster, Up, bellwether, told};
+use crate::support::{Cluster, Up, bellwether, output_text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_says_what_a_start_would_do() {
@@ -19,7 +19,7 @@ async fn a_check_says_what_a_start_would_do() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
         command.args(["serve", "--check"]).args(flags).env_clear().env("BELLWETHER_CONFIG", &config);
         let output = command.output().expect("it runs");
-        assert!(output.status.code() == Some(code) && told(&output).contains(says), "{flags:?}: {output:?}");
+        assert!(output.status.code() == Some(code) && output_text(&output).contains(says), "{flags:?}: {output:?}");
     };
 
     let before = state_of(place);
@@ -41,7 +41,7 @@ async fn a_check_says_what_a_start_would_do() {
     check(&[], 1, "state.redb");
     let (before, new) = (state_of(place), place.join("new").display().to_string());
     let planned = bellwether(&["recover", &dir.display().to_string(), "--data-dir", &new]);
-    assert!(told(&planned).contains("With --apply"), "{planned:?}");
+    assert!(output_text(&planned).contains("With --apply"), "{planned:?}");
     assert_eq!(state_of(place), before);
 }
 

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, cut, env_number, eventually,
-    expect_one_logged_leader_a_term, others, wait_count,
+    expect_one_logged_leader_per_term, others, wait_count,
 };
 
 /// Limit of elections that a fault may cause in addition to the first one.
@@ -21,7 +21,7 @@ const FEW_TERMS: u64 = 3;
 /// The number of interruptions of the link, and the number of lost messages in each: heartbeats of about a
 /// fifth of a second, which is much less than the lease.
 const FLAPS: usize = 6;
-const LOST_A_FLAP: u64 = 8;
+const LOST_PER_FLAP: u64 = 8;
 const HIGHEST: usize = 2;
 const DEFAULT_ROUNDS: u64 = 3;
 
@@ -33,11 +33,11 @@ enum Fault {
 }
 
 impl Fault {
-    async fn strike(self, lab: &Lab, at: usize) {
+    async fn inject(self, lab: &Lab, at: usize) {
         match self {
             Fault::Killed => lab.cluster.kill9(at),
             Fault::Paused => lab.cluster.pause(at),
-            Fault::CutOff => lab.spoil_all(at, cut()).await,
+            Fault::CutOff => lab.set_all_faults(at, cut()).await,
         }
     }
 
@@ -46,7 +46,7 @@ impl Fault {
             Fault::Killed => lab.cluster.start(at).await,
             Fault::Paused => lab.cluster.resume(at),
             Fault::CutOff => {
-                lab.expect_struck(at, "cut").await;
+                lab.expect_fault_hit(at, "cut").await;
                 lab.heal().await;
             }
         }
@@ -54,7 +54,7 @@ impl Fault {
 }
 
 /// Waits for the leader that the policy demands when all nodes are back, if it demands one.
-async fn settle(cluster: &Cluster, policy: &str) -> usize {
+async fn wait_policy_leader(cluster: &Cluster, policy: &str) -> usize {
     eventually(PATIENCE, || async {
         let leader = cluster.wait_leader().await;
         match policy {
@@ -67,9 +67,9 @@ async fn settle(cluster: &Cluster, policy: &str) -> usize {
 
 async fn replaced_and_back(lab: &Lab, workload: &Workload, policy: &str, fault: Fault) {
     let cluster = &lab.cluster;
-    let old = settle(cluster, policy).await;
+    let old = wait_policy_leader(cluster, policy).await;
     let before = lab.term(old).await;
-    fault.strike(lab, old).await;
+    fault.inject(lab, old).await;
     let new = cluster.wait_leader_among(&others(old)).await;
     let elected = lab.term(new).await;
     println!(
@@ -81,7 +81,7 @@ async fn replaced_and_back(lab: &Lab, workload: &Workload, policy: &str, fault: 
     // The progress of the clients is not enough, because all of them may wait for a paused node.
     lab.cluster.put(new, "/key/meanwhile?forward=true", "1").await.expect(200);
     fault.end(lab, old).await;
-    let last = settle(cluster, policy).await;
+    let last = wait_policy_leader(cluster, policy).await;
     workload.wait_progress(50).await;
     let after = lab.term(last).await;
     assert!(after <= before + 1 + FEW_TERMS, "{policy} {fault:?}: from term {before} to {after}");
@@ -93,25 +93,25 @@ async fn replaced_and_back(lab: &Lab, workload: &Workload, policy: &str, fault: 
 
 /// Interrupts the leader's links repeatedly, each time for less than a lease.
 async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
-    let leader = settle(&lab.cluster, policy).await;
+    let leader = wait_policy_leader(&lab.cluster, policy).await;
     let before = lab.term(leader).await;
     for _ in 0..FLAPS {
-        let lost = lab.struck(leader, "cut").await;
-        lab.spoil_all(leader, cut()).await;
+        let lost = lab.fault_hits(leader, "cut").await;
+        lab.set_all_faults(leader, cut()).await;
         eventually(PATIENCE, || async {
-            let now = lab.struck(leader, "cut").await;
-            if now >= lost + LOST_A_FLAP { Ok(()) } else { Err(format!("{now} messages lost")) }
+            let now = lab.fault_hits(leader, "cut").await;
+            if now >= lost + LOST_PER_FLAP { Ok(()) } else { Err(format!("{now} messages lost")) }
         })
         .await;
         lab.heal().await;
         workload.wait_progress(10).await;
     }
-    let after = lab.term(settle(&lab.cluster, policy).await).await;
+    let after = lab.term(wait_policy_leader(&lab.cluster, policy).await).await;
     println!("{policy}: {FLAPS} flaps, from term {before} to {after}");
     assert!(after <= before + FEW_TERMS, "{policy}: from term {before} to {after}");
 }
 
-async fn keeps_one_leader_a_term(policy: &str) {
+async fn keeps_one_leader_per_term(policy: &str) {
     let lab = Lab::started_with(&[("ELECTION", policy)]).await;
     let observer = Observer::start(&lab.cluster.ports());
     let workload = Workload::start(&lab.cluster, Settings { seed: 11, clients: 4 });
@@ -120,31 +120,31 @@ async fn keeps_one_leader_a_term(policy: &str) {
         replaced_and_back(&lab, &workload, policy, fault).await;
     }
     flap(&lab, &workload, policy).await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
-    assert!(expect_one_logged_leader_a_term(&lab.cluster) > 1, "no election was told of");
+    observer.expect_one_leader_per_term();
+    assert!(expect_one_logged_leader_per_term(&lab.cluster) > 1, "no election was told of");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn raft_keeps_one_leader_a_term_whatever_befalls_it() {
-    keeps_one_leader_a_term("raft").await;
+async fn raft_keeps_one_leader_per_term_under_any_fault() {
+    keeps_one_leader_per_term("raft").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn lowest_id_keeps_one_leader_a_term_and_deposes_nobody() {
-    keeps_one_leader_a_term("lowest-id").await;
+async fn lowest_id_keeps_one_leader_per_term_and_deposes_nobody() {
+    keeps_one_leader_per_term("lowest-id").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn highest_id_keeps_one_leader_a_term_and_always_leads_again() {
-    keeps_one_leader_a_term("highest-id").await;
+async fn highest_id_keeps_one_leader_per_term_and_always_leads_again() {
+    keeps_one_leader_per_term("highest-id").await;
 }
 
-/// Clients that write as fast as they get answers, to the node that they believe to be the leader.
+/// Clients that write as fast as they get responses, to the node that they believe to be the leader.
 struct Writers {
     accepted: Arc<std::sync::Mutex<Vec<Instant>>>,
     stop: Arc<AtomicBool>,
@@ -153,9 +153,9 @@ struct Writers {
 
 const WRITERS: usize = 4;
 /// The time after which a write is given up. The client continues with the next node.
-const GIVE_UP: Duration = Duration::from_secs(1);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a refusal, which is also the resolution of measured gaps.
-const RETRY: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Writers {
     fn start(cluster: &Arc<Cluster>) -> Self {
@@ -204,7 +204,7 @@ async fn write(
 ) {
     while !stop.load(Ordering::Relaxed) {
         let at = leader.load(Ordering::Relaxed);
-        let request = Request::put(format!("/key/{id}?timeout=1s"), "1").timeout(GIVE_UP);
+        let request = Request::put(format!("/key/{id}?timeout=1s"), "1").timeout(WRITE_TIMEOUT);
         match cluster.send(at, request).await {
             Ok(reply) if reply.status == 200 => {
                 accepted.lock().expect("no writer panics").push(Instant::now());
@@ -212,7 +212,7 @@ async fn write(
             // Another node may lead. The first client that notices it moves all clients to the next node.
             _ => {
                 let _ = leader.compare_exchange(at, (at + 1) % 3, Ordering::Relaxed, Ordering::Relaxed);
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
@@ -229,15 +229,15 @@ struct TakeOver {
 }
 
 /// All log lines of all nodes that contain this text.
-fn told(cluster: &Cluster, what: &str) -> Vec<String> {
+fn log_lines_with(cluster: &Cluster, what: &str) -> Vec<String> {
     let logs = cluster.logs();
     let lines = logs.iter().flat_map(|log| log.lines());
     lines.filter(|line| line.contains(what)).map(str::to_owned).collect()
 }
 
 /// The log lines with this text that are new.
-fn told_since(cluster: &Cluster, what: &str, before: &[String]) -> Vec<String> {
-    let mut news = told(cluster, what);
+fn new_log_lines_with(cluster: &Cluster, what: &str, before: &[String]) -> Vec<String> {
+    let mut news = log_lines_with(cluster, what);
     for old in before {
         let known = news.iter().position(|line| line == old);
         known.map(|at| news.remove(at));
@@ -250,7 +250,7 @@ const LEADS: &str = "Became LEADER";
 
 /// The highest node is killed, replaced as the leader, and returns.
 async fn take_over(cluster: &Arc<Cluster>, writers: &Writers) -> TakeOver {
-    settle(cluster, "highest-id").await;
+    wait_policy_leader(cluster, "highest-id").await;
     writers.wait_progress().await;
     let killed = Instant::now();
     cluster.kill9(HIGHEST);
@@ -262,18 +262,18 @@ async fn take_over(cluster: &Arc<Cluster>, writers: &Writers) -> TakeOver {
     writers.wait_progress().await;
     let failover = writers.longest_gap(killed);
     let before = cluster.current_term(HIGHEST - 1).await;
-    let (lost, leads) = (told(cluster, LOST), told(cluster, LEADS));
+    let (lost, leads) = (log_lines_with(cluster, LOST), log_lines_with(cluster, LEADS));
     let back = Instant::now();
     cluster.start(HIGHEST).await;
-    settle(cluster, "highest-id").await;
+    wait_policy_leader(cluster, "highest-id").await;
     writers.wait_progress().await;
     let after = cluster.current_term(HIGHEST).await;
     TakeOver {
         gap: writers.longest_gap(back),
         failover,
         terms: after - before,
-        timeouts: told_since(cluster, LOST, &lost),
-        leaders: told_since(cluster, LEADS, &leads),
+        timeouts: new_log_lines_with(cluster, LOST, &lost),
+        leaders: new_log_lines_with(cluster, LEADS, &leads),
     }
 }
 

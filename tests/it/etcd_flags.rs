@@ -1,4 +1,4 @@
-//! Nodes in the place of etcd: started under its name, with the flags and variables that kubeadm, Talos,
+//! Nodes as drop-in replacements for etcd: started under its name, with the flags and variables that kubeadm, Talos,
 //! etcd-operator and Bitnami's chart write.
 
 use std::os::unix::fs::symlink;

@@ -74,7 +74,7 @@ async fn paths_and_methods_answer_as_etcds_do() {
 
 /// A web page has the same rights on the gateway as on the other routes.
 #[tokio::test(flavor = "multi_thread")]
-async fn browsers_are_let_in() {
+async fn the_gateway_accepts_requests_from_browsers() {
     let cluster = Cluster::started(1, &[]).await;
     let preflight = Request::new(http::Method::OPTIONS, "/v3/kv/range").header("origin", "http://a.example");
     for request in [preflight, Request::post("/v3/kv/range", KEY), Request::post("/v3/kv/nothing", "{}")] {

@@ -80,7 +80,7 @@ async fn a_lease_ends_and_its_keys_go_at_one_revision() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_asked_of_leases_is_answered_as_etcd_does() {
+async fn lease_requests_get_the_same_responses_as_in_etcd() {
     let cluster = Cluster::started(1, &[]).await;
     let etcd = Etcd::at(&cluster, 0);
     let refused = etcd.revoke(99).await.expect_err("unknown");

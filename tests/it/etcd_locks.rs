@@ -24,7 +24,7 @@ fn acquiring(etcd: &Etcd, name: &'static str, lease: i64) -> JoinHandle<Result<V
 }
 
 /// Waits until this many clients are in the queue.
-async fn wait_line(etcd: &Etcd, prefix: &str, length: usize) {
+async fn wait_queue(etcd: &Etcd, prefix: &str, length: usize) {
     eventually(PATIENCE, || async {
         let line = etcd.by_age(prefix, 0).await.map_err(|status| status.to_string())?;
         if line.len() == length { Ok(()) } else { Err(format!("in line: {line:?}")) }
@@ -37,7 +37,7 @@ async fn release(etcd: &Etcd, key: &[u8]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_goes_down_the_line() {
+async fn a_lock_is_granted_in_queue_order() {
     let cluster = Cluster::started(3, &[]).await;
     let nodes = [0, 1, 2].map(|i| Etcd::at(&cluster, i));
     let mut leases = Vec::new();
@@ -49,24 +49,24 @@ async fn a_lock_goes_down_the_line() {
     assert_eq!(nodes[1].acquire("jobs", leases[0]).await.expect("held by the same lease"), first);
 
     let second = acquiring(&nodes[1], "jobs", leases[1]);
-    wait_line(&nodes[0], "jobs/", 2).await;
+    wait_queue(&nodes[0], "jobs/", 2).await;
     let third = acquiring(&nodes[2], "jobs", leases[2]);
-    wait_line(&nodes[0], "jobs/", 3).await;
+    wait_queue(&nodes[0], "jobs/", 3).await;
     // A client that gives up leaves the queue.
     second.abort();
-    wait_line(&nodes[0], "jobs/", 2).await;
+    wait_queue(&nodes[0], "jobs/", 2).await;
     assert!(!third.is_finished());
     release(&nodes[1], &first).await;
     let third = third.await.expect("no panic").expect("served");
 
     // The next client waits, its lease expires, and the end of the holder's lease frees the lock.
     let lost = acquiring(&nodes[1], "jobs", leases[1]);
-    wait_line(&nodes[0], "jobs/", 2).await;
+    wait_queue(&nodes[0], "jobs/", 2).await;
     nodes[0].revoke(leases[1]).await.expect("revoked");
     let lost = lost.await.expect("no panic").expect_err("without a lease");
     assert_eq!((lost.code(), lost.message()), (Code::Unknown, "mutex: session is expired"));
     let next = acquiring(&nodes[0], "jobs", leases[0]);
-    wait_line(&nodes[0], "jobs/", 2).await;
+    wait_queue(&nodes[0], "jobs/", 2).await;
     nodes[1].revoke(leases[2]).await.expect("revoked");
     assert_eq!(next.await.expect("no panic").expect("served"), first);
     assert!(nodes[1].get(std::str::from_utf8(&third).expect("text")).await.expect("read").kvs.is_empty());
@@ -76,7 +76,7 @@ async fn a_lock_goes_down_the_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_brings_no_lease_gets_one_that_goes_with_the_caller() {
+async fn a_caller_without_a_lease_gets_one_that_ends_with_it() {
     let cluster = Cluster::started(1, &[]).await;
     let etcd = Etcd::at(&cluster, 0);
     let held = etcd.acquire("jobs", 0).await.expect("free");
@@ -85,10 +85,10 @@ async fn whoever_brings_no_lease_gets_one_that_goes_with_the_caller() {
     let ttl = etcd.time_to_live(lease).await.expect("answered");
     assert_eq!(ttl.granted_ttl, 60);
     let waiting = acquiring(&etcd, "jobs", 0);
-    wait_line(&etcd, "jobs/", 2).await;
+    wait_queue(&etcd, "jobs/", 2).await;
     let second = etcd.by_age("jobs/", 0).await.expect("read")[1].lease;
     waiting.abort();
-    wait_line(&etcd, "jobs/", 1).await;
+    wait_queue(&etcd, "jobs/", 1).await;
     eventually(PATIENCE, || async {
         let ttl = etcd.time_to_live(second).await.map_err(|status| status.to_string())?.ttl;
         if ttl == -1 { Ok(()) } else { Err(format!("its lease has {ttl} s")) }
@@ -96,8 +96,8 @@ async fn whoever_brings_no_lease_gets_one_that_goes_with_the_caller() {
     .await;
 }
 
-/// A client that was away for longer than its lease still believes that it holds the lock. The same test also
-/// writes without a fence, which shows the damage.
+/// A client that was away for longer than its lease still believes that it holds the lock. The same test also writes
+/// without a fence, which shows the lost update.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_past_its_lease_is_fenced_off() {
     let cluster = Cluster::started(3, &[]).await;
@@ -142,9 +142,9 @@ async fn an_election_has_one_leader_that_all_observe() {
     let leader = campaign(a.clone(), first, "a1").await.expect("elected").leader.expect("a key");
     assert_eq!(leader.key, format!("boss/{first:x}"));
     let waiting = tokio::spawn(campaign(b.clone(), second, "b1"));
-    wait_line(&a, "boss/", 2).await;
-    let told = c.election().leader(name()).await.expect("somebody leads").into_inner().kv.expect("a key");
-    assert_eq!((&told.key, &told.value[..]), (&leader.key, &b"a1"[..]));
+    wait_queue(&a, "boss/", 2).await;
+    let received = c.election().leader(name()).await.expect("somebody leads").into_inner().kv.expect("a key");
+    assert_eq!((&received.key, &received.value[..]), (&leader.key, &b"a1"[..]));
     // A candidate with the same lease proclaims its new value.
     let again = campaign(c.clone(), first, "a2").await.expect("it leads").leader.expect("a key");
     assert_eq!(again, leader);
@@ -176,17 +176,17 @@ const CONTENDERS: usize = 6;
 /// The lease of the contenders. It is so short that it expires if a fault prevents its renewal.
 const CONTENDERS_TTL_S: i64 = 4;
 /// The time for one attempt of a contender. After that, it tries another node.
-const CONTENDERS_PATIENCE: Duration = Duration::from_secs(4);
+const CONTENDER_TIMEOUT: Duration = Duration::from_secs(4);
 const HOLD: Duration = Duration::from_millis(20);
 /// The number of writes by lock holders between two faults.
-const WRITES_A_ROUND: i64 = 5;
+const WRITES_PER_ROUND: i64 = 5;
 
 /// Takes the lock, writes its create revision with the fence, and releases the lock, repeatedly and through
 /// any node. Errors on the way are caused by the faults.
 async fn contender(cluster: Arc<Cluster>, mut rng: Rng) {
     loop {
         let etcd = Etcd::at(&cluster, rng.below(3));
-        let _ = tokio::time::timeout(CONTENDERS_PATIENCE, hold_once(&etcd)).await;
+        let _ = tokio::time::timeout(CONTENDER_TIMEOUT, hold_once(&etcd)).await;
     }
 }
 
@@ -213,7 +213,7 @@ async fn fenced_writes(cluster: &Cluster) -> i64 {
 }
 
 async fn wait_progress(cluster: &Cluster) {
-    let goal = fenced_writes(cluster).await + WRITES_A_ROUND;
+    let goal = fenced_writes(cluster).await + WRITES_PER_ROUND;
     eventually(PATIENCE * 4, || async {
         let now = fenced_writes(cluster).await;
         if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes of holders")) }

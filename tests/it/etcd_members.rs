@@ -79,7 +79,7 @@ async fn a_member_without_the_clusters_data_reports_no_revision() {
         let (_, status) = post(&cluster, 0, "/v3/maintenance/status", &json!({})).await;
         status["header"]["revision"].clone()
     };
-    // Three nodes found a cluster only together.
+    // Three nodes bootstrap a cluster only together.
     cluster.start(0).await;
     assert_eq!(revision().await, Value::Null);
     cluster.start(1).await;

@@ -88,7 +88,7 @@ fn sum(figures: &BTreeMap<String, f64>, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_figure_has_etcds_name_and_counts() {
+async fn every_metric_has_etcds_name_and_counts() {
     let cluster = Cluster::started(3, &[]).await;
     let leader = cluster.wait_leader().await;
     let etcd = Etcd::at(&cluster, leader);

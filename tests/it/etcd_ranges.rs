@@ -77,7 +77,7 @@ async fn a_long_range_is_the_same_whole_in_pages_and_in_a_stream_while_writes_go
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_order_that_cannot_be_streamed_is_refused_in_etcds_words() {
+async fn a_sort_order_that_cannot_be_streamed_gets_etcds_error() {
     let cluster = Cluster::started(1, &[]).await;
     let etcd = Etcd::at(&cluster, 0);
     let by_value = RangeRequest { sort_target: SortTarget::Value.into(), ..everything() };

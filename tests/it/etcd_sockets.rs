@@ -23,7 +23,7 @@ impl Socket {
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
         );
         let mut client = Raw::request(cluster.port(0), head.as_bytes()).await;
-        let opened = client.hear_head().await.text();
+        let opened = client.read_head().await.text();
         assert!(
             opened.starts_with("HTTP/1.1 101") && opened.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),
             "{opened}"
@@ -66,8 +66,8 @@ async fn web_pages_watch_and_renew_over_sockets() {
     }
     cluster.put(0, "/key/a", "1").await.expect(200);
     for _ in 0..2 {
-        let told = watches.next().await.expect("an event");
-        assert_eq!(told["result"]["events"][0]["kv"]["value"], json!("MQ=="), "{told}");
+        let received = watches.next().await.expect("an event");
+        assert_eq!(received["result"]["events"][0]["kv"]["value"], json!("MQ=="), "{received}");
     }
 
     let lease = post(&cluster, "/v3/lease/grant", json!({"TTL": "60"})).await["ID"].clone();

@@ -1,5 +1,5 @@
-//! etcd's Watch service on real nodes: its answers, the events of a client that resumes after nodes die, and
-//! the cost of many watchers.
+//! etcd's Watch service on real nodes: its responses, the events of a client that resumes after nodes die, and the cost
+//! of many watchers.
 
 mod answers;
 mod crowd;

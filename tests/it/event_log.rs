@@ -25,8 +25,8 @@ fn expect_causal_order(log: &str) {
         let Some((_, following)) = line.split_once("Following ") else { continue };
         let (leader, term) = following.split_once(" in term ").expect("whom, and in which term");
         let leads = format!("[{leader}] 👑 Became LEADER for term {term}");
-        let told = log.lines().take(number).any(|line| line.contains(&leads));
-        assert!(told, "line {number} comes before {leads:?}:\n{log}");
+        let is_announced = log.lines().take(number).any(|line| line.contains(&leads));
+        assert!(is_announced, "line {number} comes before {leads:?}:\n{log}");
         followed += 1;
     }
     assert!(followed > 1, "nobody follows anybody:\n{log}");
@@ -34,7 +34,7 @@ fn expect_causal_order(log: &str) {
 
 /// The steps of the course chapter, in the terminal of `up`.
 #[tokio::test(flavor = "multi_thread")]
-async fn up_tells_the_chapter_s_story_in_order() {
+async fn up_logs_the_chapter_s_events_in_order() {
     let up = Up::start(&["--log-time"]).await;
     let started = up.log();
     assert_eq!(count(&started, "warn:") + count(&started, "error:"), 0, "{started}");
@@ -55,7 +55,7 @@ async fn up_tells_the_chapter_s_story_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_lost_and_who_is_back_is_told_once() {
+async fn a_lost_peer_and_its_return_are_logged_once() {
     let cluster = Cluster::started(3, &[("LOG_FORMAT", "json")]).await;
     let leader = cluster.wait_leader().await;
     assert!(
@@ -64,25 +64,25 @@ async fn who_is_lost_and_who_is_back_is_told_once() {
     );
     let [one, other] = others(leader);
     let log = |i: usize| cluster.log(i);
-    let tells = |i: usize, what: String| {
+    let wait_logged_once = |i: usize, what: String| {
         let log = &log;
         eventually(PATIENCE, move || {
-            let told = count(&log(i), &what);
-            let told = if told == 1 { Ok(()) } else { Err(format!("{what:?} {told} times:\n{}", log(i))) };
-            std::future::ready(told)
+            let times = count(&log(i), &what);
+            let result = if times == 1 { Ok(()) } else { Err(format!("{what:?} {times} times:\n{}", log(i))) };
+            std::future::ready(result)
         })
     };
     cluster.kill9(one);
-    tells(leader, format!("Lost {}", cluster.name(one))).await;
+    wait_logged_once(leader, format!("Lost {}", cluster.name(one))).await;
     cluster.start(one).await;
-    tells(leader, format!("{} is back", cluster.name(one))).await;
+    wait_logged_once(leader, format!("{} is back", cluster.name(one))).await;
 
     cluster.kill9(one);
     cluster.kill9(other);
     let mut names = [cluster.name(one), cluster.name(other)];
     names.sort();
     let missing = format!("no majority without {} and {}", names[0], names[1]);
-    tells(leader, missing).await;
+    wait_logged_once(leader, missing).await;
 
     let became = log(leader).lines().find(|line| line.contains("Became LEADER")).map(str::to_owned);
     let line: Value = serde_json::from_str(&became.expect("it led")).expect("one object a line");
@@ -100,7 +100,7 @@ async fn a_warning_that_a_peer_causes_again_and_again_does_not_flood_the_log() {
     for _ in 0..ATTEMPTS {
         let mut member = Raw::connect(cluster.port(0)).await.expect("it listens");
         member.send(MEMBER_PREFACE).await;
-        member.hear_end().await;
+        member.read_until_closed().await;
     }
     let log = cluster.log(0);
     let lines = count(&log, WARNING);

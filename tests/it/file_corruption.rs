@@ -1,5 +1,5 @@
-//! Files that are damaged while their node is down. The node must start with everything that it acknowledged,
-//! or say what is damaged and not start.
+//! Files that are corrupted while their node is down. The node must start with everything that it acknowledged, or say
+//! what is corrupt and not start.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ use crate::support::{Cluster, Request, copy_dir};
 /// The number of keys. Together with their values, they fill several log segments.
 const KEYS: usize = 150;
 const VALUE_BYTES: usize = 1000;
-/// The number of positions at which each file is damaged. They are evenly distributed over the written part,
+/// The number of positions at which each file is corrupted. They are evenly distributed over the written part,
 /// including its last byte.
-const PLACES: usize = 7;
+const POSITIONS: usize = 7;
 /// Files that a crash may leave, and that contain nothing of value.
 const LEFTOVERS: [&str; 6] = [
     "identity.next",
@@ -25,21 +25,21 @@ const LEFTOVERS: [&str; 6] = [
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Damage {
+enum Corruption {
     FlippedBit,
     Truncated,
 }
 
-impl Damage {
-    /// Damages the file. Returns false if the file has no data at this position.
-    fn inflict(self, file: &Path, place: usize) -> bool {
+impl Corruption {
+    /// Corrupts the file. Returns false if the file has no data at this position.
+    fn apply(self, file: &Path, place: usize) -> bool {
         let mut bytes = fs::read(file).expect("a readable file");
         // The log's files end in zeros, which are all alike.
         let last = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default();
-        let at = last * place / (PLACES - 1);
+        let at = last * place / (POSITIONS - 1);
         match self {
-            Damage::FlippedBit if at < bytes.len() => bytes[at] ^= 0x10,
-            Damage::Truncated if at < bytes.len() => bytes.truncate(at),
+            Corruption::FlippedBit if at < bytes.len() => bytes[at] ^= 0x10,
+            Corruption::Truncated if at < bytes.len() => bytes.truncate(at),
             _ => return false,
         }
         fs::write(file, bytes).expect("a writable file");
@@ -73,39 +73,39 @@ async fn stopped_node() -> (Cluster, tempfile::TempDir) {
     (cluster, kept)
 }
 
-async fn expect_everything(cluster: &Cluster, told: &str) {
+async fn expect_everything(cluster: &Cluster, description: &str) {
     cluster.send_until(0, Request::get("/readyz"), 200).await;
     for key in 0..KEYS {
         let read = cluster.get(0, &format!("/key/{key}?consistency=linearizable")).await;
-        assert_eq!(read.json()["value"], json!(value(key)), "{told}: key {key}");
+        assert_eq!(read.json()["value"], json!(value(key)), "{description}: key {key}");
     }
 }
 
-async fn damaged_everywhere(damage: Damage) {
+async fn corrupt_everywhere(corruption: Corruption) {
     let (cluster, kept) = stopped_node().await;
     let dir = cluster.data_dir(0);
     let (mut refused, mut unharmed) = (Vec::new(), 0);
     for file in files(kept.path()) {
         let name = file.strip_prefix(kept.path()).expect("inside");
-        for place in 0..PLACES {
+        for place in 0..POSITIONS {
             fs::remove_dir_all(&dir).expect("removed");
             copy_dir(kept.path(), &dir);
-            if !damage.inflict(&dir.join(name), place) {
+            if !corruption.apply(&dir.join(name), place) {
                 continue;
             }
-            let told = format!("{} {damage:?} at {place}/{PLACES}", name.display());
+            let description = format!("{} {corruption:?} at {place}/{POSITIONS}", name.display());
             let _ = fs::remove_file(cluster.log_path(cluster.name(0)));
             match cluster.try_start(0).await {
                 Ok(()) => {
-                    expect_everything(&cluster, &told).await;
+                    expect_everything(&cluster, &description).await;
                     cluster.kill9(0);
                     unharmed += 1;
                 }
                 Err(code) => {
                     let log = cluster.log(0);
-                    assert_eq!(code, Some(1), "{told}:\n{log}");
-                    assert!(!log.contains("panicked"), "{told}:\n{log}");
-                    refused.push(told);
+                    assert_eq!(code, Some(1), "{description}:\n{log}");
+                    assert!(!log.contains("panicked"), "{description}:\n{log}");
+                    refused.push(description);
                 }
             }
         }
@@ -113,7 +113,7 @@ async fn damaged_everywhere(damage: Damage) {
     println!("refused: {refused:#?}\nunharmed: {unharmed}");
     for kind in ["log/", "state.redb"] {
         assert!(
-            refused.iter().any(|told| told.starts_with(kind)),
+            refused.iter().any(|description| description.starts_with(kind)),
             "no damage of {kind} was noticed: {refused:#?}"
         );
     }
@@ -122,18 +122,18 @@ async fn damaged_everywhere(damage: Damage) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn a_flipped_bit_anywhere_is_harmless_or_refused() {
-    damaged_everywhere(Damage::FlippedBit).await;
+    corrupt_everywhere(Corruption::FlippedBit).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn a_file_cut_short_anywhere_is_harmless_or_refused() {
-    damaged_everywhere(Damage::Truncated).await;
+    corrupt_everywhere(Corruption::Truncated).await;
 }
 
 /// The next start must remove these files, whatever they contain.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_crash_leaves_behind_is_cleared() {
+async fn leftover_files_of_a_crash_are_removed() {
     let (cluster, kept) = stopped_node().await;
     let dir = cluster.data_dir(0);
     let table = fs::read(kept.path().join("state.redb")).expect("the table");

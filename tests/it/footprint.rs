@@ -8,7 +8,7 @@ use crate::support::metrics::metric;
 use crate::support::{Cluster, PATIENCE, Request, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_values_are_compressed_and_survive_a_crash_and_a_refill() {
+async fn large_values_are_compressed_and_survive_a_crash_and_a_snapshot_install() {
     const KEYS: u64 = 40;
     let value = |key: u64| format!("\"{}\"", format!("field {key}; ").repeat(20_000));
     let cluster = Cluster::started(3, &[("SNAPSHOT_EVERY_ENTRIES", "10"), ("LOG_KEEP_ENTRIES", "10")]).await;

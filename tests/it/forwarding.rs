@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Request};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request};
 
 const ROUNDS: usize = 100;
 
 /// A write that a node has acknowledged must be visible to the next read on the same node.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_through_a_follower_is_there_when_it_is_answered() {
+async fn a_write_through_a_follower_is_visible_once_acknowledged() {
     let cluster = Cluster::started(3, &[]).await;
     let follower = (cluster.wait_leader().await + 1) % 3;
     for round in 0..ROUNDS {
@@ -21,7 +21,7 @@ async fn a_write_through_a_follower_is_there_when_it_is_answered() {
 
 /// Many concurrent requests to all nodes, as etcd's clients send them.
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_that_travel_together_get_an_answer_each() {
+async fn batched_writes_each_get_their_own_response() {
     let cluster = std::sync::Arc::new(Cluster::started(3, &[]).await);
     let leader = cluster.wait_leader().await;
     let writes = (0..ROUNDS).map(|number| {
@@ -46,8 +46,8 @@ async fn writes_that_travel_together_get_an_answer_each() {
 
 /// Until its election timeout is over, a follower forwards to a leader that has ended.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_could_not_be_forwarded_is_not_told_to_forward() {
-    let cluster = Cluster::started(3, &[PATIENT, ("EARLY_ELECTION", "false")]).await;
+async fn a_failed_forward_gets_no_hint_to_forward() {
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("EARLY_ELECTION", "false")]).await;
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
     let plain = cluster.put(follower, "/key/a", "1").await.expect(503).json();
@@ -65,7 +65,7 @@ const ATTEMPTS: usize = 5;
 
 /// A forwarded request must not wait for a node that no longer leads, however long its timeout is.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_forwarded_is_answered_when_the_leader_changes() {
+async fn forwarded_requests_complete_when_the_leader_changes() {
     let mut attempts = 0;
     while let Err(why) = both_are_answered_when_the_leader_changes().await {
         attempts += 1;
@@ -73,8 +73,8 @@ async fn what_was_forwarded_is_answered_when_the_leader_changes() {
     }
 }
 
-/// Expects that the outcome of the write is unknown, and that the next leader answers the read. Otherwise
-/// returns the actual answers.
+/// Expects that the outcome of the write is unknown, and that the next leader answers the read. Otherwise returns the
+/// actual responses.
 async fn both_are_answered_when_the_leader_changes() -> Result<(), String> {
     let cluster = Cluster::started(3, &[]).await;
     let old = cluster.wait_leader().await;

@@ -89,7 +89,7 @@ fn mention(line: &str) -> String {
 }
 
 #[test]
-fn every_promise_names_a_test_that_is_there() {
+fn every_guarantee_names_an_existing_test() {
     let sources: String = sources().iter().map(read).collect();
     let (tests, functions) = (tests_in(LIST), functions_in(&sources));
     assert!(tests.len() > MANY, "only {} names were found", tests.len());
@@ -115,7 +115,7 @@ fn the_appendix_is_up_to_date() {
 
 /// The counter-test: a wrong name is found, and a case is no name.
 #[test]
-fn a_promise_without_its_test_is_noticed() {
+fn a_guarantee_without_its_test_is_noticed() {
     let tests = tests_in("[Reads]\nany read\n    reads_are_fresh\n    !writes_are_lost\n");
     let functions = functions_in("async fn reads_are_fresh() {}\nfn writes_are_kept() {}");
     assert_eq!(tests.difference(&functions).collect::<Vec<_>>(), [&"writes_are_lost"]);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Raw, Request, eventually};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, eventually};
 
 async fn one() -> Cluster {
     Cluster::started(1, &[]).await
@@ -64,7 +64,7 @@ async fn json_with_a_byte_order_mark_is_stored_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_any_text() {
+async fn keys_may_be_any_string() {
     let node = one().await;
     for (path, key) in [
         ("a/b/c", "a/b/c"),
@@ -166,7 +166,7 @@ async fn proxies_pass_on_streams_at_once() {
     let watch = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     for stream in ["GET /v1/events HTTP/1.1\r\nHost: a\r\n\r\n", &watch] {
         let mut client = Raw::request(node.port(0), stream.as_bytes()).await;
-        let head = client.hear_head().await.text();
+        let head = client.read_head().await.text();
         assert!(head.starts_with("HTTP/1.1 200") && head.contains("x-accel-buffering: no"), "{head}");
     }
 }
@@ -221,7 +221,7 @@ async fn there_are_no_changes_after_a_revision_that_the_node_does_not_have() {
 /// The change is in the leader's log, and may still be committed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_members_that_timed_out_is_unknown() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     (0..3).filter(|i| *i != leader).for_each(|i| cluster.pause(i));
     let (name, url) = (cluster.name(leader), cluster.url(leader));
@@ -230,7 +230,7 @@ async fn a_change_of_the_members_that_timed_out_is_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_large_is_refused() {
+async fn oversized_requests_are_refused() {
     let node = one().await;
     let fits = format!("\"{}\"", "v".repeat((1 << 20) - 2));
     node.put(0, "/key/large", &fits).await.expect(200);

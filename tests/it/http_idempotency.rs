@@ -1,5 +1,5 @@
-//! `Idempotency-Key`: a client that got no answer sends its request again, to any node, and the request takes
-//! effect once. `/v1/increment` shows each request that does not.
+//! `Idempotency-Key`: a client that got no response sends its request again, to any node, and the request takes effect
+//! once. `/v1/increment` shows each request that does not.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ const DEFAULT_KILLS: u64 = 10;
 const CLIENTS: u64 = 8;
 /// Requests that are sent again before the test ends.
 const RETRIES: u64 = 1000;
-/// The longest time for which a client waits when it wants to miss the answer.
-const IMPATIENCE_MS: usize = 30;
+/// The longest time for which a client waits when it wants to miss the response.
+const MAX_ABANDON_MS: usize = 30;
 
 #[derive(Default)]
 struct Tally {
@@ -31,11 +31,11 @@ fn increment(key: &str) -> Request {
     Request::post("/v1/increment/counter?forward=true&timeout=2s", "").header("idempotency-key", key)
 }
 
-/// Adds 1 to the counter. The first requests are given up before their answer can come, and the last one is
-/// repeated until there is an answer.
+/// Adds 1 to the counter. The first requests are given up before their response can come, and the last one is repeated
+/// until there is a response.
 async fn add_one(cluster: &Cluster, rng: &mut Rng, key: &str, tally: &Tally) -> Reply {
     for _ in 0..=rng.below(2) {
-        let impatience = Duration::from_millis(rng.below(IMPATIENCE_MS) as u64);
+        let impatience = Duration::from_millis(rng.below(MAX_ABANDON_MS) as u64);
         let _ = cluster.send(rng.below(3), increment(key).timeout(impatience)).await;
         tally.retries.fetch_add(1, Ordering::Relaxed);
     }
@@ -57,7 +57,7 @@ async fn count(cluster: Arc<Cluster>, mut rng: Rng, client: u64, tally: Arc<Tall
     while !tally.stop.load(Ordering::Relaxed) {
         let key = format!("client-{client}/{}", values.len());
         let first = add_one(&cluster, &mut rng, &key, &tally).await;
-        // A request after the answer gets the same answer.
+        // A request after the response gets the same response.
         let again = add_one(&cluster, &mut rng, &key, &tally).await;
         assert_eq!(again.json(), first.json());
         assert_eq!(again.header("idempotent-replay"), Some("true"));

@@ -91,7 +91,7 @@ async fn a_lock_is_acquired_renewed_and_released() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_goes_on_when_its_holder_or_a_waiter_dies() {
+async fn a_lock_passes_on_when_its_holder_or_a_waiter_dies() {
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     // The holder never renews its lease, as if its process had died.
     let dead = token(&post(&cluster, 0, &format!("{JOBS}?ttl=2s")).await.expect(200).json());

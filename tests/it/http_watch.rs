@@ -10,7 +10,7 @@ use crate::support::{Cluster, Events, PATIENCE, Raw, Request, Rng, env_number, s
 /// Rounds in which the leader is killed. `TEST_WATCH_ROUNDS=10` runs longer.
 const DEFAULT_ROUNDS: u64 = 3;
 /// Revisions that a watcher must have seen between two kills.
-const REVISIONS_A_ROUND: usize = 30;
+const REVISIONS_PER_ROUND: usize = 30;
 
 async fn post(cluster: &Cluster, i: usize, target: &str, body: &Value) -> u64 {
     let reply = cluster.ask(i, Request::post(target, body.to_string())).await.expect(200);
@@ -158,7 +158,7 @@ impl Watcher {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_goes_on_at_another_node_and_misses_nothing() {
+async fn a_watch_resumes_at_another_node_and_misses_nothing() {
     let _alone = crate::support::alone().await;
     let (rounds, seed) = (env_number("TEST_WATCH_ROUNDS", DEFAULT_ROUNDS), seed());
     println!(
@@ -171,13 +171,13 @@ async fn a_watch_goes_on_at_another_node_and_misses_nothing() {
     let mut watcher =
         Watcher { cluster: cluster.clone(), rng, cursor: begun, stream: None, seen: Vec::new() };
     for _ in 0..rounds {
-        watcher.see(REVISIONS_A_ROUND).await;
+        watcher.see(REVISIONS_PER_ROUND).await;
         let leader = cluster.wait_leader().await;
         // The watcher must notice the kill, so it listens to this node.
         watcher.stream =
             Events::open(cluster.port(leader), "/v1/watch?prefix=w/", Some(watcher.cursor)).await.ok();
         cluster.kill9(leader);
-        watcher.see(REVISIONS_A_ROUND).await;
+        watcher.see(REVISIONS_PER_ROUND).await;
         cluster.start(leader).await;
     }
     writer.abort();
@@ -210,7 +210,7 @@ async fn a_stopping_node_moves_the_cursors_of_its_quiet_watches() {
     witness.next().await.expect("the change");
     node.stop(0).await;
 
-    let (stream, poll) = (stream.hear_end().await.text(), poll.hear_end().await.text());
+    let (stream, poll) = (stream.read_until_closed().await.text(), poll.read_until_closed().await.text());
     assert!(stream.contains(&format!("id: {after}\n")), "{stream}");
     assert!(poll.contains(&format!("\"next\":{after}")), "{poll}");
 }

@@ -1,5 +1,5 @@
-//! Where the leader is: priorities, an operator's choice, and read replicas. Distances need a delay for each pair of
-//! nodes, which the simulation and `tests/network/run` have.
+//! Leader placement: priorities, an operator's choice, and read replicas. Placement by RTT needs a delay for each pair
+//! of nodes, which the simulation and `tests/network/run` have.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bellwether_check::Outcome;
 use serde_json::json;
 
-use crate::support::{Cluster, Request, Settings, Workload, bellwether, told};
+use crate::support::{Cluster, Request, Settings, Workload, bellwether, output_text};
 
 /// Longer than a higher priority must last before the leader gives way.
 const PRIORITY_WAIT: Duration = Duration::from_secs(7);
@@ -30,7 +30,7 @@ async fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_n
         start_with_priority(&cluster, i, priority).await;
     }
     wait_reason(&cluster, 2, "priority").await;
-    let status = told(&bellwether(&["status", "--endpoint", &cluster.url(0)]));
+    let status = output_text(&bellwether(&["status", "--endpoint", &cluster.url(0)]));
     assert!(status.contains("node-3 leads because no voter that can lead has a higher"), "{status}");
 
     // The lowest name would be next, but has priority 0.
@@ -39,7 +39,7 @@ async fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_n
     let workload = Workload::start(&cluster, Settings { seed: 1, clients: 6 });
     start_with_priority(&cluster, 2, priorities[2]).await;
     wait_reason(&cluster, 2, "priority").await;
-    cluster.wait_told(1, "Handing over to node-3 because its BELLWETHER_LEADER_PRIORITY is 5").await;
+    cluster.wait_logged(1, "Handing over to node-3 because its BELLWETHER_LEADER_PRIORITY is 5").await;
     workload.wait_progress(50).await;
     let unknown = workload.finish().await.into_iter().filter(|op| op.outcome == Outcome::Unknown).count();
     assert!(unknown <= 6, "{unknown} outcomes are unknown, which is more than one for each client");
@@ -73,9 +73,9 @@ async fn a_learner_is_ready_as_a_replica_while_it_has_the_newest_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_priority_is_checked_and_has_no_effect_under_a_policy_with_turns() {
     let refused = bellwether(&["serve", "--check", "--leader-priority", "1001"]);
-    assert!(refused.status.code() == Some(2) && told(&refused).contains("choose 0 to 1000"), "{refused:?}");
+    assert!(refused.status.code() == Some(2) && output_text(&refused).contains("choose 0 to 1000"), "{refused:?}");
 
     let cluster = Cluster::started(1, &[("ELECTION", "lowest-id"), ("LEADER_PRIORITY", "7")]).await;
-    cluster.wait_told(0, "LEADER_PRIORITY has no effect with BELLWETHER_ELECTION=lowest-id").await;
+    cluster.wait_logged(0, "LEADER_PRIORITY has no effect with BELLWETHER_ELECTION=lowest-id").await;
     wait_reason(&cluster, 0, "only-voter").await;
 }

@@ -9,12 +9,12 @@ use serde_json::json;
 use crate::support::{Cluster, Observer, Request, Settings, Workload, others};
 
 /// Limit of writes whose outcome may be unknown after a change of the leader, because they were in transit.
-const UNKNOWN_AT_HANDOVER: usize = 6;
+const MAX_UNKNOWN_PER_TRANSFER: usize = 6;
 /// Much less than the five seconds that a request may wait by default.
 const EARLY: Duration = Duration::from_secs(3);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sigterm_hands_over() {
+async fn sigterm_transfers_leadership() {
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let observer = Observer::start(&cluster.ports());
     let workload = Workload::start(&cluster, Settings { seed: 1, clients: 6 });
@@ -28,8 +28,8 @@ async fn sigterm_hands_over() {
     let history = workload.finish().await;
     let writes = history.iter().filter(|op| op.action.is_write());
     let unknown: Vec<_> = writes.filter(|op| op.outcome == Outcome::Unknown).collect();
-    assert!(unknown.len() <= UNKNOWN_AT_HANDOVER, "to {}: {unknown:#?}", cluster.name(new));
-    observer.expect_one_leader_a_term();
+    assert!(unknown.len() <= MAX_UNKNOWN_PER_TRANSFER, "to {}: {unknown:#?}", cluster.name(new));
+    observer.expect_one_leader_per_term();
     cluster.wait_equal_hashes().await;
 }
 
@@ -52,8 +52,8 @@ async fn the_leadership_goes_where_it_is_asked_to_and_no_write_is_lost() {
     }
     let history = workload.finish().await;
     let unknown: Vec<_> = history.iter().filter(|op| op.outcome == Outcome::Unknown).collect();
-    assert!(unknown.len() <= UNKNOWN_AT_HANDOVER, "{unknown:#?}");
-    observer.expect_one_leader_a_term();
+    assert!(unknown.len() <= MAX_UNKNOWN_PER_TRANSFER, "{unknown:#?}");
+    observer.expect_one_leader_per_term();
     let leader = cluster.wait_leader().await;
     let other = (leader + 1) % 3;
     cluster.pause(other);
@@ -69,7 +69,7 @@ async fn the_leadership_goes_where_it_is_asked_to_and_no_write_is_lost() {
 
 /// A leader that was paused during an election must not return old data.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_slept_serves_no_stale_read() {
+async fn a_leader_that_was_paused_serves_no_stale_read() {
     let cluster = Cluster::started(3, &[]).await;
     let observer = Observer::start(&cluster.ports());
     for round in 0..3 {
@@ -96,7 +96,7 @@ async fn a_leader_that_slept_serves_no_stale_read() {
         }
         cluster.wait_leader().await;
     }
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
 }
 
 /// Longer than an election, and longer than the timeout of any client.
@@ -104,7 +104,7 @@ const LONG_SLEEP: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits under load: .ci/run slow"]
-async fn a_leader_that_sleeps_under_load_loses_nothing() {
+async fn a_leader_that_is_paused_under_load_loses_nothing() {
     let cluster = Arc::new(Cluster::started(3, &[]).await);
     let observer = Observer::start(&cluster.ports());
     let workload = Workload::start(&cluster, Settings { seed: 6, clients: 6 });
@@ -121,7 +121,7 @@ async fn a_leader_that_sleeps_under_load_loses_nothing() {
     workload.wait_progress(100).await;
     cluster.wait_leader().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     cluster.wait_equal_hashes().await;
 }
 
@@ -145,7 +145,7 @@ async fn three_fresh_leaders_in_a_row() {
         let read = cluster.get(leader, &format!("/key/r{round}?consistency=linearizable")).await;
         read.expect_json(200, json!({"value": 1}));
     }
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +183,7 @@ async fn a_healthy_loaded_cluster_elects_nobody() {
     assert_eq!((&status["term"], &status["role"]), (&term, &json!("leader")));
 }
 
-/// Longer than a process without processor time stays silent.
+/// Longer than a process without CPU time stays silent.
 const LONG_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "10000");
 const ATTEMPTS: usize = 5;
 const ENDED: &str = "Leader lost!";
@@ -217,11 +217,11 @@ async fn is_replaced_at_once(policy: &str) -> bool {
     {
         cluster.ask_until(new, request, 200).await.expect_json(200, json!({"value": 1}));
     }
-    observer.expect_one_leader_a_term();
-    !tells(&cluster, SILENT)
+    observer.expect_one_leader_per_term();
+    !any_has_logged(&cluster, SILENT)
 }
 
-fn tells(cluster: &Cluster, what: &str) -> bool {
+fn any_has_logged(cluster: &Cluster, what: &str) -> bool {
     (0..cluster.len()).any(|i| cluster.told(i, what))
 }
 
@@ -233,16 +233,16 @@ async fn without_a_closed_port_only_silence_counts() {
     let old = blind.wait_leader().await;
     blind.kill9(old);
     blind.wait_leader_other_than(old).await;
-    assert!(tells(&blind, SILENT) && !tells(&blind, ENDED));
+    assert!(any_has_logged(&blind, SILENT) && !any_has_logged(&blind, ENDED));
 
     let cluster = Cluster::started(3, &[]).await;
     let old = cluster.wait_leader().await;
     cluster.pause(old);
     let new = cluster.wait_leader_other_than(old).await;
-    assert!(tells(&cluster, SILENT) && !tells(&cluster, ENDED));
+    assert!(any_has_logged(&cluster, SILENT) && !any_has_logged(&cluster, ENDED));
     cluster.resume(old);
     cluster.wait_leader().await;
     cluster.kill9(new);
     cluster.wait_leader_other_than(new).await;
-    assert!(tells(&cluster, ENDED));
+    assert!(any_has_logged(&cluster, ENDED));
 }

@@ -9,21 +9,21 @@ use crate::disk_rollback::keep_copy;
 use crate::support::repository::read;
 use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
 
-/// Applies `mishap` to the directory of a single node, which must then stop. `mishap` also gets an older copy.
-async fn stops_after(mishap: impl FnOnce(&Path, &Path)) -> Cluster {
+/// Applies `fault` to the directory of a single node, which must then stop. `fault` also gets an older copy.
+async fn stops_after(fault: impl FnOnce(&Path, &Path)) -> Cluster {
     let cluster = Cluster::started(1, &[]).await;
     cluster.put(0, "/key/a", "1").await.expect(200);
     cluster.pause(0);
     let copy = keep_copy(&cluster, 0);
     cluster.resume(0);
-    // The node compares its log with what it has seen there at its last look, so there must have been one since.
+    // The node compares its log with what it has seen there at its last check, so there must have been one since.
     for _ in 0..12 {
         cluster.send_until(0, Request::put("/key/a", "2"), 200).await;
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
 
     cluster.pause(0);
-    mishap(&cluster.data_dir(0), &copy);
+    fault(&cluster.data_dir(0), &copy);
     cluster.resume(0);
     let code = cluster.wait_exit(0).await.expect("an exit code");
     let no_restart = format!("\nRestartPreventExitStatus={code}\n");

@@ -1,4 +1,4 @@
-//! What a fleet of clients needs from the nodes: logins, restarts, heartbeats, and cursors that move on.
+//! The needs of a fleet of clients: logins, restarts, heartbeats, and cursors that move on.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, PATIENT, Request, as_user, eventually, others, wait_count};
-use crate::users::{ask_everybody, call, log_in};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, eventually, others, wait_count};
+use crate::users::{enable_auth, call, log_in};
 
 async fn wait_leases(cluster: &Cluster, count: usize) {
     eventually(PATIENCE, || async {
@@ -20,7 +20,7 @@ async fn wait_leases(cluster: &Cluster, count: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fleet_with_the_right_password_is_let_in() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[]).await;
+    enable_auth(&cluster, &[]).await;
     let tokens = join_all((0..150).map(|_| log_in(&cluster, "root"))).await;
     assert_eq!(tokens.len(), 150);
 
@@ -34,7 +34,7 @@ async fn a_fleet_with_the_right_password_is_let_in() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renewed_token_is_valid_after_a_restart_and_ends_with_its_password() {
     let cluster = Cluster::started(1, &[("LAB", "true"), ("AUTH_TOKEN_TTL", "3000")]).await;
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let renew = async |token: &str| {
         cluster.ask(0, Request::get("/v1/token").header("authorization", format!("Bearer {token}"))).await
     };
@@ -65,7 +65,7 @@ async fn a_renewed_token_is_valid_after_a_restart_and_ends_with_its_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_stopped_fails_no_forwarded_write() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     for _ in 0..3 {
         let leader = cluster.wait_leader().await;
         let (written, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -108,7 +108,7 @@ async fn heartbeats_leave_no_leases_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_is_attached_to_an_unused_lease_is_refused_or_stays() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let (leader, refused) = (cluster.wait_leader().await, AtomicU64::new(0));
     // Each client keeps emptying and filling one lease, until the leader ends that in an empty moment.
     let race = async |client: usize| {

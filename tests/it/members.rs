@@ -50,7 +50,7 @@ async fn a_cluster_grows_and_shrinks_while_clients_write() {
     workload.wait_progress(20).await;
     let history = workload.finish().await;
     assert!(history.len() > 200);
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     let members = cluster.get(4, "/v1/members").await.expect(200).json();
     assert_eq!(members["members"].as_array().map(Vec::len), Some(1));
     let last = cluster.delete(4, "/v1/members/node-5").await.expect(409).json();
@@ -102,7 +102,7 @@ async fn nothing_is_lost_when_a_cluster_grows_and_shrinks_and_nodes_are_killed()
     }
     let history = workload.finish().await;
     println!("{} operations checked", history.len());
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     let last = inside[0];
     let members = cluster.get(last, "/v1/members").await.expect(200).json();
     assert_eq!(members["members"].as_array().map(Vec::len), Some(1));
@@ -119,7 +119,7 @@ async fn add(cluster: &Cluster, i: usize, at: usize) {
 
 /// Waits until a leader has accepted the node as a new member, which may not have any data yet.
 async fn wait_accepted(cluster: &Cluster, i: usize) {
-    cluster.wait_told(i, "receives the data from the leader").await;
+    cluster.wait_logged(i, "receives the data from the leader").await;
 }
 
 /// The case of etcd's issue 3699.
@@ -140,7 +140,7 @@ async fn a_member_that_was_down_follows_a_leader_that_joined_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_node_is_filled_after_a_restart() {
+async fn a_new_node_catches_up_after_a_restart() {
     let cluster = Cluster::new(3, &[]);
     cluster.start_alone(0).await;
     add(&cluster, 1, 0).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, PATIENT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
+    Cluster, Lab, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
     others, slow,
 };
 
@@ -15,21 +15,21 @@ const NEVER_MS: u64 = 30_000;
 /// Limit of additional elections after a partition has healed.
 const FEW_TERMS: u64 = 3;
 
-/// Writes one key while replication takes `delay_ms`, and kills the leader as soon as it has answered.
-/// Returns the status of the answer, and the value that the other nodes have.
+/// Writes one key while replication takes `delay_ms`, and kills the leader as soon as it has answered. Returns the
+/// status of the response, and the value that the other nodes have.
 async fn write_then_lose_the_leader(ack: &str, delay_ms: u64) -> (u16, Value) {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
-    lab.spoil_all(leader, slow(delay_ms)).await;
+    lab.set_all_faults(leader, slow(delay_ms)).await;
     let written = cluster.put(leader, &format!("/key/a?ack={ack}&timeout=1s"), "1").await;
-    lab.expect_struck(leader, "delayed").await;
+    lab.expect_fault_hit(leader, "delayed").await;
     cluster.kill9(leader);
     let new = cluster.wait_leader_among(&others(leader)).await;
     let read = cluster.get(new, "/key/a?consistency=linearizable").await;
     // The old leader must adopt the history of the others, whatever was lost.
     cluster.start(leader).await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     (written.status.as_u16(), read.json()["value"].clone())
 }
 
@@ -69,7 +69,7 @@ async fn with_a_replica_missing_all_is_unknown_and_says_why() {
 
 /// Exercise 2.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delayed_follower_shows_the_past_to_local_reads_only() {
+async fn a_delayed_follower_is_stale_only_for_local_reads() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
@@ -78,7 +78,7 @@ async fn a_delayed_follower_shows_the_past_to_local_reads_only() {
     let caught_up = format!("/key/a?min_revision={}", old.json()["revision"]);
     cluster.get(late, &caught_up).await.expect_json(200, json!({"value": "old"}));
 
-    lab.spoil(leader, late, slow(2000)).await;
+    lab.set_faults(leader, late, slow(2000)).await;
     let new = cluster.put(leader, "/key/a", "\"new\"").await.expect(200);
     cluster.get(late, "/key/a").await.expect_json(200, json!({"value": "old"}));
     let newest = format!("/key/a?min_revision={}", new.json()["revision"]);
@@ -86,16 +86,16 @@ async fn a_delayed_follower_shows_the_past_to_local_reads_only() {
         tokio::join!(cluster.get(late, "/key/a?consistency=linearizable"), cluster.get(late, &newest),);
     linearizable.expect_json(200, json!({"value": "new"}));
     waited.expect_json(200, json!({"value": "new"}));
-    lab.expect_struck(leader, "delayed").await;
+    lab.expect_fault_hit(leader, "delayed").await;
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
 }
 
-/// Exercise 2 with the delay on every node: a write has the delay once, and not again for its answer.
+/// Exercise 2 with the delay on every node: a write has the delay once, and not again for its response.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delay_of_every_node_is_added_to_a_write_once() {
     let delay = Duration::from_secs(2);
-    let cluster = Cluster::started(3, &[("REPLICATION_DELAY_MS", "2000"), PATIENT]).await;
+    let cluster = Cluster::started(3, &[("REPLICATION_DELAY_MS", "2000"), LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let began = Instant::now();
     cluster.put(leader, "/key/a?timeout=20s", "1").await.expect(200);
@@ -115,7 +115,7 @@ async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
     let majority = others(old);
     let before = lab.term(old).await;
     cluster.put(old, "/key/a", "\"before\"").await.expect(200);
-    lab.spoil_all(old, cut()).await;
+    lab.set_all_faults(old, cut()).await;
     let new = cluster.wait_leader_among(&majority).await;
     cluster.put(new, "/key/a", "\"after\"").await.expect(200);
     workload.wait_progress(100).await;
@@ -124,12 +124,12 @@ async fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
     let read = cluster.get(old, "/key/a?consistency=linearizable&timeout=1s").await;
     assert!([503, 504].contains(&read.status.as_u16()), "{}", read.text());
     cluster.get(old, "/key/a").await.expect_json(200, json!({"value": "before"}));
-    lab.expect_struck(old, "cut").await;
+    lab.expect_fault_hit(old, "cut").await;
 
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     let after = lab.term(old).await;
     assert!(after <= before + 1 + FEW_TERMS, "from term {before} to {after}");
 }
@@ -156,15 +156,15 @@ async fn one_way_at_the_leader(rules: Value) {
     workload.wait_progress(50).await;
     let old = cluster.wait_leader().await;
     let before = lab.term(old).await;
-    lab.spoil_all(old, rules).await;
+    lab.set_all_faults(old, rules).await;
     cluster.wait_leader_among(&others(old)).await;
     // The progress is slow, because requests to the old leader wait for their timeout.
     workload.wait_progress(10).await;
-    lab.expect_struck(old, "cut").await;
+    lab.expect_fault_hit(old, "cut").await;
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
     let after = lab.term(old).await;
     assert!(after <= before + 1 + FEW_TERMS, "from term {before} to {after}");
 }
@@ -177,18 +177,18 @@ async fn a_follower_that_hears_nobody_disturbs_nobody() {
     let leader = cluster.wait_leader().await;
     let before = lab.term(leader).await;
     let [deaf, _] = others(leader);
-    lab.spoil_all(deaf, json!({"receive": {"cut": true}})).await;
+    lab.set_all_faults(deaf, json!({"receive": {"cut": true}})).await;
     cluster.wait_status(deaf, |status| status["role"] == "candidate").await;
-    // The node asks for votes the whole time, and the answers to it are lost.
-    let asked = lab.struck(deaf, "cut").await;
+    // The node asks for votes the whole time, and the responses to it are lost.
+    let asked = lab.fault_hits(deaf, "cut").await;
     eventually(PATIENCE, || async {
-        let now = lab.struck(deaf, "cut").await;
+        let now = lab.fault_hits(deaf, "cut").await;
         if now > asked + 50 { Ok(()) } else { Err(format!("{now} messages lost")) }
     })
     .await;
     cluster.put(leader, "/key/a", "1").await.expect(200);
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     assert_eq!((cluster.wait_leader().await, lab.term(leader).await), (leader, before));
 }
 
@@ -200,20 +200,20 @@ async fn a_partial_cut_leaves_the_leader_in_place() {
     let leader = cluster.wait_leader().await;
     let before = lab.term(leader).await;
     let [apart, bridge] = others(leader);
-    lab.spoil(leader, apart, cut()).await;
+    lab.set_faults(leader, apart, cut()).await;
     cluster.wait_status(apart, |status| status["role"] == "candidate").await;
     for value in 0..20 {
         cluster.put(leader, "/key/a", &value.to_string()).await.expect(200);
     }
     assert_eq!(cluster.wait_leader_among(&[leader, bridge]).await, leader);
-    lab.expect_struck(leader, "cut").await;
+    lab.expect_fault_hit(leader, "cut").await;
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     assert_eq!((cluster.wait_leader().await, lab.term(leader).await), (leader, before));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_lost_doubled_and_out_of_order_change_no_outcome() {
+async fn lost_duplicated_and_reordered_messages_change_no_outcome() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
     let observer = Observer::start(&cluster.ports());
@@ -221,35 +221,35 @@ async fn messages_lost_doubled_and_out_of_order_change_no_outcome() {
     let bad = json!({"loss": 0.005, "duplicate": 0.2, "reorder": 0.1});
     for at in 0..3 {
         for peer in others(at) {
-            lab.spoil(at, peer, json!({"send": bad, "seed": at * 10 + peer})).await;
+            lab.set_faults(at, peer, json!({"send": bad, "seed": at * 10 + peer})).await;
         }
     }
     let workload = Workload::start(cluster, Settings { seed: 5, clients: 6 });
     workload.wait_progress(200).await;
     let leader = cluster.wait_leader().await;
     for kind in ["lost", "duplicated", "reordered"] {
-        lab.expect_struck(leader, kind).await;
+        lab.expect_fault_hit(leader, kind).await;
     }
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     workload.finish().await;
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
 }
 
 /// Cuts a follower off for so long that it needs a snapshot. The call that sends the snapshot must end, with
 /// or without success. Otherwise the leader would still wait for it long after the link was healed.
 async fn cut_off_past_the_log(rules: Value) {
-    let lab = Lab::started_with(&[SHORT_LOGS, &[PATIENT]].concat()).await;
+    let lab = Lab::started_with(&[SHORT_LOGS, &[LONGER_ELECTION_TIMEOUT]].concat()).await;
     let cluster = &lab.cluster;
     let leader = cluster.wait_leader().await;
     let [behind, _] = others(leader);
-    lab.spoil_all(behind, rules).await;
-    let told = |what| others(behind).iter().any(|other| cluster.told(*other, what));
+    lab.set_all_faults(behind, rules).await;
+    let count_logged = |what| others(behind).iter().any(|other| cluster.count_logged(*other, what));
     // Many writes, whichever node leads. A busy machine may be slow, or elect a new leader.
     eventually(PATIENCE * 3, || async {
         cluster.put(leader, "/key/a?forward=true", "1").await;
-        let sent = told("sending a snapshot");
-        let ended = told("the snapshot was not installed") || cluster.told(behind, "installed a snapshot");
+        let sent = count_logged("sending a snapshot");
+        let ended = count_logged("the snapshot was not installed") || cluster.count_logged(behind, "installed a snapshot");
         if sent && ended {
             Ok(())
         } else {
@@ -257,26 +257,26 @@ async fn cut_off_past_the_log(rules: Value) {
         }
     })
     .await;
-    lab.expect_struck(behind, "cut").await;
+    lab.expect_fault_hit(behind, "cut").await;
     lab.heal().await;
-    lab.expect_whole().await;
+    lab.expect_healthy().await;
     // The node logs this line at the end, so its state may be visible earlier.
-    cluster.wait_told(behind, "installed a snapshot").await;
+    cluster.wait_logged(behind, "installed a snapshot").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_hears_no_snapshot_gets_it_after_the_heal() {
+async fn a_follower_whose_snapshot_is_lost_gets_it_after_the_heal() {
     cut_off_past_the_log(json!({"receive": {"cut": true}})).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_word_of_a_snapshot_is_lost_goes_on_after_the_heal() {
+async fn a_follower_whose_snapshot_response_is_lost_recovers_after_the_heal() {
     cut_off_past_the_log(json!({"send": {"cut": true}})).await;
 }
 
 /// Without `--lab`, no client can cause faults.
 #[tokio::test(flavor = "multi_thread")]
-async fn there_is_no_laboratory_unless_asked_for() {
+async fn the_lab_is_off_by_default() {
     let cluster = Cluster::started(1, &[]).await;
     for request in [
         Request::get("/v1/lab/network"),
@@ -289,7 +289,7 @@ async fn there_is_no_laboratory_unless_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_laboratory_refuses_what_it_does_not_understand() {
+async fn the_lab_refuses_invalid_requests() {
     let lab = Lab::started().await;
     for (peer, rules) in [
         ("node-9", "{}"),
@@ -302,5 +302,5 @@ async fn the_laboratory_refuses_what_it_does_not_understand() {
         let request = Request::put(format!("/v1/lab/network/{peer}"), rules);
         lab.cluster.ask(0, request).await.expect(400);
     }
-    assert_eq!(lab.struck(0, "cut").await, 0);
+    assert_eq!(lab.fault_hits(0, "cut").await, 0);
 }

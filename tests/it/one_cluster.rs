@@ -7,7 +7,7 @@ use bellwether_client::{Error, ReadOptions, Value, WriteOptions};
 use serde_json::json;
 
 use crate::support::advice::{findings, paste, wait_choice, wait_one_cluster, wait_unready};
-use crate::support::{Cluster, PATIENCE, Request, bellwether, client, done, eventually, told};
+use crate::support::{Cluster, PATIENCE, Request, bellwether, client, done, eventually, output_text};
 
 const ALL: &[usize] = &[0, 1, 2];
 const IN_CONFLICT: &str = "the nodes belong to different clusters";
@@ -104,11 +104,11 @@ async fn different_backups_wait_for_a_choice() {
     let status = bellwether(&["status", "--endpoint", &cluster.urls().join(",")]);
     assert_eq!(status.status.code(), Some(1));
     assert!(
-        told(&status).contains("resolve --keep node-3") && told(&status).contains("no write since"),
+        output_text(&status).contains("resolve --keep node-3") && output_text(&status).contains("no write since"),
         "{status:?}"
     );
 
-    assert!(!told(&status).contains("newest write") && !told(&status).contains("u001b"), "{status:?}");
+    assert!(!output_text(&status).contains("newest write") && !output_text(&status).contains("u001b"), "{status:?}");
 
     paste(&choice).expect("resolved");
     wait_one_cluster(&cluster, ALL).await;
@@ -226,7 +226,7 @@ async fn empty_nodes_join_the_restored_one_that_they_have_in_their_peers() {
 
     for command in [&["status", "--ready"][..], &["doctor"]] {
         let output = bellwether(&[command, &["--endpoint", &cluster.urls().join(",")]].concat());
-        assert!(!output.status.success() && told(&output).contains("serves alone"), "{output:?}");
+        assert!(!output.status.success() && output_text(&output).contains("serves alone"), "{output:?}");
     }
 
     for i in [1, 2] {
@@ -300,7 +300,7 @@ async fn the_address_and_name_of_a_dead_member_stop_no_separate_cluster() {
     [0, 1].into_iter().for_each(|i| old.resume(i));
 
     eventually(PATIENCE, || async {
-        let output = told(&bellwether(&["doctor", "--endpoint", &old.url(0)]));
+        let output = output_text(&bellwether(&["doctor", "--endpoint", &old.url(0)]));
         let is_named = output.contains("bellwether member remove") && !output.contains(" resolve ");
         if is_named { Ok(()) } else { Err(output) }
     })
@@ -340,7 +340,7 @@ async fn clients_refuse_the_endpoints_of_two_clusters() {
     {
         let output = bellwether(&[command, &["--endpoint", &both]].concat());
         assert!(
-            !output.status.success() && told(&output).contains("different clusters"),
+            !output.status.success() && output_text(&output).contains("different clusters"),
             "{command:?}: {output:?}"
         );
     }
@@ -429,7 +429,7 @@ async fn a_setting_without_its_prefix_is_named() {
         command.env("DATA_DIR", cluster.data_dir(0)).arg("serve");
         command
     };
-    assert!(told(&command().arg("--check").output().expect("it runs")).contains(WARNING));
+    assert!(output_text(&command().arg("--check").output().expect("it runs")).contains(WARNING));
 
     let log = cluster.log_path("unprefixed");
     let _node = crate::support::Process::spawn(command(), &log).expect("it starts");

@@ -58,6 +58,6 @@ async fn schemathesis_finds_no_disagreement() {
     command.args(LEFT_OUT.iter().flat_map(|operation| ["--exclude-operation-id", operation]));
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic");
     let output = output.expect("it starts");
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
 }

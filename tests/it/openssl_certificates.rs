@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Cluster, PATIENCE, bare_command, bellwether, eventually, free_ports, skip, told};
+use crate::support::{Cluster, PATIENCE, bare_command, bellwether, eventually, free_ports, skip, output_text};
 
 const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 const HOST: &str = "-addext subjectAltName=IP:127.0.0.1";
@@ -11,7 +11,7 @@ const HOST: &str = "-addext subjectAltName=IP:127.0.0.1";
 fn openssl(dir: &Path, line: &str) {
     let output =
         Command::new("openssl").args(line.split_whitespace()).current_dir(dir).output().expect("it runs");
-    assert!(output.status.success(), "openssl {line}: {}", told(&output));
+    assert!(output.status.success(), "openssl {line}: {}", output_text(&output));
 }
 
 /// Makes a certificate that is its own CA.
@@ -80,7 +80,7 @@ async fn the_safe_ones_are_accepted_and_no_others() {
     };
     eventually(PATIENCE, || async {
         let output = put("127.0.0.1", "node.crt", "alice");
-        output.status.success().then_some(()).ok_or(told(&output))
+        output.status.success().then_some(()).ok_or(output_text(&output))
     })
     .await;
 
@@ -89,7 +89,7 @@ async fn the_safe_ones_are_accepted_and_no_others() {
         assert!(!put("127.0.0.1", "node.crt", refused).status.success(), "{refused}");
     }
     assert!(!put("127.0.0.1", "ca.crt", "alice").status.success(), "another CA than the node's");
-    let other_name = told(&put("localhost", "node.crt", "alice"));
+    let other_name = output_text(&put("localhost", "node.crt", "alice"));
     assert!(other_name.contains("-addext subjectAltName"), "{other_name}");
 }
 
@@ -114,7 +114,7 @@ fn a_check_warns_of_a_certificate_that_others_will_refuse() {
         );
         let output =
             bare_command().args(flags.split_whitespace()).current_dir(&dir).output().expect("it runs");
-        let said = told(&output);
+        let said = output_text(&output);
         assert!(output.status.success() && said.contains(warning), "{name}: {said}");
         assert_eq!(said.contains("will refuse"), !warning.is_empty(), "{name}: {said}");
     }

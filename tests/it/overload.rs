@@ -15,7 +15,7 @@ use http::header::RETRY_AFTER;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Baseline, Cluster, Etcd, PATIENCE, PATIENT, Peak, Raw, Request, alone, env_number, eventually, may_open,
+    Baseline, Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, alone, env_number, eventually, raise_open_files_limit,
     open_files, resident_bytes,
 };
 
@@ -31,10 +31,10 @@ const ENOUGH: usize = 2_000;
 const SHORT_PAUSE: Duration = Duration::from_millis(5);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Limit of a node's additional memory under overload.
-const MAX_STORM_BYTES: u64 = 128 << 20;
+const MAX_OVERLOAD_BYTES: u64 = 128 << 20;
 /// The values for `just overload`.
 const LONG_SERVED_AT_ONCE: usize = 256;
-const MAX_LONG_STORM_BYTES: u64 = 256 << 20;
+const MAX_LONG_OVERLOAD_BYTES: u64 = 256 << 20;
 /// The time before the overload in which only as many writers write as are served at once.
 const CALM: Duration = Duration::from_secs(10);
 /// The time before each measurement.
@@ -54,7 +54,7 @@ const OTHER_FILES: u64 = 2_000;
 const MAX_IDLE_BYTES: u64 = 48 * 1024;
 /// The number of new connections in each tick, and the number of ticks: a thousand connections per second for
 /// three seconds.
-const NEWCOMERS: usize = 100;
+const NEW_CLIENTS_PER_TICK: usize = 100;
 const TICK: Duration = Duration::from_millis(100);
 const TICKS: usize = 30;
 /// The number of clients with values of a megabyte, and of values for each client. Together they are three
@@ -62,10 +62,10 @@ const TICKS: usize = 30;
 const LARGE_WRITERS: usize = 24;
 const LARGE_VALUES: usize = 8;
 /// Allows for peers that reconnect, and for files that are open at the moment.
-const FILES_BESIDE: usize = 16;
+const OPEN_FILES_SLACK: usize = 16;
 
-/// The answers to some writers that write at the same time.
-struct Storm {
+/// The responses to some writers that write at the same time.
+struct Overload {
     /// The pause of each writer after a refusal.
     pause: Duration,
     over: AtomicBool,
@@ -75,7 +75,7 @@ struct Storm {
     refused: Mutex<Vec<Duration>>,
 }
 
-impl Storm {
+impl Overload {
     fn new(pause: Duration) -> Self {
         Self {
             pause,
@@ -92,10 +92,10 @@ impl Storm {
 }
 
 /// Writes its own key repeatedly. Returns the last acknowledged value.
-async fn writer(storm: Arc<Storm>, leader: Address, key: String) -> u64 {
+async fn writer(overload: Arc<Overload>, leader: Address, key: String) -> u64 {
     let mut link = Link::open(&leader).await.expect("the leader listens");
     let (mut value, mut acknowledged) = (0, 0);
-    while !storm.over.load(Ordering::Relaxed) {
+    while !overload.over.load(Ordering::Relaxed) {
         value += 1;
         let body = format!("\"{value:.>width$}\"", width = VALUE_BYTES - 2);
         let request = leader.request(Method::PUT, &format!("/key/{key}"), body.into()).expect("a request");
@@ -104,14 +104,14 @@ async fn writer(storm: Arc<Storm>, leader: Address, key: String) -> u64 {
         match reply.status().as_u16() {
             200 => {
                 acknowledged = value;
-                storm.acknowledged.lock().expect("no writer panics").push(began.elapsed());
+                overload.acknowledged.lock().expect("no writer panics").push(began.elapsed());
             }
             429 | 503 => {
-                storm.refused.lock().expect("no writer panics").push(began.elapsed());
+                overload.refused.lock().expect("no writer panics").push(began.elapsed());
                 assert!(reply.headers().contains_key(RETRY_AFTER), "{reply:?}");
                 let body: Value = serde_json::from_slice(reply.body()).expect("JSON");
                 assert_eq!(body["outcome"], "not_applied");
-                tokio::time::sleep(storm.pause).await;
+                tokio::time::sleep(overload.pause).await;
             }
             // The write timed out, so its outcome is unknown. The next write settles it.
             504 => {}
@@ -126,17 +126,17 @@ async fn write(
     cluster: &Cluster,
     leader: usize,
     writers: usize,
-    storm: Storm,
-    enough: impl AsyncFn(&Storm),
-) -> Arc<Storm> {
-    let storm = Arc::new(storm);
+    overload: Overload,
+    enough: impl AsyncFn(&Overload),
+) -> Arc<Overload> {
+    let overload = Arc::new(overload);
     let address = Address::parse(&cluster.url(leader)).expect("a URL");
-    let spawn = |n| tokio::spawn(writer(storm.clone(), address.clone(), format!("storm/{n}")));
+    let spawn = |n| tokio::spawn(writer(overload.clone(), address.clone(), format!("storm/{n}")));
     let writers: Vec<_> = (0..writers).map(spawn).collect();
-    enough(&storm).await;
+    enough(&overload).await;
     // Requests for operators are served during the overload, too.
     cluster.get(leader, "/status").await.expect(200);
-    storm.over.store(true, Ordering::Relaxed);
+    overload.over.store(true, Ordering::Relaxed);
     for (n, acknowledged) in join_all(writers).await.into_iter().enumerate() {
         let acknowledged = acknowledged.expect("a writer panicked");
         if acknowledged == 0 {
@@ -147,28 +147,28 @@ async fn write(
         let value: Option<u64> = found.as_str().and_then(|text| text.trim_start_matches('.').parse().ok());
         assert!(value >= Some(acknowledged), "storm/{n}: {acknowledged} was acknowledged, {found} is there");
     }
-    storm
+    overload
 }
 
 /// Overloads a cluster with this limit of concurrent requests, until both counts are reached.
-async fn storm(served_at_once: usize, enough_refused: usize) -> Arc<Storm> {
+async fn overload(served_at_once: usize, enough_refused: usize) -> Arc<Overload> {
     let served_at_once = served_at_once.to_string();
-    let cluster = Cluster::started(3, &[PATIENT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
     let baseline = Baseline::of(&cluster).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = SERVED_AT_ONCE * TIMES;
-    let storm = write(&cluster, baseline.leader(), writers, Storm::new(SHORT_PAUSE), async |storm| {
+    let overload = write(&cluster, baseline.leader(), writers, Overload::new(SHORT_PAUSE), async |overload| {
         eventually(PATIENCE * 3, || async {
-            let now = storm.counts();
+            let now = overload.counts();
             if now.0 >= ENOUGH && now.1 >= enough_refused { Ok(()) } else { Err(format!("only {now:?}")) }
         })
         .await;
     })
     .await;
-    expect_little_growth(&memory, MAX_STORM_BYTES);
-    baseline.expect_kept(&cluster, "the storm").await;
+    expect_little_growth(&memory, MAX_OVERLOAD_BYTES);
+    baseline.expect_undisturbed(&cluster, "the storm").await;
     cluster.wait_equal_hashes().await;
-    storm
+    overload
 }
 
 fn expect_little_growth(memory: &[Peak], limit: u64) {
@@ -181,8 +181,8 @@ fn expect_little_growth(memory: &[Peak], limit: u64) {
 #[ignore = "long: .ci/full long"]
 async fn ten_times_more_writers_than_are_served_are_refused_early() {
     let _alone = alone().await;
-    let storm = storm(SERVED_AT_ONCE, ENOUGH).await;
-    println!("acknowledged and refused: {:?}", storm.counts());
+    let overload = overload(SERVED_AT_ONCE, ENOUGH).await;
+    println!("acknowledged and refused: {:?}", overload.counts());
 }
 
 /// The counter-test: without the limit, there are no refusals.
@@ -190,16 +190,16 @@ async fn ten_times_more_writers_than_are_served_are_refused_early() {
 #[ignore = "long: .ci/full long"]
 async fn without_the_limit_the_same_writers_are_all_served() {
     let _alone = alone().await;
-    let storm = storm(1_000_000, 0).await;
-    assert_eq!(storm.counts().1, 0);
+    let overload = overload(1_000_000, 0).await;
+    assert_eq!(overload.counts().1, 0);
 }
 
 /// Lets this many writers write for `window`. The history is compacted meanwhile, so that growing memory means
 /// held memory and not data.
-async fn write_for(window: Duration, cluster: &Cluster, leader: usize, writers: usize) -> Arc<Storm> {
-    write(cluster, leader, writers, Storm::new(PAUSE), async |storm| {
+async fn write_for(window: Duration, cluster: &Cluster, leader: usize, writers: usize) -> Arc<Overload> {
+    write(cluster, leader, writers, Overload::new(PAUSE), async |overload| {
         tokio::time::sleep(WARMUP).await;
-        for latencies in [&storm.acknowledged, &storm.refused] {
+        for latencies in [&overload.acknowledged, &overload.refused] {
             latencies.lock().expect("no writer panics").clear();
         }
         let end = Instant::now() + window;
@@ -233,18 +233,18 @@ async fn a_minute_of_overload_keeps_its_limits() {
     let calm = write_for(CALM, &cluster, baseline.leader(), LONG_SERVED_AT_ONCE).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = LONG_SERVED_AT_ONCE * TIMES;
-    let storm = write_for(window, &cluster, baseline.leader(), writers).await;
-    expect_little_growth(&memory, MAX_LONG_STORM_BYTES);
-    let (acknowledged, refused) = storm.counts();
+    let overload = write_for(window, &cluster, baseline.leader(), writers).await;
+    expect_little_growth(&memory, MAX_LONG_OVERLOAD_BYTES);
+    let (acknowledged, refused) = overload.counts();
     println!("acknowledged and refused: {acknowledged} and {refused} in {window:?}");
-    let (before, now) = (p99(&calm.acknowledged), p99(&storm.acknowledged));
+    let (before, now) = (p99(&calm.acknowledged), p99(&overload.acknowledged));
     println!("p99 of acknowledged writes: {now:?}, and {before:?} with a tenth of the writers");
     assert!(now <= before * MAX_LATENCY_RATIO);
-    // Clients that come back too early wait for each other's answers. One turn answers all of them once.
-    let (refusals, turn) = (p99(&storm.refused), window * writers as u32 / (acknowledged + refused) as u32);
+    // Clients that come back too early wait for each other's responses. One turn answers all of them once.
+    let (refusals, turn) = (p99(&overload.refused), window * writers as u32 / (acknowledged + refused) as u32);
     println!("p99 of refusals: {refusals:?}, one turn: {turn:?}");
     assert!(refusals <= turn * MAX_REFUSED_TURNS);
-    baseline.expect_led(&cluster, "the overload").await;
+    baseline.expect_same_leader(&cluster, "the overload").await;
 }
 
 /// The term shows every election, however short it was, because terms never go back.
@@ -260,24 +260,24 @@ async fn a_healthy_cluster_under_load_elects_nobody() {
     let outcome = bellwether_load::run(&target, &load, &pids, "soak").await.expect("the cluster answers");
     print!("{}", report::show(&outcome, Format::Table).expect("a table"));
     assert!(outcome.operations > 0 && outcome.errors == 0, "{outcome:?}");
-    baseline.expect_led(&cluster, "the load").await;
+    baseline.expect_same_leader(&cluster, "the load").await;
 }
 
 /// A connection that has served one request and stays open.
 async fn idle(port: u16) -> Raw {
     let mut client = Raw::request(port, b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    assert_eq!(client.hear_head().await.status(), Some(200));
+    assert_eq!(client.read_head().await.status(), Some(200));
     client
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
+async fn thousands_of_idle_connections_are_cheap_and_block_no_client() {
     let _alone = alone().await;
-    let room = usize::try_from(may_open().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
+    let room = usize::try_from(raise_open_files_limit().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let connections = IDLE_CONNECTIONS.min(room);
     println!("{connections} connections of {IDLE_CONNECTIONS}");
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, pid) = (baseline.leader(), cluster.pid(baseline.leader()));
     let (files, memory) = (open_files(pid), resident_bytes(pid));
@@ -287,7 +287,7 @@ async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
         clients.extend(join_all(batch).await);
     }
     let open = open_files(pid);
-    assert!(open + FILES_BESIDE >= files + connections, "{open} files are open, {files} were before");
+    assert!(open + OPEN_FILES_SLACK >= files + connections, "{open} files are open, {files} were before");
     let each = resident_bytes(pid).saturating_sub(memory) / connections as u64;
     println!("{each} bytes for one idle connection");
     assert!(each < MAX_IDLE_BYTES, "an idle connection costs {each} bytes");
@@ -296,7 +296,7 @@ async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
         let target = format!("/key/{i}?consistency=linearizable");
         cluster.get(i, &target).await.expect_json(200, json!({"value": i}));
     }
-    baseline.expect_kept(&cluster, "idle connections").await;
+    baseline.expect_undisturbed(&cluster, "idle connections").await;
     drop(clients);
     expect_files_given_back(pid, files).await;
 }
@@ -304,20 +304,20 @@ async fn thousands_of_idle_connections_cost_little_and_nobody_their_service() {
 async fn expect_files_given_back(pid: u32, before: usize) {
     eventually(PATIENCE, || async {
         let now = open_files(pid);
-        if now <= before + FILES_BESIDE { Ok(()) } else { Err(format!("{now} files open, {before} before")) }
+        if now <= before + OPEN_FILES_SLACK { Ok(()) } else { Err(format!("{now} files open, {before} before")) }
     })
     .await;
 }
 
 /// A new client, which disconnects at once, disconnects in the middle of a request, or is served.
-async fn newcomer(port: u16, kind: usize) -> bool {
+async fn new_client(port: u16, kind: usize) -> bool {
     let Ok(mut client) = Raw::connect(port).await else { return false };
     match kind {
         0 => false,
         1 => !client.send(b"GET /key/a HTT").await,
         _ => {
             client.send(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await;
-            client.hear_head().await.status() == Some(200)
+            client.read_head().await.status() == Some(200)
         }
     }
 }
@@ -325,7 +325,7 @@ async fn newcomer(port: u16, kind: usize) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, pid) = (baseline.leader(), cluster.pid(baseline.leader()));
     let (files, memory) = (open_files(pid), Peak::watch(pid));
@@ -333,17 +333,17 @@ async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
     let mut served = 0;
     for n in 0..TICKS {
         tick.tick().await;
-        let newcomers = (0..NEWCOMERS).map(|kind| newcomer(cluster.port(leader), kind % 4));
+        let newcomers = (0..NEW_CLIENTS_PER_TICK).map(|kind| new_client(cluster.port(leader), kind % 4));
         served += join_all(newcomers).await.into_iter().filter(|served| *served).count();
         if n % 10 == 0 {
             cluster.put(leader, &format!("/key/{n}"), "1").await.expect(200);
         }
     }
-    println!("{served} of {} served, {} MiB more", TICKS * NEWCOMERS / 2, memory.growth() >> 20);
+    println!("{served} of {} served, {} MiB more", TICKS * NEW_CLIENTS_PER_TICK / 2, memory.growth() >> 20);
     assert!(served > 0, "nobody was served");
     expect_files_given_back(pid, files).await;
-    assert!(memory.growth() < MAX_STORM_BYTES, "{} bytes", memory.growth());
-    baseline.expect_kept(&cluster, "new connections").await;
+    assert!(memory.growth() < MAX_OVERLOAD_BYTES, "{} bytes", memory.growth());
+    baseline.expect_undisturbed(&cluster, "new connections").await;
     cluster.wait_equal_hashes().await;
 }
 
@@ -352,7 +352,7 @@ async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
 #[ignore = "long: .ci/full long"]
 async fn large_values_wait_for_the_disk() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let value = "x".repeat(1 << 20);
     let write = async |client: usize| {
         let etcd = Etcd::at(&cluster, client % 3);

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, socket_dir, told};
+use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, socket_dir, output_text};
 
 /// Ends the process also if its test fails.
 struct Node(Child);
@@ -53,7 +53,7 @@ async fn a_node_serves_and_stops_although_nobody_reads_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
+async fn systemd_is_notified_when_the_node_serves_and_gets_the_audit_log() {
     let dir = socket_dir();
     let path = dir.path().join("notify");
     let (supervisor, (journal, stdout)) =
@@ -72,7 +72,7 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
         supervisor.recv(&mut message).expect("a notification");
     }
 
-    // No retry is needed, because the news was earned.
+    // No retry is needed, because the node notifies systemd only once it serves.
     Request::put("/key/a", "1").send(cluster.port(0)).await.expect("an answer").expect(200);
     assert!(
         BufReader::new(journal).lines().any(|line| line.expect("a record").contains(r#""operation":"put""#))
@@ -81,7 +81,7 @@ async fn systemd_is_told_when_the_node_serves_and_gets_the_audit_log() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refill_asks_systemd_for_more_time_and_a_stuck_start_does_not() {
+async fn catching_up_extends_the_systemd_timeout_and_a_stuck_start_does_not() {
     let dir = socket_dir();
     let path = dir.path().join("notify");
     let supervisor = UnixDatagram::bind(&path).expect("bound");
@@ -153,7 +153,7 @@ fn a_check_fails_where_the_start_would() {
         (&["--listen-client-urls=http://[::1]:2379", "--listen-metrics-urls=http://[::1]:2379"], "overlaps"),
     ] {
         let output = check(flags);
-        assert!(!output.status.success() && told(&output).contains(says), "{output:?}");
+        assert!(!output.status.success() && output_text(&output).contains(says), "{output:?}");
     }
     assert_eq!(dir.path().read_dir().expect("listed").count(), 3, "a check changes nothing");
 }

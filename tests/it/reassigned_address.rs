@@ -12,11 +12,11 @@ async fn a_connection_to_the_wrong_member_is_given_up() {
     let proxy = &proxies[follower];
     cluster.put(leader, "/key/before?ack=all", "1").await.expect(200);
 
-    proxy.lead_to(cluster.port(other));
+    proxy.set_target(cluster.port(other));
     proxy.cut_connections();
     let (meant, found) = (cluster.name(follower), cluster.name(other));
-    cluster.wait_told(leader, &format!("the address of {meant} leads to another member, {found}")).await;
-    proxy.lead_to(cluster.port(follower));
+    cluster.wait_logged(leader, &format!("the address of {meant} leads to another member, {found}")).await;
+    proxy.set_target(cluster.port(follower));
     cluster.ask_until(leader, Request::put("/key/after?ack=all&timeout=1000", "1"), 200).await;
     cluster.wait_equal_hashes().await;
 }

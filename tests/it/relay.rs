@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, PATIENT, Request, as_user, bellwether, cut, eventually, others, told,
+    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, cut, eventually, others, output_text,
 };
 
 fn at(member: &str, request: Request) -> Request {
@@ -11,7 +11,7 @@ fn at(member: &str, request: Request) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_sides_of_a_partition_of_the_laboratory_answer_through_one_node() {
+async fn both_sides_of_a_lab_partition_respond_through_one_node() {
     let lab = Lab::started().await;
     let leader = lab.cluster.wait_leader().await;
     let (cluster, [near, far]) = (&lab.cluster, others(leader));
@@ -19,7 +19,7 @@ async fn both_sides_of_a_partition_of_the_laboratory_answer_through_one_node() {
     cluster.ask_until(near, put, 200).await;
     cluster.ask(near, at("nobody", Request::get("/status"))).await.expect(404);
 
-    lab.spoil_all(far, cut()).await;
+    lab.set_all_faults(far, cut()).await;
     let status = cluster.ask(near, at(cluster.name(far), Request::get("/status"))).await.expect(200).json();
     assert_eq!(status["nodeId"], cluster.name(far));
     let gathered = cluster.get(near, "/v1/diagnosis").await.expect(200).json();
@@ -32,7 +32,7 @@ async fn both_sides_of_a_partition_of_the_laboratory_answer_through_one_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_for_one_member_is_not_redirected_to_another() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let [near, far] = others(leader);
     let put = || Request::put("/key/a?redirect=true", "1");
@@ -68,7 +68,7 @@ async fn a_relayed_request_has_the_permissions_of_its_sender() {
     // Without a login, `status` still shows who is missing.
     cluster.kill9(far);
     eventually(PATIENCE, || async {
-        let table = told(&bellwether(&["status", "--endpoint", &cluster.url(near)]));
+        let table = output_text(&bellwether(&["status", "--endpoint", &cluster.url(near)]));
         let is_shown = |line: &str| line.starts_with(cluster.name(far)) && line.contains("silent");
         if table.lines().any(is_shown) { Ok(()) } else { Err(table) }
     })

@@ -1,4 +1,4 @@
-//! Tables that are damaged while their node runs. No client sees the damage, and the node repairs itself.
+//! Databases that are corrupted while their node runs. No client sees the corruption, and the node repairs itself.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, PATIENCE, PATIENT, Request, Settings, Workload, bellwether, eventually, open_files,
-    others, seed, told,
+    Cluster, Files, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, Settings, Workload, bellwether, eventually, open_files,
+    others, seed, output_text,
 };
 
 const QUICK_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "200");
@@ -25,7 +25,7 @@ async fn expect_balance(cluster: &Cluster, i: usize) {
     cluster.send_until(i, read, 200).await.expect_json(200, json!({"value": BALANCE}));
 }
 
-/// Waits until the node's table has the balance, and flips a bit of its first digit. Free pages may have it, too.
+/// Waits until the node's database has the balance, and flips a bit of its first digit. Free pages may have it, too.
 async fn flip_balance(cluster: &Cluster, i: usize) {
     let path = cluster.data_dir(i).join("state.redb");
     let places = eventually(PATIENCE, || async {
@@ -67,7 +67,7 @@ async fn cluster_with_balance(size: usize, env: &[(&str, &str)]) -> Cluster {
     put_balance(&cluster).await;
     put_fillers(&cluster).await;
     for i in 0..size {
-        // This flushes the table.
+        // This flushes the database.
         cluster.post(i, "/v3/maintenance/defragment", "{}").await.expect(200);
     }
     cluster
@@ -103,12 +103,12 @@ async fn the_leader_and_then_a_follower_repair_themselves_under_writes() {
     let kept = fs::read(cluster.data_dir(leader).join("state.redb.damaged")).expect("the damaged table");
     assert!(kept.windows(9).any(|text| text == b"balance=9"));
 
-    let report = told(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
+    let report = output_text(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
     assert!(report.contains(&format!("{} has repaired a damaged table", cluster.name(leader))), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_older_table_and_one_of_another_cluster_are_replaced_too() {
+async fn an_older_database_and_one_of_another_cluster_are_replaced_too() {
     let (cluster, other) = (Cluster::started(3, &[]).await, Cluster::started(1, &[]).await);
     other.put(0, "/key/account", "\"foreign\"").await.expect(200);
     other.stop(0).await;
@@ -125,15 +125,15 @@ async fn an_older_table_and_one_of_another_cluster_are_replaced_too() {
         cluster.stop(i).await;
         fs::write(table(&cluster, i), wrong).expect("written");
         cluster.start(i).await;
-        cluster.wait_told(i, REPAIRED).await;
-        cluster.wait_told(i, cause).await;
+        cluster.wait_logged(i, REPAIRED).await;
+        cluster.wait_logged(i, cause).await;
         expect_balance(&cluster, i).await;
     }
     cluster.wait_equal_hashes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_from_before_the_others_joined_is_repaired_and_is_not_foreign() {
+async fn a_database_from_before_the_others_joined_is_repaired_and_is_not_foreign() {
     let cluster = Cluster::new(3, &[]);
     let table = |i| cluster.data_dir(i).join("state.redb");
     cluster.start_alone(0).await;
@@ -150,22 +150,22 @@ async fn a_table_from_before_the_others_joined_is_repaired_and_is_not_foreign() 
     cluster.stop(0).await;
     fs::write(table(0), &of_founder_alone).expect("written");
     cluster.start_with(0, &cluster.env_alone(0)).await;
-    cluster.wait_told(0, REPAIRED).await;
+    cluster.wait_logged(0, REPAIRED).await;
     expect_balance(&cluster, 0).await;
 
-    // A member that stops while it is filled has such a table, and may never have met the founder.
+    // A member that stops while it catches up has such a database, and may never have met the initial member.
     cluster.stop(2).await;
     fs::write(table(2), &of_founder_alone).expect("written");
     fs::remove_file(cluster.data_dir(2).join("peers")).expect("removed");
     let dir = cluster.data_dir(2).display().to_string();
-    let said = told(&bellwether(&["serve", "--check", "--node-id", cluster.name(2), "--data-dir", &dir]));
+    let said = output_text(&bellwether(&["serve", "--check", "--node-id", cluster.name(2), "--data-dir", &dir]));
     assert!(said.contains("is an older copy"), "{said}");
 }
 
-/// The node starts again within its process, so whatever a run leaves behind would add up.
+/// The node starts again within its process, so whatever a boot leaves behind would add up.
 #[tokio::test(flavor = "multi_thread")]
 async fn repairs_leave_no_file_open() {
-    let cluster = cluster_with_balance(3, &[QUICK_SCRUB, PATIENT]).await;
+    let cluster = cluster_with_balance(3, &[QUICK_SCRUB, LONGER_ELECTION_TIMEOUT]).await;
     let [follower, _] = others(cluster.wait_leader().await);
     let files = open_files(cluster.pid(follower));
     for nth in 1..=5 {
@@ -180,32 +180,33 @@ async fn repairs_leave_no_file_open() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_meets_damage_does_not_contain_it() {
+async fn a_backup_never_contains_corrupt_data() {
     let cluster = cluster_with_balance(3, &[NO_SCRUB]).await;
-    // A stop after new writes leaves a checkpoint. Then the start reads no rows, and the backup reads them from the disk.
-    let damaged = 1;
+    // A stop after new writes leaves a checkpoint. Then the start reads no rows, and the backup reads them from the
+    // disk.
+    let corrupt = 1;
     put_fillers(&cluster).await;
-    cluster.stop(damaged).await;
+    cluster.stop(corrupt).await;
     // `start` would ask for `/status`, which lists keys and so puts their rows into the cache.
-    cluster.spawn(damaged);
-    cluster.send_until(damaged, Request::get("/readyz"), 200).await;
-    flip_balance(&cluster, damaged).await;
+    cluster.spawn(corrupt);
+    cluster.send_until(corrupt, Request::get("/readyz"), 200).await;
+    flip_balance(&cluster, corrupt).await;
 
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup.db");
-    let save = ["snapshot", "save", file.to_str().expect("utf-8"), "--endpoint", &cluster.url(damaged)];
+    let save = ["snapshot", "save", file.to_str().expect("utf-8"), "--endpoint", &cluster.url(corrupt)];
     let saved = bellwether(&save);
     let has =
         |text: &str| fs::read(&file).is_ok_and(|it| it.windows(text.len()).any(|it| it == text.as_bytes()));
-    assert!(!has("balance=9") && saved.status.success() == has(BALANCE), "{}", told(&saved));
+    assert!(!has("balance=9") && saved.status.success() == has(BALANCE), "{}", output_text(&saved));
 
-    wait_repaired(&cluster, damaged, 1).await;
+    wait_repaired(&cluster, corrupt, 1).await;
     cluster.wait_equal_hashes().await;
-    expect_balance(&cluster, damaged).await;
+    expect_balance(&cluster, corrupt).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_stops_and_names_the_file_and_the_way_out() {
+async fn a_single_node_stops_and_names_the_file_and_the_remedy() {
     let cluster = cluster_with_balance(1, &[QUICK_SCRUB]).await;
     flip_balance(&cluster, 0).await;
     assert_eq!(cluster.wait_exit(0).await, Some(1));
@@ -213,21 +214,21 @@ async fn a_single_node_stops_and_names_the_file_and_the_way_out() {
     let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("state.redb") && last.contains("`bellwether recover`"), "{log}");
 
-    // The way out works, because the log still begins with the first entry.
+    // The suggested remedy works, because the log still begins with the first entry.
     let (old, new) = (cluster.data_dir(0).with_extension("old"), cluster.data_dir(0));
     fs::rename(&new, &old).expect("moved");
     let (old, new, port) =
         (old.display().to_string(), new.display().to_string(), cluster.port(0).to_string());
     let flags = ["--data-dir", &new, "--port", &port, "--node-id", cluster.name(0)];
     let recovered = bellwether(&[&["recover", &old, "--apply"][..], &flags].concat());
-    assert!(recovered.status.success(), "{}", told(&recovered));
+    assert!(recovered.status.success(), "{}", output_text(&recovered));
     cluster.start_alone(0).await;
     expect_balance(&cluster, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for timeouts: .ci/run slow"]
-async fn without_a_sound_member_nothing_changes_until_one_returns() {
+async fn without_a_healthy_member_nothing_changes_until_one_returns() {
     let cluster = cluster_with_balance(3, &[]).await;
     for i in 0..3 {
         cluster.stop(i).await;
@@ -242,11 +243,11 @@ async fn without_a_sound_member_nothing_changes_until_one_returns() {
     assert!(cluster.told(0, "no member has sent a sound table"), "{}", cluster.log(0));
     assert_eq!(Files::read(&cluster.data_dir(0)).changes(&before), Vec::<&String>::new());
 
-    // One sound member is enough, although it is no majority.
+    // One healthy member is enough, although it is no majority.
     cluster.start(2).await;
     for i in 0..2 {
         cluster.spawn(i);
-        cluster.wait_told(i, REPAIRED).await;
+        cluster.wait_logged(i, REPAIRED).await;
     }
     cluster.wait_leader().await;
     cluster.wait_equal_hashes().await;
@@ -255,25 +256,25 @@ async fn without_a_sound_member_nothing_changes_until_one_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_keeps_its_log_for_a_member_that_it_has_repaired() {
-    let short_log = [PATIENT, NO_SCRUB, ("LOG_KEEP_ENTRIES", "30"), ("SNAPSHOT_EVERY_ENTRIES", "30")];
+    let short_log = [LONGER_ELECTION_TIMEOUT, NO_SCRUB, ("LOG_KEEP_ENTRIES", "30"), ("SNAPSHOT_EVERY_ENTRIES", "30")];
     let cluster = cluster_with_balance(3, &short_log).await;
     let leader = cluster.wait_leader().await;
-    let [damaged, _] = others(leader);
+    let [corrupt, _] = others(leader);
     let write = async |count: usize| {
         for _ in 0..count {
             cluster.put(leader, "/key/a", "1").await.expect(200);
         }
     };
-    cluster.stop(damaged).await;
-    flip_balance(&cluster, damaged).await;
+    cluster.stop(corrupt).await;
+    flip_balance(&cluster, corrupt).await;
     write(5).await;
 
-    // The pause stands for the time that the install of a large table takes.
-    cluster.spawn(damaged);
-    cluster.wait_told(damaged, REPAIRED).await;
-    cluster.pause(damaged);
+    // The pause stands for the time that the install of a large database takes.
+    cluster.spawn(corrupt);
+    cluster.wait_logged(corrupt, REPAIRED).await;
+    cluster.pause(corrupt);
     write(200).await;
-    cluster.resume(damaged);
+    cluster.resume(corrupt);
     cluster.wait_equal_hashes().await;
     assert!(!cluster.told(leader, "sending a snapshot"), "{}", cluster.log(leader));
 }

@@ -3,7 +3,7 @@
 use bellwether_client::{Error, KeyRange, ReadOptions};
 use serde_json::json;
 
-use crate::disk_rollback::{keep_copy, put_back};
+use crate::disk_rollback::{keep_copy, roll_back_disk};
 use crate::revert::pause;
 use crate::support::{Cluster, Request, client, done};
 
@@ -52,7 +52,7 @@ async fn watches_lists_and_reverts_notice_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_notices_that_its_cluster_was_put_back() {
+async fn a_watch_notices_that_its_cluster_was_rolled_back() {
     let node = Cluster::started(1, &[]).await;
     node.stop(0).await;
     let copy = keep_copy(&node, 0);
@@ -63,7 +63,7 @@ async fn a_watch_notices_that_its_cluster_was_put_back() {
     let mut for_later = client(&node).watch(&KeyRange::All, Some(3)).await.expect("a watch");
 
     node.stop(0).await;
-    put_back(&node, 0, &copy);
+    roll_back_disk(&node, 0, &copy);
     node.start(0).await;
     node.wait_leader().await;
     assert!(matches!(watch.next().await, Err(Error::Compacted { .. })));

@@ -1,5 +1,5 @@
-//! Silent damage: the table of one node changes without its knowledge, and the checksums are correct. The
-//! node must notice the damage by itself and stop serving, while the other nodes continue.
+//! Silent corruption: the database of one node changes without its knowledge, and the checksums are correct. The node
+//! must notice the corruption by itself and stop serving, while the other nodes continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::metrics::metric;
 use crate::support::{
-    Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others, wait_disk_struck,
+    Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others, wait_disk_fault_hit,
 };
 
 /// The time between two comparisons of the states.
@@ -24,9 +24,9 @@ const ROUNDS: usize = 4;
 /// The number of equal comparisons that are necessary before "no false alarm" means anything.
 const ENOUGH_CHECKS: u64 = 60;
 /// Longer than the time after which two nodes decide without the third.
-const LONG_PATIENCE: Duration = Duration::from_secs(60);
+const LONG_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster with a laboratory, and some keys that every node has in its table.
+/// A cluster in lab mode, and some keys that every node has in its database.
 async fn lab(size: usize, interval_ms: &str) -> Cluster {
     let env = [("LAB", "true"), ("HASH_CHECK_INTERVAL_MS", interval_ms)];
     let cluster = Cluster::started(size, &env).await;
@@ -55,14 +55,14 @@ async fn expect_linearizable(cluster: &Cluster, i: usize, key: &str, value: &str
 }
 
 /// Flips a bit of key 7 on one node, and checks that it is flipped.
-async fn damage(cluster: &Cluster, i: usize) {
+async fn flip_bit(cluster: &Cluster, i: usize) {
     let corrupt = Request::new(http::Method::POST, "/v1/lab/corrupt/7");
-    // The row may not be in the table yet.
+    // The row may not be in the database yet.
     cluster.ask_until(i, corrupt, 200).await;
     let read = cluster.get(i, "/key/7?consistency=stale").await;
-    // A comparison may have found the damage first.
-    let served_damaged = read.status == 200 && read.json()["value"] == "gond";
-    assert!(served_damaged || read.status == 503, "the damage did not strike: {}", read.text());
+    // A comparison may have found the corruption first.
+    let served_corrupt = read.status == 200 && read.json()["value"] == "gond";
+    assert!(served_corrupt || read.status == 503, "the damage did not strike: {}", read.text());
 }
 
 async fn not_ready(cluster: &Cluster, i: usize) -> String {
@@ -111,10 +111,10 @@ async fn expect_serves_nobody(cluster: &Cluster, i: usize) {
     cluster.get(i, "/livez").await.expect(200);
 }
 
-/// Expects that the undamaged nodes are ready, serve clients, and continue to compare without an alarm.
-async fn expect_go_on(cluster: &Cluster, sound: &[usize]) {
-    cluster.wait_leader_among(sound).await;
-    for i in sound {
+/// Expects that the healthy nodes are ready, serve clients, and continue to compare without an alarm.
+async fn expect_still_serving(cluster: &Cluster, healthy: &[usize]) {
+    cluster.wait_leader_among(healthy).await;
+    for i in healthy {
         write(cluster, *i, "after", "1").await;
         expect_linearizable(cluster, *i, "7", "good").await;
         assert_eq!(metric(cluster, *i, "bellwether_state_mismatch ", "").await, 0);
@@ -122,18 +122,18 @@ async fn expect_go_on(cluster: &Cluster, sound: &[usize]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_follower_stops_serving_and_the_others_go_on() {
+async fn a_corrupt_follower_stops_serving_and_the_others_continue() {
     let cluster = lab(3, INTERVAL_MS).await;
     let leader = cluster.wait_leader().await;
     let [odd, _] = others(leader);
-    damage(&cluster, odd).await;
+    flip_bit(&cluster, odd).await;
     let why = wait_alarm(&cluster, odd, PATIENCE).await;
-    for sound in others(odd) {
-        assert!(why.contains(cluster.name(sound)), "it names those that it differs from: {why}");
+    for healthy in others(odd) {
+        assert!(why.contains(cluster.name(healthy)), "it names those that it differs from: {why}");
     }
     expect_serves_nobody(&cluster, odd).await;
-    expect_go_on(&cluster, &others(odd)).await;
-    // The log of the damaged node is correct, so it forms a majority with one of the others.
+    expect_still_serving(&cluster, &others(odd)).await;
+    // The log of the corrupt node is correct, so it forms a majority with one of the others.
     let [a, b] = others(odd);
     cluster.kill9(b);
     write(&cluster, a, "with-two", "1").await;
@@ -152,24 +152,23 @@ async fn a_damaged_follower_stops_serving_and_the_others_go_on() {
     cluster.start(odd).await;
     cluster.wait_leader().await;
     cluster.wait_equal_hashes().await;
-    expect_go_on(&cluster, &[0, 1, 2]).await;
+    expect_still_serving(&cluster, &[0, 1, 2]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_leader_stops_serving_and_steps_aside() {
+async fn a_corrupt_leader_stops_serving_and_steps_down() {
     let cluster = lab(3, INTERVAL_MS).await;
     let odd = cluster.wait_leader().await;
-    damage(&cluster, odd).await;
+    flip_bit(&cluster, odd).await;
     wait_alarm(&cluster, odd, PATIENCE).await;
     expect_serves_nobody(&cluster, odd).await;
-    expect_go_on(&cluster, &others(odd)).await;
-    // The damaged node must not lead again. If the current leader is lost, the only undamaged node takes
-    // over.
+    expect_still_serving(&cluster, &others(odd)).await;
+    // The corrupt node must not lead again. If the current leader is lost, the only healthy node takes over.
     let old = cluster.wait_leader_among(&others(odd)).await;
     let [a, b] = others(odd);
     let last = if old == a { b } else { a };
     cluster.kill9(old);
-    expect_go_on(&cluster, &[last]).await;
+    expect_still_serving(&cluster, &[last]).await;
     let log = cluster.log(odd);
     let (before, after) = log.split_once("ALARM").expect("it says so in its log");
     // On a busy machine, the node may have lost the leadership before the comparison.
@@ -177,13 +176,13 @@ async fn a_damaged_leader_stops_serving_and_steps_aside() {
     assert!(lost || after.contains("because of the alarm"), "it did not hand over:\n{log}");
 }
 
-/// The counter-test: without comparisons, the damage stays unnoticed.
+/// The counter-test: without comparisons, the corruption stays unnoticed.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_comparisons_damage_is_served() {
+async fn without_comparisons_corrupt_data_is_served() {
     let cluster = lab(3, "0").await;
     let leader = cluster.wait_leader().await;
     let [odd, _] = others(leader);
-    damage(&cluster, odd).await;
+    flip_bit(&cluster, odd).await;
     for n in 0..100 {
         write(&cluster, leader, &format!("{n}0"), "1").await;
     }
@@ -192,27 +191,27 @@ async fn without_comparisons_damage_is_served() {
     assert_eq!(metric(&cluster, odd, "bellwether_state_checks_total", "").await, 0);
 }
 
-/// The leader is damaged while there is no majority to decide. The other node must doubt its own state. When
-/// the third node is back, the majority decides.
+/// The leader is corrupt while there is no majority to decide. The other node must doubt its own state. When the third
+/// node is back, the majority decides.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn a_doubt_is_lifted_when_a_majority_can_be_asked() {
+async fn suspected_corruption_is_cleared_once_a_majority_is_reachable() {
     let cluster = lab(3, INTERVAL_MS).await;
     let odd = cluster.wait_leader().await;
     let [doubted, third] = others(odd);
     cluster.kill9(third);
-    damage(&cluster, odd).await;
+    flip_bit(&cluster, odd).await;
     // Almost always, the other node raises the alarm. On a busy machine, the leader may have changed since.
-    let (_, why) = wait_alarm_of_one(&cluster, &[odd, doubted], LONG_PATIENCE).await;
+    let (_, why) = wait_alarm_of_one(&cluster, &[odd, doubted], LONG_WAIT_TIMEOUT).await;
     assert!(why.contains("no majority tells"), "{why}");
     cluster.start(third).await;
-    wait_alarm(&cluster, odd, LONG_PATIENCE).await;
-    eventually(LONG_PATIENCE, || async {
+    wait_alarm(&cluster, odd, LONG_WAIT_TIMEOUT).await;
+    eventually(LONG_WAIT_TIMEOUT, || async {
         let why = not_ready(&cluster, doubted).await;
         if why.is_empty() { Ok(()) } else { Err(why) }
     })
     .await;
-    expect_go_on(&cluster, &[doubted, third]).await;
+    expect_still_serving(&cluster, &[doubted, third]).await;
     expect_serves_nobody(&cluster, odd).await;
 }
 
@@ -221,7 +220,7 @@ async fn a_doubt_is_lifted_when_a_majority_can_be_asked() {
 async fn of_two_nodes_the_one_that_differs_from_the_leader_stops() {
     let cluster = lab(2, INTERVAL_MS).await;
     let leader = cluster.wait_leader().await;
-    damage(&cluster, 1 - leader).await;
+    flip_bit(&cluster, 1 - leader).await;
     let (stopped, why) = wait_alarm_of_one(&cluster, &[0, 1], PATIENCE).await;
     assert!(why.contains("no majority tells"), "{why}");
     let led = 1 - stopped;
@@ -241,7 +240,7 @@ async fn compact(cluster: &Cluster, i: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn sound_nodes_never_raise_the_alarm() {
+async fn healthy_nodes_never_raise_the_alarm() {
     let cluster = Arc::new(Cluster::started(3, BUSY).await);
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 4 });
     let mut before_restarts = 0;
@@ -283,17 +282,17 @@ async fn sound_nodes_never_raise_the_alarm() {
 async fn an_alarm_reaches_the_disk_while_another_small_file_hangs() {
     let cluster = lab(5, INTERVAL_MS).await;
     let leader = cluster.wait_leader().await;
-    let (damaged, restarted) = ((leader + 1) % 5, (leader + 2) % 5);
+    let (corrupted, restarted) = ((leader + 1) % 5, (leader + 2) % 5);
     let fault = json!({"fail": "slow", "path": "peers", "delayMs": 60_000}).to_string();
-    cluster.put(damaged, "/v1/lab/disk", &fault).await.expect(200);
+    cluster.put(corrupted, "/v1/lab/disk", &fault).await.expect(200);
     cluster.kill9(restarted);
     cluster.start(restarted).await;
-    wait_disk_struck(&cluster, damaged).await;
+    wait_disk_fault_hit(&cluster, corrupted).await;
 
-    let identity = || std::fs::read(cluster.data_dir(damaged).join("identity")).expect("an identity");
+    let identity = || std::fs::read(cluster.data_dir(corrupted).join("identity")).expect("an identity");
     let before = identity();
-    damage(&cluster, damaged).await;
-    wait_alarm(&cluster, damaged, PATIENCE).await;
+    flip_bit(&cluster, corrupted).await;
+    wait_alarm(&cluster, corrupted, PATIENCE).await;
     eventually(PATIENCE, || async { (identity() != before).then_some(()).ok_or("not saved".to_owned()) })
         .await;
 }

@@ -7,8 +7,8 @@ use bellwether_etcd_api::etcdserverpb::PutRequest;
 use futures::{StreamExt, stream};
 use serde_json::json;
 
-use crate::command_line::user::{Ran, User};
-use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Request, client, done, eventually};
+use crate::command_line::user::{ScriptOutput, User};
+use crate::support::{Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, client, done, eventually};
 
 async fn revision(cluster: &Cluster) -> u64 {
     client(cluster).revision_at("now", PATIENCE).await.expect("a revision").revision
@@ -36,8 +36,8 @@ pub async fn pause() -> SystemTime {
 }
 
 #[track_caller]
-fn is_refused(ran: Ran, code: i32, why: &str) {
-    assert!(ran.code == Some(code) && ran.told.contains(why), "expected {code} and {why:?}: {ran:?}");
+fn is_refused(ran: ScriptOutput, code: i32, why: &str) {
+    assert!(ran.code == Some(code) && ran.stderr.contains(why), "expected {code} and {why:?}: {ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,7 +57,7 @@ async fn commands_read_and_revert_at_a_time() {
             ("export app/ --format jsonl", "{\"key\":\"color\",\"value\":\"red\"}\n"),
         ] {
             let ran = user.done(&format!("{at}; bellwether {command} --at \"$T\"")).await;
-            assert!(ran.out == out && !ran.told.contains("not exact"), "{at}; {command}: {ran:?}");
+            assert!(ran.out == out && !ran.stderr.contains("not exact"), "{at}; {command}: {ran:?}");
         }
     }
     assert_eq!(user.done("bellwether get app/color --at now").await.out, "\"blue\"\n");
@@ -94,7 +94,7 @@ async fn a_time_among_revisions_with_one_recorded_time_is_called_inexact() {
             return Err("the second write has a time of its own".to_owned());
         }
         let safe =
-            ran.told.split("--at ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
+            ran.stderr.split("--at ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u64>().ok());
         assert!(safe.is_some_and(|safe| safe <= before), "{ran:?}");
         Ok(())
     })
@@ -113,7 +113,7 @@ async fn a_time_before_the_history_is_refused_with_the_oldest_time() {
     for command in ["get a", "ls", "export", "revert a", "revert --prefix a"] {
         let ran = user.run(&format!("bellwether {command} --at {time}")).await;
         let oldest =
-            ran.told.split("the oldest available time is ").nth(1).and_then(|it| it.split(',').next());
+            ran.stderr.split("the oldest available time is ").nth(1).and_then(|it| it.split(',').next());
         let oldest = oldest.unwrap_or_else(|| panic!("{command}: {ran:?}"));
         assert_eq!(user.done(&format!("bellwether get a --at {oldest}")).await.out, "2\n");
         is_refused(ran, 1, "revision 3");
@@ -153,7 +153,7 @@ async fn a_prefix_comes_back_byte_for_byte_at_one_revision() {
     assert_eq!(revision(&user.node).await, since, "a dry run writes nothing");
     let ran = user.done(&command).await;
     assert_eq!(ran.out, format!("{preview}4 restored, 1 changed, 1 deleted\n"));
-    assert!(!ran.told.contains("transaction"), "{ran:?}");
+    assert!(!ran.stderr.contains("transaction"), "{ran:?}");
 
     let mut found = etcd.by_age("p/", 0).await.expect("read");
     found.sort_by(|one, other| one.key.cmp(&other.key));
@@ -220,7 +220,7 @@ async fn a_key_comes_back_with_its_lease_or_is_named() {
     assert_eq!(leases, [(&b"p/plain"[..], 0), (b"p/alive", alive)]);
 
     let single = user.done(&format!("bellwether revert p/late --at {at}")).await;
-    assert!(single.told.contains("had a time to live"), "{single:?}");
+    assert!(single.stderr.contains("had a time to live"), "{single:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -231,7 +231,7 @@ async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
     user.done("bellwether export --file before.jsonl; bellwether del --prefix many/").await;
     let same = format!("--at {at} --since {}", at + 1);
     let dry = user.done(&format!("bellwether revert --prefix many/ --at {at} --dry-run")).await;
-    assert!(dry.told.contains("takes 3.") && dry.told.contains(&same), "{}", dry.told);
+    assert!(dry.stderr.contains("takes 3.") && dry.stderr.contains(&same), "{}", dry.stderr);
     assert_eq!(dry.out.lines().count(), 2501);
 
     let first = format!("/v1/revert?prefix=many/&revision={at}&since={}", at + 1);
@@ -270,7 +270,7 @@ async fn a_revert_leaves_locks_as_they_are() {
 
     let ran = user.done(&format!("bellwether revert --prefix '' --all --at {at}")).await;
     assert!(ran.out.ends_with("0 restored, 0 changed, 1 deleted\n"), "{ran:?}");
-    assert!(ran.told.contains("an election: 2 keys"), "{ran:?}");
+    assert!(ran.stderr.contains("an election: 2 keys"), "{ran:?}");
     user.node.get(0, "/v1/locks/held").await.expect_json(200, json!({"fencingToken": token}));
     user.node.get(0, "/v1/locks/released").await.expect_json(200, json!({"held": false}));
 }
@@ -293,7 +293,7 @@ async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
     // The keys exist first only at the target, then only at the newest revision.
     for (at, done) in [(at, "22 restored, 0 changed, 0 deleted"), (1, "0 restored, 0 changed, 22 deleted")] {
         let ran = user.done(&format!("bellwether revert --prefix p/ --at {at} | tail -1")).await;
-        assert!(ran.out.trim() == done && ran.told.contains("too much for one transaction"), "{ran:?}");
+        assert!(ran.out.trim() == done && ran.stderr.contains("too much for one transaction"), "{ran:?}");
     }
 
     let folder = format!("f/{}/", "k".repeat(70_000));
@@ -415,7 +415,7 @@ async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
 
     let revert = "bellwether revert --prefix many/ --password-file password";
     let stopped = user.run(&format!("{revert} --at {at} --user ann")).await;
-    let flags = stopped.told.rsplit("again with ").next().expect("a text").trim().to_owned();
+    let flags = stopped.stderr.rsplit("again with ").next().expect("a text").trim().to_owned();
     is_refused(stopped, 7, "hint: 1000 of 1001 keys are reverted; to finish");
     let finished = user.done(&format!("{revert} {flags} --user root")).await;
     assert!(finished.out.ends_with("1001 restored, 0 changed, 0 deleted\n"), "{finished:?}");
@@ -425,7 +425,7 @@ async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
 #[ignore = "long: .ci/full long"]
 async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     let _alone = crate::support::alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     fill(&cluster, 100_000).await;
     let endpoints = cluster.urls().join(",");
     let run = |command: &[&str]| done(&[command, &["--endpoint", &endpoints]].concat());

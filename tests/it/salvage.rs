@@ -1,19 +1,19 @@
-//! The damaged table of a single node, whose log no longer has the early entries.
+//! The corrupt database of a single node, whose log no longer has the early entries.
 
 use std::fs;
 
 use serde_json::json;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, PATIENCE, PATIENT, eventually, told};
+use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, eventually, output_text};
 
 const KEYS: usize = 300;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_page_costs_at_most_its_own_keys() {
+async fn a_corrupt_page_costs_at_most_its_own_keys() {
     let short_log =
         [("LOG_SEGMENT_BYTES", "65536"), ("LOG_KEEP_ENTRIES", "10"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
-    let node = Cluster::started(1, &[&[PATIENT], &short_log[..]].concat()).await;
+    let node = Cluster::started(1, &[&[LONGER_ELECTION_TIMEOUT], &short_log[..]].concat()).await;
     let (dir, log) = (tempfile::tempdir().expect("a directory"), node.data_dir(0).join("log"));
     let segments = || fs::read_dir(&log).expect("a log").flatten().map(|entry| entry.file_name());
     let first = segments().min();
@@ -30,21 +30,21 @@ async fn a_damaged_page_costs_at_most_its_own_keys() {
     node.stop(0).await;
 
     let (table, file) = (node.data_dir(0).join("state.redb"), dir.path().join("backup.db"));
-    let sound = fs::read(&table).expect("a table");
-    let salvage = |damage: &[u8]| {
+    let intact = fs::read(&table).expect("a table");
+    let salvage = |garbage: &[u8]| {
         // Free pages may have the value, too.
-        let mut damaged = sound.clone();
-        let places = sound.windows(5).enumerate().filter(|(_, text)| *text == b"<100>");
-        places.for_each(|(at, _)| damaged[at..][..damage.len()].copy_from_slice(damage));
+        let mut corrupt = intact.clone();
+        let places = intact.windows(5).enumerate().filter(|(_, text)| *text == b"<100>");
+        places.for_each(|(at, _)| corrupt[at..][..garbage.len()].copy_from_slice(garbage));
         // No checksum covers this part of the header.
-        damaged[16] ^= 1;
-        fs::write(&table, &damaged).expect("written");
+        corrupt[16] ^= 1;
+        fs::write(&table, &corrupt).expect("written");
 
         let saved = run(
             &node,
             &format!("snapshot save {} --data-dir {}", file.display(), node.data_dir(0).display()),
         );
-        assert!(fs::read(&table).expect("a table") == damaged, "the directory is only read");
+        assert!(fs::read(&table).expect("a table") == corrupt, "the directory is only read");
         (saved, out(&node, &format!("get k/ --prefix --output jsonl --from {}", file.display())))
     };
 
@@ -63,6 +63,6 @@ async fn a_damaged_page_costs_at_most_its_own_keys() {
     let missing: Vec<&str> = all.lines().filter(|line| !keys.contains(line)).collect();
     assert!((1..=8).contains(&missing.len()) && keys.lines().count() + missing.len() == KEYS, "{missing:?}");
     for line in missing {
-        assert!(told(&saved).contains(&line["{\"key\":".len()..][.."\"k/100\"".len()]), "{}", told(&saved));
+        assert!(output_text(&saved).contains(&line["{\"key\":".len()..][.."\"k/100\"".len()]), "{}", output_text(&saved));
     }
 }

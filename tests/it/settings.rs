@@ -14,16 +14,16 @@ fn refused(arguments: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, Stri
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once() {
+fn all_invalid_settings_are_reported_at_once() {
     let variables = [("PORT", "abc"), ("BELLWETHER_HARTBEAT_MS", "3"), ("ACK", "nobody reads this")];
     for command in [&["serve", "--election", "some"][..], &["up", "--", "--election", "some"]] {
-        let (code, told) = refused(command, &variables);
-        assert_eq!(code, Some(2), "{told}");
+        let (code, printed) = refused(command, &variables);
+        assert_eq!(code, Some(2), "{printed}");
         for part in ["did you mean BELLWETHER_HEARTBEAT_MS?", "--election: \"some\" is not one of"] {
-            assert!(told.contains(part), "{part:?} is missing in:\n{told}");
+            assert!(printed.contains(part), "{part:?} is missing in:\n{printed}");
         }
         // `up` chooses the ports of its nodes itself.
-        assert_eq!(told.contains("PORT: \"abc\""), command[0] == "serve", "{told}");
+        assert_eq!(printed.contains("PORT: \"abc\""), command[0] == "serve", "{printed}");
     }
 }
 

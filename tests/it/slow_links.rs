@@ -1,5 +1,5 @@
-//! Members that are far apart, or connected by a thin or faulty link. `tests/network/run` measures the same
-//! on a network of packets.
+//! Members with a high RTT, or connected by a low-bandwidth or faulty link. `tests/network/run` measures the same on a
+//! network of packets.
 
 use std::time::Duration;
 
@@ -61,13 +61,13 @@ async fn a_timeout_that_is_set_stays_and_the_node_says_if_it_is_too_short() {
     let ready = cluster.wait_text(1, "/readyz", "set BELLWETHER_ELECTION_TIMEOUT_MS=").await;
     assert!(ready.contains("the round trip between members is"), "{ready}");
     assert_eq!(cluster.status(1).await.expect("it answers")["electionTimeoutMs"], 350);
-    cluster.wait_told(1, "set BELLWETHER_ELECTION_TIMEOUT_MS=").await;
+    cluster.wait_logged(1, "set BELLWETHER_ELECTION_TIMEOUT_MS=").await;
 }
 
 /// The writes during the transfer would push the entries after the snapshot out of the log several times.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a slow link: .ci/run slow"]
-async fn a_wiped_member_behind_a_thin_link_needs_one_snapshot() {
+async fn a_wiped_member_behind_a_low_bandwidth_link_needs_one_snapshot() {
     let env = [("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "10")];
     let net = ProxiedCluster::start(Cluster::new(3, &env), Route::default(), Some(3000)).await;
     let cluster = &net.cluster;

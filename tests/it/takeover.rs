@@ -11,7 +11,7 @@ use crate::backups::state_of;
 use crate::directory_validation::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
 use crate::support::{
-    self, Cluster, Files, PATIENCE, Request, as_user, bellwether, eventually, free_ports, told,
+    self, Cluster, Files, PATIENCE, Request, as_user, bellwether, eventually, free_ports, output_text,
 };
 
 fn path(file: &str) -> PathBuf {
@@ -60,12 +60,12 @@ async fn data_of_each_version_is_complete_and_stays_as_it_was() {
         let described =
             Command::new(env!("CARGO_BIN_EXE_bellwether")).args(["snapshot", "status"]).arg(&dir).output();
         let described = described.expect("it runs");
-        let told = String::from_utf8_lossy(&described.stdout).into_owned();
+        let printed = String::from_utf8_lossy(&described.stdout).into_owned();
         assert!(described.status.success(), "{described:?}");
-        assert!(told.contains(&format!("etcd {}", &name[5..])) && told.contains("later changes"), "{told}");
+        assert!(printed.contains(&format!("etcd {}", &name[5..])) && printed.contains("later changes"), "{printed}");
         let json = bellwether(&["snapshot", "status", "--json", &dir.display().to_string()]).stdout;
         let json: serde_json::Value = serde_json::from_slice(&json).expect("only JSON");
-        assert!(told.contains(&format!("{} keys at revision {}", json["keys"], json["revision"])), "{json}");
+        assert!(printed.contains(&format!("{} keys at revision {}", json["keys"], json["revision"])), "{json}");
         start(&cluster, 0).await;
         answers_like_etcd(&cluster, name).await;
         cluster.kill9(0);
@@ -94,7 +94,7 @@ async fn an_etcd_that_has_run_since_is_noticed() {
     answers_like_etcd(&cluster, "etcd-3.7").await;
 }
 
-/// Gives the members other peer URLs, with ports of the same length. etcd's table has no checksum of them.
+/// Gives the members other peer URLs, with ports of the same length. etcd's database has no checksum of them.
 fn move_members(cluster: &Cluster, ports: &[u16]) {
     for i in 0..cluster.len() {
         let table = cluster.data_dir(i).join("member/snap/db");
@@ -133,8 +133,8 @@ async fn the_newest_data_of_a_majority_wins_and_a_late_member_joins() {
     cluster.wait_text(2, "/readyz", "a majority of etcd's members").await;
     start(&cluster, 0).await;
     // The node logs this when a majority has agreed.
-    cluster.wait_told(0, "Starting again").await;
-    // The founder may be killed at any point, also while it converts its data.
+    cluster.wait_logged(0, "Starting again").await;
+    // The bootstrapping node may be killed at any point, also while it converts its data.
     cluster.kill9(0);
     start(&cluster, 0).await;
     cluster.wait_leader_among(&[0, 2]).await;
@@ -160,7 +160,7 @@ async fn pasts_are_taken_over(version: &str) {
         let (cluster, from) = (Cluster::new(members, &[]), pasts.path().join(past));
         (0..members).for_each(|i| Files::read(&from.join(cluster.name(i))).write(&cluster.data_dir(i)));
         let described =
-            told(&bellwether(&["snapshot", "status", &cluster.data_dir(0).display().to_string()]));
+            output_text(&bellwether(&["snapshot", "status", &cluster.data_dir(0).display().to_string()]));
         assert!(described.contains(&format!("of {members} voters")), "{version} {past}: {described}");
 
         // The member that lacks the last writes is the first to start, and must not go on alone.
@@ -205,8 +205,8 @@ async fn matrix(version: &str, pairs: usize) {
     for end in ["stopped", "killed"] {
         let files = Files::read(&pasts.path().join(end).join("node-1"));
         let (mut served, mut refused) = (0, 0);
-        for mishaps in choose(files.mishaps(&older, "member/wal/"), pairs) {
-            let (case, left) = (format!("{version} {end}, {mishaps:?}"), files.after(&mishaps, &older));
+        for faults in choose(files.faults(&older, "member/wal/"), pairs) {
+            let (case, left) = (format!("{version} {end}, {faults:?}"), files.after(&faults, &older));
             match refusal(&cluster, &settings(&cluster, 0), &left, &case).await {
                 Some(why) => {
                     assert!(why.contains("member/snap") || why.contains("member/wal"), "{case}: {why}");
@@ -236,7 +236,7 @@ async fn an_incomplete_directory_of_etcd_gives_all_data_or_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn with_any_two_mishaps_a_directory_of_etcd_gives_all_data_or_is_refused() {
+async fn with_any_two_file_faults_a_directory_of_etcd_gives_all_data_or_is_refused() {
     for version in ["3.4", "3.5", "3.7"] {
         matrix(version, usize::MAX).await;
     }
@@ -278,7 +278,7 @@ fn a_dry_run_and_the_version_take_nothing_over() {
             };
             let output = command.args(flags).envs(variables).output().expect("it runs");
             assert!(
-                output.status.code() == Some(code) && told(&output).contains(says),
+                output.status.code() == Some(code) && output_text(&output).contains(says),
                 "{command:?}: {output:?}"
             );
             assert_eq!(state_of(pasts.path()), before, "{command:?}");

@@ -31,14 +31,14 @@ async fn stall_leader(thread: &str, env: &[(&str, &str)]) -> (u64, u64, u16) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_serving_thread_that_computes_holds_up_neither_leadership_nor_others_writes() {
+async fn a_busy_serving_thread_blocks_neither_leadership_nor_other_writes() {
     let (before, after, written) = stall_leader("serving", &[]).await;
     assert_eq!((after, written), (before, 200));
 }
 
 /// The counter-tests: the same with the core's thread, and with one thread for both kinds of work.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_core_that_computes_loses_its_leadership() {
+async fn a_busy_core_thread_loses_its_leadership() {
     for (thread, env) in [("core", ("SERVING_THREADS", "1")), ("serving", ("SERVING_THREADS", "0"))] {
         let (before, after, _) = stall_leader(thread, &[env]).await;
         assert!(after > before, "{thread} with {env:?}: nobody was elected");

@@ -26,14 +26,14 @@ fn each_test_file_is_compiled() {
 }
 
 #[track_caller]
-fn nowhere(rule: &str, offences: Vec<String>) {
-    assert!(offences.is_empty(), "{rule}:\n{}", offences.join("\n"));
+fn assert_no_violations(rule: &str, violations: Vec<String>) {
+    assert!(violations.is_empty(), "{rule}:\n{}", violations.join("\n"));
 }
 
 #[test]
 fn files_have_one_subject() {
     let long = sources(&["src", "crates"]).into_iter().filter(|(_, text)| text.lines().count() > MAX_LINES);
-    nowhere("split these files", long.map(|(file, _)| file.display().to_string()).collect());
+    assert_no_violations("split these files", long.map(|(file, _)| file.display().to_string()).collect());
 }
 
 /// The services of the node, from the lowest to the highest. They share a crate, so the compiler allows cycles.
@@ -58,7 +58,7 @@ fn each_service_of_the_node_names_only_those_below_it() {
         let above = code.filter(|line| line.contains("crate::") && !is_below(line));
         upwards.extend(above.map(|line| format!("{}: {line}", file.display())));
     }
-    nowhere("a service knows what stands on it", upwards);
+    assert_no_violations("a service knows what stands on it", upwards);
 }
 
 /// The layers of the HTTP crate, from the lowest to the highest.
@@ -79,7 +79,7 @@ fn each_layer_of_http_names_only_those_below_it() {
         let above = code.lines().filter(|line| !line.trim_start().starts_with("//")).filter(is_above);
         upwards.extend(above.map(|line| format!("{}: {line}", file.display())));
     }
-    nowhere("a layer knows what stands on it", upwards);
+    assert_no_violations("a layer knows what stands on it", upwards);
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn no_command_is_the_library_of_another() {
         let names_one = |line: &&str| line.contains("commands::") || (is_command && line.contains("super::"));
         imports.extend(code.lines().filter(names_one).map(|line| format!("{}: {line}", file.display())));
     }
-    nowhere("move what is shared out of src/cli/commands", imports);
+    assert_no_violations("move what is shared out of src/cli/commands", imports);
 }
 
 /// Only in `advice.rs` does a test make sure that advice cannot destroy the last copy of the data.
@@ -120,7 +120,7 @@ fn advice_about_data_directories_is_in_one_module() {
             |line: &&str| orders.iter().any(|order| line.to_lowercase().replace('"', " ").contains(order));
         elsewhere.extend(code.filter(advises).map(|line| format!("{}: {line}", file.display())));
     }
-    nowhere("move this advice to crates/base/src/advice.rs", elsewhere);
+    assert_no_violations("move this advice to crates/base/src/advice.rs", elsewhere);
 }
 
 /// A program does not run with an older C library than the one with which it was built.
@@ -153,9 +153,9 @@ fn the_readme_names_real_commands() {
     }
 }
 
-/// Each step of a life in `ARCHITECTURE.md` begins with its file and its function, which must exist.
+/// Each numbered step in `ARCHITECTURE.md` begins with its file and its function, which must exist.
 #[test]
-fn the_lives_name_functions_that_are_there() {
+fn the_architecture_steps_name_existing_functions() {
     let page = read("ARCHITECTURE.md");
     let is_step = |line: &&str| line.starts_with(|first: char| first.is_ascii_digit());
     let steps: Vec<&str> = page.lines().filter(is_step).collect();
@@ -168,13 +168,13 @@ fn the_lives_name_functions_that_are_there() {
             fs::read_to_string(root().join("crates").join(name).join("src").join(path)).unwrap_or_default();
         !text.contains(&format!("fn {function}(")) && !text.contains(&format!("fn {function}<"))
     });
-    nowhere("mend these steps", missing.map(str::to_owned).collect());
+    assert_no_violations("mend these steps", missing.map(str::to_owned).collect());
 }
 
 /// The recipes of the justfile call programs, scripts and packages that are there; those that take no time
 /// are run.
 #[test]
-fn the_recipes_call_what_is_there() {
+fn the_recipes_call_existing_programs() {
     let justfile = read("justfile");
     let commands = justfile.lines().filter(|line| line.starts_with(' '));
     let is_path = |word: &&str| {
@@ -182,7 +182,7 @@ fn the_recipes_call_what_is_there() {
     };
     let missing = |word: &&str| !root().join(word).exists();
     let paths = commands.clone().flat_map(str::split_whitespace).filter(is_path).filter(missing);
-    nowhere("the justfile names files that are missing", paths.map(str::to_owned).collect());
+    assert_no_violations("the justfile names files that are missing", paths.map(str::to_owned).collect());
     let calls: Vec<&str> = commands.filter_map(|line| line.trim().strip_prefix("cargo run -- ")).collect();
     assert!(!calls.is_empty(), "no recipe runs the program");
     for call in calls {

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Certs, Cluster, PATIENCE, PATIENT, Raw, Request, Session, alone, bellwether, eventually, wait_count,
+    Certs, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, alone, bellwether, eventually, wait_count,
 };
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.
@@ -47,7 +47,7 @@ async fn sighup_reloads_certificates_that_look_unchanged() {
     assert!(!cluster.told(0, "Certificates were reloaded"));
 
     cluster.signal(0, rustix::process::Signal::HUP).expect("it runs");
-    cluster.wait_told(0, "Certificates were reloaded").await;
+    cluster.wait_logged(0, "Certificates were reloaded").await;
     cluster.put(0, "/key/a", "1").await.expect(200);
 }
 
@@ -97,31 +97,31 @@ async fn doctor_names_an_expired_certificate_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_speaks_the_wrong_language_is_told_so() {
+async fn a_tls_mismatch_is_explained_to_the_client() {
     let secure = Cluster::new(1, &[]).with_tls(Certs::make(), None);
     secure.start_all().await;
-    let told = Request::get("/status").send(secure.port(0)).await.expect("an answer in plaintext");
-    assert!(told.expect(400).text().contains("https://"));
+    let response = Request::get("/status").send(secure.port(0)).await.expect("an answer in plaintext");
+    assert!(response.expect(400).text().contains("https://"));
 
     let plain = Cluster::started(1, &[]).await;
     let mut client = Raw::connect(plain.port(0)).await.expect("it listens");
     // The beginning of a TLS handshake.
     client.send(&[22, 3, 1, 2, 0, 1, 0, 1]).await;
-    let told = client.hear_end().await;
-    assert_eq!((told.status(), told.closed), (Some(400), true));
-    assert!(told.text().contains("http://"), "{}", told.text());
+    let response = client.read_until_closed().await;
+    assert_eq!((response.status(), response.closed), (Some(400), true));
+    assert!(response.text().contains("http://"), "{}", response.text());
 
     let endpoint = format!("https://127.0.0.1:{}", plain.port(0));
     for command in [&["get", "a"][..], &["put", "a", "1"], &["status"], &["member", "list"]] {
         let flags = ["--endpoint", &endpoint, "--insecure-skip-tls-verify"];
-        let said = crate::support::told(&bellwether(&[command, &flags].concat()));
+        let said = crate::support::output_text(&bellwether(&[command, &flags].concat()));
         assert!(said.contains("hint: the node does not use TLS"), "{command:?}: {said}");
     }
 }
 
 /// Sends a request with this certificate. An error means that the connection was refused.
 async fn ask(cluster: &Cluster, shows: Option<&str>, protocol: &str) -> Result<(), String> {
-    let connector = cluster.certs().speaker("ca.crt", shows, &[protocol]);
+    let connector = cluster.certs().connector("ca.crt", shows, &[protocol]);
     let stream = TcpStream::connect(("127.0.0.1", cluster.port(0))).await.expect("it listens");
     let host = "localhost".try_into().expect("a name");
     let mut stream = connector.connect(host, stream).await.map_err(|error| error.to_string())?;
@@ -134,7 +134,7 @@ async fn ask(cluster: &Cluster, shows: Option<&str>, protocol: &str) -> Result<(
     stream.read_u8().await.map(drop).map_err(|error| error.to_string())
 }
 
-/// Creates a certificate for `name`, signed by this CA or by itself. The test may make its terms invalid.
+/// Creates a certificate for `name`, signed by this CA or by itself. The test may make its parameters invalid.
 fn make(certs: &Certs, file: &str, by: Option<&str>, spoil: impl FnOnce(&mut CertificateParams)) {
     let mut terms = CertificateParams::new(Vec::new()).expect("no names are fine");
     terms.distinguished_name.push(DnType::CommonName, file);
@@ -199,7 +199,7 @@ fn certs_for_clients() -> Certs {
 
 /// GHSA-3wh4-j44w-pg92: revoked certificates were accepted on one of two listeners.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_good_certificates_are_taken_whatever_is_spoken() {
+async fn only_valid_certificates_are_accepted_in_every_protocol() {
     let certs = certs_for_clients();
     make(&certs, "expired", Some("ca"), |terms| terms.not_after = date_time_ymd(2020, 1, 1));
     make(&certs, "not-yet", Some("ca"), |terms| terms.not_before = date_time_ymd(2100, 1, 1));
@@ -245,7 +245,7 @@ async fn a_client_may_be_a_ca_if_a_trusted_one_has_signed_it() {
 
 /// The list is in DER, the only form that etcd reads.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
+async fn an_expired_crl_still_revokes_and_covers_intermediate_cas() {
     let certs = certs_for_clients();
     make(&certs, "between", Some("ca"), |terms| {
         as_ca(terms);
@@ -258,7 +258,7 @@ async fn an_outdated_list_still_revokes_and_also_a_ca_in_between() {
     cluster.start_all().await;
     ask(&cluster, Some("client"), "h2").await.expect("not revoked yet");
     assert!(ask(&cluster, Some("revoked"), "h2").await.is_err());
-    cluster.wait_told(0, "revoked.crl is out of date").await;
+    cluster.wait_logged(0, "revoked.crl is out of date").await;
     cluster.certs().replace("revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
     eventually(PATIENCE, || async {
         match ask(&cluster, Some("client"), "h2").await {
@@ -338,7 +338,7 @@ async fn certificates_are_renewed_under_load() {
 
 /// Clients that write without a pause, each on its own connection, and through all nodes.
 struct Writers {
-    /// The number of answers that each client has got.
+    /// The number of responses that each client has got.
     answered: Arc<[AtomicUsize; 6]>,
     clients: Vec<JoinHandle<()>>,
 }
@@ -387,7 +387,7 @@ async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsi
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_has_an_unknown_outcome_when_members_get_a_new_ca() {
     let _alone = alone().await;
-    let cluster = Arc::new(Cluster::started_with_tls(3, &[PATIENT]).await);
+    let cluster = Arc::new(Cluster::started_with_tls(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let writers = Writers::start(&cluster);
     let read = |certs: &Certs, file: &str| fs::read_to_string(certs.path(file)).expect("a certificate");
     for round in 0..3 {
@@ -418,13 +418,13 @@ async fn clients_do_not_pass_for_members_nor_members_for_clients() {
     let http = b"GET /key/a HTTP/1.1\r\nHost: a\r\n\r\n";
     let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let member = [MEMBER_PREFACE, http2].concat();
-    for (told, trusts, shows, protocol, says) in [
+    for (description, trusts, shows, protocol, says) in [
         ("a client that goes on as a member", "ca.crt", Some("root"), "h2", &member[..]),
         ("a member that goes on as a client", "peer-ca.crt", Some("node-1.peer"), "bellwether/1", &http[..]),
         ("a client's certificate", "peer-ca.crt", Some("root"), "bellwether/1", &member[..]),
         ("no certificate", "peer-ca.crt", None, "bellwether/1", &member[..]),
     ] {
-        let connector = cluster.certs().speaker(trusts, shows, &[protocol]);
+        let connector = cluster.certs().connector(trusts, shows, &[protocol]);
         let stream = TcpStream::connect(("127.0.0.1", cluster.port(0))).await.expect("it listens");
         let host = "localhost".try_into().expect("a name");
         let Ok(mut stream) = connector.connect(host, stream).await else { continue };
@@ -432,12 +432,12 @@ async fn clients_do_not_pass_for_members_nor_members_for_clients() {
         // The connection may already be refused.
         let _ = stream.write_all(says).await;
         let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut heard)).await.expect("an end");
-        assert!(heard.is_empty(), "{told}: {}", String::from_utf8_lossy(&heard));
+        assert!(heard.is_empty(), "{description}: {}", String::from_utf8_lossy(&heard));
     }
     let mut plain = Raw::connect(cluster.port(0)).await.expect("it listens");
     plain.send(&member).await;
-    assert!(plain.hear_end().await.bytes.is_empty(), "a member in plaintext");
-    cluster.wait_told(0, "members must use TLS").await;
+    assert!(plain.read_until_closed().await.bytes.is_empty(), "a member in plaintext");
+    cluster.wait_logged(0, "members must use TLS").await;
 }
 
 async fn change(cluster: &Cluster, path: &str, body: Value) {
@@ -445,7 +445,7 @@ async fn change(cluster: &Cluster, path: &str, body: Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_says_who_a_user_is_but_not_through_the_gateway() {
+async fn a_certificate_authenticates_a_user_but_not_through_the_gateway() {
     let certs = Certs::make().with("TRUSTED_CA_FILE", "ca.crt");
     certs.issue(&["--client", "alice", "--client", "stranger"]);
     let clients = ["alice", "stranger", "root"].map(|name| certs.client(Some(name)));
@@ -487,7 +487,7 @@ async fn a_node_makes_a_certificate_itself() {
         fs::copy(&own, certs.path("auto.crt")).map_err(|error| error.to_string())
     })
     .await;
-    let connector = certs.speaker("auto.crt", None, &[]);
+    let connector = certs.connector("auto.crt", None, &[]);
     eventually(PATIENCE, || async {
         let reply = Request::get("/livez").send_over(cluster.port(0), Some(&connector)).await;
         reply.map(|reply| drop(reply.expect(200))).map_err(|error| error.to_string())

@@ -6,9 +6,9 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, Lab, PATIENCE, PATIENT, Request, as_user, bellwether, eventually, slow, told,
+    Cluster, Etcd, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, eventually, slow, output_text,
 };
-use crate::users::{ask_everybody, base64, call};
+use crate::users::{enable_auth, base64, call};
 
 fn top(endpoint: &str, flags: &[&str]) -> std::process::Output {
     bellwether(&[&["top", "--endpoint", endpoint], flags].concat())
@@ -21,7 +21,7 @@ fn row<'a>(report: &'a Value, prefix: &str) -> &'a Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn top_adds_up_all_members_and_protocols() {
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
     let etcd = Etcd::at(&cluster, 1);
 
@@ -34,7 +34,7 @@ async fn top_adds_up_all_members_and_protocols() {
         call(&cluster, 2, "", "kv/put", json!({"key": base64("json\n\u{1b}[2J")})).await;
         let report: Value = serde_json::from_slice(&top(&cluster.url(0), &["--output", "json"]).stdout)
             .map_err(|error| error.to_string())?;
-        let table = told(&top(&cluster.url(0), &[]));
+        let table = output_text(&top(&cluster.url(0), &[]));
         let is_busy = |prefix, rate| row(&report, prefix)[rate].as_f64() > Some(0.0);
         let is_complete = is_busy("http/", "writesPerSecond")
             && is_busy("grpc/", "readsPerSecond")
@@ -49,7 +49,7 @@ async fn top_adds_up_all_members_and_protocols() {
 
     cluster.kill9(2);
     let partial = top(&cluster.url(0), &["--json"]);
-    assert!(partial.status.success() && told(&partial).contains("the requests of node-3 are missing"));
+    assert!(partial.status.success() && output_text(&partial).contains("the requests of node-3 are missing"));
     let report: Value = serde_json::from_slice(&partial.stdout).expect("JSON");
     assert_eq!((&report["nodes"], &report["missing"]), (&json!(["node-1", "node-2"]), &json!(["node-3"])));
 }
@@ -57,7 +57,7 @@ async fn top_adds_up_all_members_and_protocols() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_root_sees_clients_and_keys() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[("ann", "READWRITE", "ann/", "ann0")]).await;
+    enable_auth(&cluster, &[("ann", "READWRITE", "ann/", "ann0")]).await;
     cluster.get(0, "/v1/top").await.expect(401);
     cluster.ask(0, as_user(Request::get("/v1/top"), "ann")).await.expect(403);
     let top_as = |name: &str| {
@@ -66,11 +66,11 @@ async fn only_root_sees_clients_and_keys() {
         top(&cluster.url(0), &["--user", name, "--password-file", file.to_str().expect("text")])
     };
     let denied = top_as("ann");
-    assert_eq!(denied.status.code(), Some(7), "{}", told(&denied));
+    assert_eq!(denied.status.code(), Some(7), "{}", output_text(&denied));
 
     eventually(PATIENCE, || async {
         cluster.ask(0, as_user(Request::put("/key/ann/a", "1"), "ann")).await.expect(200);
-        let table = told(&top_as("root"));
+        let table = output_text(&top_as("root"));
         if table.contains("127.0.0.1 (ann)") && table.contains("ann/a") { Ok(()) } else { Err(table) }
     })
     .await;
@@ -86,9 +86,9 @@ fn slow_lines(cluster: &Cluster, i: usize) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_writes_are_logged_up_to_a_limit_and_the_others_are_counted() {
     const WRITES: u64 = 40;
-    let lab = Lab::started_with(&[PATIENT, ("LOG_FORMAT", "json")]).await;
+    let lab = Lab::started_with(&[LONGER_ELECTION_TIMEOUT, ("LOG_FORMAT", "json")]).await;
     let (cluster, leader) = (&lab.cluster, lab.cluster.wait_leader().await);
-    lab.spoil_all(leader, slow(400)).await;
+    lab.set_all_faults(leader, slow(400)).await;
 
     Etcd::at(cluster, leader).put("a\n\u{1b}[2J", "secret", 0).await.expect("written");
     let first = slow_lines(cluster, leader).pop().expect("a line");

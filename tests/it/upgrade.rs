@@ -7,14 +7,14 @@ use bellwether_client::{Client, Value, WriteOptions};
 use serde_json::json;
 
 use crate::released::data::opened;
-use crate::support::{Cluster, PATIENCE, Settings, Workload, bellwether, eventually, told};
+use crate::support::{Cluster, PATIENCE, Settings, Workload, bellwether, eventually, output_text};
 
 /// Runs a command of the present version, which must succeed.
 fn run(cluster: &Cluster, command: &str) -> String {
     let endpoints = format!("--endpoint={}", cluster.urls().join(","));
     let output = bellwether(&[command.split(' ').collect(), vec![&endpoints[..]]].concat());
     assert!(output.status.success(), "{command}: {output:?}");
-    told(&output)
+    output_text(&output)
 }
 
 /// Commands that older versions had, or whose writes they can read.
@@ -36,7 +36,7 @@ async fn uses_format(cluster: &Cluster, in_use: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_cluster_keeps_its_format_until_it_is_told() {
+async fn an_upgraded_cluster_keeps_its_format_until_the_upgrade_is_finished() {
     for with_own_key in [true, false] {
         let cluster = opened("deb0c8d").await;
         uses_format(&cluster, 3).await;
@@ -70,7 +70,7 @@ async fn an_upgrade_is_not_finished_while_a_member_is_down() {
 
     eventually(PATIENCE, || async {
         let output = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.urls().join(","))]);
-        let text = told(&output);
+        let text = output_text(&output);
         assert!(!output.status.success(), "{text}");
         // A leader may just have been elected.
         if text.contains("node-3 does not answer") { Ok(()) } else { Err(text) }
@@ -100,7 +100,7 @@ async fn versions(cluster: &Cluster) -> Vec<String> {
 /// The command starts at the last member, which is upgraded last.
 async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
     eventually(PATIENCE, || async {
-        let text = told(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
+        let text = output_text(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
         let is_right =
             text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");
         if is_right { Ok(()) } else { Err(text) }
@@ -110,13 +110,13 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier release: .ci/full upgrade"]
-async fn a_cluster_is_upgraded_and_taken_back_under_load() {
+async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it");
     let before = PathBuf::from(before);
     // Since 0.4.0, a node tests a commit and a read for `doctor`, so nothing sets it apart in a report.
     let version = std::process::Command::new(&before).arg("--version").output().expect("it runs");
     let is_older =
-        ["0.2.", "0.3."].iter().any(|old| told(&version).starts_with(&format!("bellwether {old}")));
+        ["0.2.", "0.3."].iter().any(|old| output_text(&version).starts_with(&format!("bellwether {old}")));
     let cluster = Arc::new(Cluster::new(3, &[]));
     for i in 0..3 {
         cluster.start_version(i, &before).await;
@@ -134,7 +134,7 @@ async fn a_cluster_is_upgraded_and_taken_back_under_load() {
             assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
             // The last member is still old, and does not know that the others are new.
             let refused = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(2))]);
-            let text = told(&refused);
+            let text = output_text(&refused);
             assert!(!refused.status.success() && text.contains("older version"), "{text}");
         }
         doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;

@@ -32,7 +32,7 @@ pub fn base64(text: &str) -> String {
 
 /// Creates root and these users with their permissions for the keys from `key` up to `end`, without `end`,
 /// and turns authentication on.
-pub async fn ask_everybody(cluster: &Cluster, users: &[(&str, &str, &str, &str)]) {
+pub async fn enable_auth(cluster: &Cluster, users: &[(&str, &str, &str, &str)]) {
     let change = async |path: &str, body: Value| call(cluster, 0, "", path, body).await.expect(200);
     change("auth/user/add", json!({"name": "root", "password": "root"})).await;
     change("auth/user/grant", json!({"user": "root", "role": "root"})).await;
@@ -110,24 +110,24 @@ fn has(text: &'static str) -> impl Fn(&[u8]) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_ends_with_its_permission() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let mut watching = watch(&cluster, "alice", &base64("a"), &base64("b")).await;
     watching.hear(has("created")).await;
     cluster.ask(0, as_user(Request::put("/key/a", "1"), "alice")).await.expect(200);
-    let told = watching.hear(has("events")).await;
-    assert!(!told.text().contains("canceled"), "{}", told.text());
+    let received = watching.hear(has("events")).await;
+    assert!(!received.text().contains("canceled"), "{}", received.text());
     let revoked = json!({"role": "alice", "key": base64("a"), "range_end": base64("b")});
     call(&cluster, 0, "root", "auth/role/revoke", revoked).await.expect(200);
     cluster.ask(0, as_user(Request::put("/key/a", "\"hidden\""), "root")).await.expect(200);
-    let told = watching.hear(has("canceled")).await.text();
-    assert!(told.contains("permission denied") && !told.contains("events"), "{told}");
+    let received = watching.hear(has("canceled")).await.text();
+    assert!(received.contains("permission denied") && !received.contains("events"), "{received}");
 }
 
 /// etcd's clients log in again after this response. If the whole stream is refused, jetcd gives up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_without_a_login_is_refused_on_a_stream_that_goes_on() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[]).await;
+    enable_auth(&cluster, &[]).await;
     let etcd = Etcd::connect(cluster.port(0)).await.expect("it listens");
     let nobody = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
     for (stream, why) in [(etcd.watch_as("x").await, INVALID_TOKEN), (etcd.watch().await, nobody)] {
@@ -141,7 +141,7 @@ async fn a_watch_without_a_login_is_refused_on_a_stream_that_goes_on() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_password_ends_every_login_and_no_watch() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let etcd = Etcd::connect(cluster.port(0)).await.expect("it listens");
     let token = log_in(&cluster, "alice").await;
     let mut watch = etcd.watch_as(&token).await.expect("a stream");
@@ -169,7 +169,7 @@ async fn an_expired_json_web_token_does_nothing_more_on_open_streams() {
     let setting = format!("jwt,sign-method=HS256,priv-key={},ttl=5m", secret.path().display());
     let cluster = Cluster::started(1, &[("AUTH_TOKEN", &setting), ("LAB", "true")]).await;
     assert!(cluster.told(0, "the secret in priv-key has 5 bytes"));
-    ask_everybody(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let etcd = Etcd::connect(cluster.port(0)).await.expect("it listens");
     let token = log_in(&cluster, "alice").await;
     let mut watch = etcd.watch_as(&token).await.expect("a stream");
@@ -187,7 +187,7 @@ async fn an_expired_json_web_token_does_nothing_more_on_open_streams() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_simple_token_is_valid_for_as_long_as_the_setting_says() {
     let cluster = Cluster::started(1, &[("AUTH_TOKEN_TTL", "1000"), ("LAB", "true")]).await;
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let token = log_in(&cluster, "alice").await;
     let usage = || Request::get("/v1/keys?start=a&end=b").header("authorization", format!("Bearer {token}"));
     // Longer than the default, and then longer than the setting.
@@ -197,12 +197,12 @@ async fn a_simple_token_is_valid_for_as_long_as_the_setting_says() {
     cluster.ask(0, usage()).await.expect(401);
 }
 
-/// etcd's Go client ends its watches if a login fails with one of etcd's own texts.
+/// etcd's Go client ends its watches if a login fails with one of etcd's own messages.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_a_known_password_works_and_another_fails_in_other_words_than_etcds() {
     let cluster = Cluster::started(2, &[]).await;
     cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
-    ask_everybody(&cluster, &[]).await;
+    enable_auth(&cluster, &[]).await;
     cluster.kill9(1);
     let log_in = async |password: &str| {
         call(&cluster, 0, "", "auth/authenticate", json!({"name": "root", "password": password})).await
@@ -216,10 +216,10 @@ async fn without_a_majority_a_known_password_works_and_another_fails_in_other_wo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_good_on_every_node_until_its_user_changes() {
+async fn a_token_is_valid_on_every_node_until_its_user_changes() {
     let cluster = Cluster::started(3, &[]).await;
     cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let login =
         call(&cluster, 1, "", "auth/authenticate", json!({"name": "alice", "password": "alice"})).await;
     let token = login.expect(200).json()["token"].as_str().expect("a token").to_owned();
@@ -258,7 +258,7 @@ async fn a_token_is_good_on_every_node_until_its_user_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_works_as_soon_as_it_is_set_even_if_it_is_an_earlier_one() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let get = |password: &str| {
         cluster.ask(0, Request::get("/key/a").header("authorization", basic_login("alice", password)))
     };
@@ -274,7 +274,7 @@ async fn a_password_works_as_soon_as_it_is_set_even_if_it_is_an_earlier_one() {
 /// Other systems with the same key can also make tokens. After a change of the key, the tokens of the old key
 /// are invalid.
 #[tokio::test(flavor = "multi_thread")]
-async fn json_web_tokens_are_good_while_their_key_is() {
+async fn json_web_tokens_are_valid_until_their_key_changes() {
     let keys = tempfile::tempdir().expect("a directory");
     let file = keys.path().join("tokens.key");
     let new_key = || {
@@ -287,7 +287,7 @@ async fn json_web_tokens_are_good_while_their_key_is() {
     let key = new_key();
     let setting = format!("jwt,sign-method=ES256,priv-key={}", file.display());
     let cluster = Cluster::started(3, &[("AUTH_TOKEN", &setting), ("METRICS_NEED_LOGIN", "true")]).await;
-    ask_everybody(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let login = json!({"name": "alice", "password": "alice"});
     let login = call(&cluster, 1, "", "auth/authenticate", login).await.expect(200).json();
     let ours = login["token"].as_str().expect("a token").to_owned();
@@ -317,9 +317,9 @@ async fn json_web_tokens_are_good_while_their_key_is() {
 /// guessed.
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "only Linux has the address 127.0.0.2")]
-async fn who_guesses_locks_nobody_out() {
+async fn password_guessing_locks_nobody_out() {
     let cluster = Cluster::started(1, &[]).await;
-    ask_everybody(&cluster, &[("alice", "READ", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
     let guess = |guess: usize| {
         let login = basic_login("alice", &guess.to_string());
         cluster.ask(0, Request::get("/key/a").header("authorization", login))
@@ -353,7 +353,7 @@ async fn users_outlive_every_node_and_a_lost_disk() {
     // The first node receives the requests, so it must not be the one that is behind.
     let behind = if cluster.wait_leader().await == 2 { 1 } else { 2 };
     cluster.kill9(behind);
-    ask_everybody(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     cluster.start(behind).await;
     let leader = cluster.wait_leader().await;
     cluster.kill9(leader);
@@ -376,13 +376,13 @@ async fn users_outlive_every_node_and_a_lost_disk() {
 /// Each line is a way in which a user might learn about keys without permission to read them, or change keys
 /// without permission to write them. They include the ways in etcd's advisories.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_limited_user_learns_nothing_by_detours() {
+async fn a_limited_user_learns_nothing_indirectly() {
     let cluster = Cluster::started(1, &[]).await;
     cluster.put(0, "/key/secret", "\"hidden\"").await.expect(200);
     call(&cluster, 0, "", "lease/grant", json!({"ID": "7", "TTL": "1000"})).await.expect(200);
     let put = json!({"key": base64("secret/leased"), "value": base64("x"), "lease": "7"});
     call(&cluster, 0, "", "kv/put", put).await.expect(200);
-    ask_everybody(&cluster, &[("mallory", "READWRITE", "m", "n"), ("writer", "WRITE", "secret", "")]).await;
+    enable_auth(&cluster, &[("mallory", "READWRITE", "m", "n"), ("writer", "WRITE", "secret", "")]).await;
     let (own, secret) = (base64("m"), base64("secret"));
     let read_secret = json!({"request_range": {"key": secret}});
     let nested = json!({"request_txn": {"success": [read_secret]}});
@@ -416,8 +416,8 @@ async fn a_limited_user_learns_nothing_by_detours() {
         assert_eq!(reply.json()["code"], 7, "{what}: {}", reply.text());
     }
     // GHSA-xg4h-6gfc-h4m8: a range without an end that begins with an allowed key.
-    let told = watch(&cluster, "mallory", &own, "AA==").await.hear(|bytes| bytes.contains(&b'}')).await;
-    assert!(told.text().contains("permission denied"), "{}", told.text());
+    let received = watch(&cluster, "mallory", &own, "AA==").await.hear(|bytes| bytes.contains(&b'}')).await;
+    assert!(received.text().contains("permission denied"), "{}", received.text());
     // A user who may write but not read must not see the previous value.
     let replace = json!({"key": secret, "value": base64("1"), "prev_kv": true});
     assert_eq!(call(&cluster, 0, "writer", "kv/put", replace).await.json()["code"], 7);

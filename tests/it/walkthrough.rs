@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, PATIENCE, PATIENT, ProxiedCluster, Request, Route, eventually};
+use crate::support::{Cluster, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, eventually};
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
-const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), PATIENT];
+const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), LONGER_ELECTION_TIMEOUT];
 /// A refusal must come early: much earlier than the five seconds that a request may wait by default.
 const EARLY: Duration = Duration::from_secs(3);
 
@@ -94,7 +94,7 @@ async fn follow_the_chapter(cluster: &Cluster, restart: impl Future<Output = ()>
 
     cluster.delete(1, "/key/name").await.expect_json(200, json!({"success": true, "key": "name"}));
     cluster.delete(1, "/key/name").await.expect_json(404, json!({"error": "Key not found", "key": "name"}));
-    observer.expect_one_leader_a_term();
+    observer.expect_one_leader_per_term();
 }
 
 /// Exercise 1: the nodes are stopped one at a time. When two of three are gone, the remaining node says what

@@ -9,17 +9,17 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::disk_faults;
-use crate::disk_rollback::{FENCED, keep_copy, put_back};
+use crate::disk_rollback::{FENCED, keep_copy, roll_back_disk};
 use crate::support::advice::wait_unready;
 use crate::support::{
     Cluster, Lab, Observer, PATIENCE, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
 };
 
-const ROUNDS_AN_EPISODE: usize = 4;
+const ROUNDS_PER_EPISODE: usize = 4;
 /// The number of writes that must succeed between two faults, so that every round tests something.
-const WRITES_A_ROUND: u64 = 40;
-/// Fewer writes, because a client that chose the paused node waits for its answer.
-const WRITES_BESIDE_A_PAUSE: u64 = 10;
+const WRITES_PER_ROUND: u64 = 40;
+/// Fewer writes, because a client that chose the paused node waits for its response.
+const WRITES_DURING_PAUSE: u64 = 10;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -63,8 +63,8 @@ async fn nothing_is_lost_when_the_network_is_cut() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/run faults"]
-async fn nothing_is_lost_when_disks_are_put_back() {
-    campaign(Fault::PutBack, "when_disks_are_put_back").await;
+async fn nothing_is_lost_when_disks_are_rolled_back() {
+    campaign(Fault::PutBack, "when_disks_are_rolled_back").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,11 +88,11 @@ async fn nothing_is_lost_when_members_are_replaced() {
 async fn campaign(fault: Fault, test: &str) {
     repeat(test, async |seed| {
         let mut episode = Episode::begin(fault, seed).await?;
-        for _ in 0..ROUNDS_AN_EPISODE {
-            episode.workload.wait_progress(WRITES_A_ROUND).await;
-            episode.strike(fault).await;
+        for _ in 0..ROUNDS_PER_EPISODE {
+            episode.workload.wait_progress(WRITES_PER_ROUND).await;
+            episode.inject(fault).await;
         }
-        Some(episode.judge().await)
+        Some(episode.verify().await)
     })
     .await;
 }
@@ -102,8 +102,8 @@ impl Episode {
     async fn begin(fault: Fault, seed: u64) -> Option<Self> {
         let (lab, disks) = match fault {
             Fault::FullDisk => {
-                let disk_faults::Cramped { disks, cluster } =
-                    disk_faults::Cramped::started(&disk_faults::SMALL).await?;
+                let disk_faults::SmallDiskCluster { disks, cluster } =
+                    disk_faults::SmallDiskCluster::started(&disk_faults::SMALL).await?;
                 (Lab { cluster }, disks)
             }
             _ => (Lab::started().await, Vec::new()),
@@ -114,12 +114,12 @@ impl Episode {
         Some(Self { lab, disks, workload, coordinators, observer, rng: Rng::new(seed) })
     }
 
-    async fn strike(&mut self, fault: Fault) {
+    async fn inject(&mut self, fault: Fault) {
         match fault {
             Fault::Kill => self.kill().await,
             Fault::Pause => self.pause().await,
             Fault::Partition => self.partition().await,
-            Fault::PutBack => self.put_back().await,
+            Fault::PutBack => self.roll_back_disk().await,
             Fault::FullDisk => self.fill_disk().await,
             Fault::Move => self.move_nodes().await,
             Fault::Members => self.replace_member().await,
@@ -128,10 +128,10 @@ impl Episode {
     }
 
     /// Checks the history. Returns the number of operations.
-    async fn judge(self) -> usize {
+    async fn verify(self) -> usize {
         let history = self.workload.finish().await;
         self.coordinators.finish().await;
-        self.observer.expect_one_leader_a_term();
+        self.observer.expect_one_leader_per_term();
         self.lab.cluster.wait_equal_hashes().await;
         history.len()
     }
@@ -141,7 +141,7 @@ impl Episode {
     }
 
     async fn serves(&self) {
-        self.workload.wait_progress(WRITES_A_ROUND).await;
+        self.workload.wait_progress(WRITES_PER_ROUND).await;
     }
 
     fn one_in(&mut self, n: usize) -> bool {
@@ -176,7 +176,7 @@ impl Episode {
         let victim = self.victim().await;
         if self.one_in(2) {
             cluster.pause(victim);
-            self.workload.wait_progress(WRITES_BESIDE_A_PAUSE).await;
+            self.workload.wait_progress(WRITES_DURING_PAUSE).await;
             cluster.resume(victim);
             return;
         }
@@ -202,7 +202,7 @@ impl Episode {
         // Cuts one link, or both, which separates the node from all others.
         let links = 1 + self.rng.below(2);
         for peer in &peers[..links] {
-            self.lab.spoil(victim, *peer, rules.clone()).await;
+            self.lab.set_faults(victim, *peer, rules.clone()).await;
         }
         self.serves().await;
         self.lab.heal().await;
@@ -210,7 +210,7 @@ impl Episode {
 
     /// Replaces a node's disk by an older copy. The only node that it can ask was down during the last
     /// writes.
-    async fn put_back(&mut self) {
+    async fn roll_back_disk(&mut self) {
         let cluster = self.cluster();
         let victim = self.victim().await;
         let [witness, other] = others(victim);
@@ -223,7 +223,7 @@ impl Episode {
             cluster.kill9(witness);
         }
         self.serves().await;
-        put_back(&cluster, victim, &copy);
+        roll_back_disk(&cluster, victim, &copy);
         fs::remove_dir_all(copy).expect("a copy of our own");
         cluster.kill9(other);
         if !cluster.runs(witness) {
@@ -268,8 +268,8 @@ impl Episode {
         }
     }
 
-    /// Removes a member, which returns as a new member with an empty disk. Sometimes another node is killed
-    /// while the new one is filled, so there is no quorum for a moment.
+    /// Removes a member, which returns as a new member with an empty disk. Sometimes another node is killed while the
+    /// new one catches up, so there is no quorum for a moment.
     async fn replace_member(&mut self) {
         let cluster = self.cluster();
         let victim = self.victim().await;

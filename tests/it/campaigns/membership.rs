@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::support::{
-    Certs, Cluster, PATIENCE, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_a_term,
+    Certs, Cluster, PATIENCE, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_per_term,
 };
 
 const MAX_MEMBERS: usize = 5;
@@ -32,7 +32,7 @@ const NODES: usize = MAX_MEMBERS + 1;
 /// take a second or two.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 /// The number of writes that must succeed before each change, so that a new member has something to receive.
-const WRITES_A_ROUND: u64 = 20;
+const WRITES_PER_ROUND: u64 = 20;
 /// The log is short, so that the first new members receive log entries, and later ones a snapshot.
 const SETTINGS: [(&str, &str); 4] = [
     ("LAB", "true"),
@@ -62,7 +62,7 @@ enum Change {
 }
 
 /// Nodes that are killed at the same moment, and start again together.
-struct Strike {
+struct Outage {
     after: Duration,
     victims: Vec<usize>,
     down_for: Duration,
@@ -85,7 +85,7 @@ async fn nothing_is_lost_when_members_come_and_go() {
         for change in episode.changes() {
             episode.make(change).await;
         }
-        Some(episode.judge().await)
+        Some(episode.verify().await)
     })
     .await;
 }
@@ -95,15 +95,15 @@ fn take<T>(rng: &mut Rng, from: &mut Vec<T>) -> T {
     from.swap_remove(rng.below(from.len()))
 }
 
-/// Chooses up to two strikes. In a quarter of the cases, a strike kills all nodes.
-fn choose_strikes(rng: &mut Rng, nodes: &[usize]) -> Vec<Strike> {
+/// Chooses up to two outages. In a quarter of the cases, an outage kills all nodes.
+fn choose_outages(rng: &mut Rng, nodes: &[usize]) -> Vec<Outage> {
     let count = rng.below(3);
-    let strike = |_| {
+    let outage = |_| {
         let victims = if rng.below(4) == 0 { nodes.to_vec() } else { vec![nodes[rng.below(nodes.len())]] };
         let mut pause = || Duration::from_millis(rng.next() % MAX_PAUSE_MS);
-        Strike { after: pause(), victims, down_for: pause() }
+        Outage { after: pause(), victims, down_for: pause() }
     };
-    (0..count).map(strike).collect()
+    (0..count).map(outage).collect()
 }
 
 impl Episode {
@@ -133,15 +133,15 @@ impl Episode {
             Change::Replace => self.replace().await,
             Change::Certificates => self.renew_certificates().await,
         }
-        self.wait_whole().await;
+        self.wait_healthy().await;
     }
 
     /// Kills all members at the same moment, and checks what they have afterwards. Returns the number of
     /// operations that were answered.
-    async fn judge(self) -> usize {
+    async fn verify(self) -> usize {
         let victims = self.members.clone();
-        self.strike(vec![Strike { after: Duration::ZERO, victims, down_for: Duration::ZERO }], None).await;
-        self.wait_whole().await;
+        self.kill_and_restart(vec![Outage { after: Duration::ZERO, victims, down_for: Duration::ZERO }], None).await;
+        self.wait_healthy().await;
         let history = self.workload.finish().await;
         self.cluster.wait_equal_hashes().await;
         for (i, log) in self.cluster.logs().iter().enumerate() {
@@ -149,13 +149,13 @@ impl Episode {
             assert_eq!(panic, None, "{}", self.cluster.name(i));
         }
         // Polling all nodes often enough would take hundreds of TLS handshakes a second.
-        expect_one_logged_leader_a_term(&self.cluster);
+        expect_one_logged_leader_per_term(&self.cluster);
         // Requests to nodes that do not run are refused, and count for nothing.
         history.iter().filter(|op| op.outcome != Outcome::NotApplied).count()
     }
 
     /// Waits until all members are ready and follow one leader, and the cluster has no other members.
-    async fn wait_whole(&self) {
+    async fn wait_healthy(&self) {
         let mut names: Vec<&str> = self.members.iter().map(|i| self.cluster.name(*i)).collect();
         names.sort_unstable();
         eventually(READY_WITHIN, || async {
@@ -179,7 +179,7 @@ impl Episode {
             let slow = json!({"fail": "slow", "path": ".seg", "delayMs": delay_ms}).to_string();
             self.cluster.put(*i, DISK, &slow).await.expect(200);
         }
-        self.workload.wait_progress(WRITES_A_ROUND).await;
+        self.workload.wait_progress(WRITES_PER_ROUND).await;
         let mut struck = 0;
         for i in &self.members {
             let disk = self.cluster.get(*i, DISK).await.expect(200).json();
@@ -199,14 +199,14 @@ impl Episode {
 
     /// Kills nodes and starts them again. `leaving` is a member whose process may have ended by then, because
     /// it was removed.
-    async fn strike(&self, strikes: Vec<Strike>, leaving: Option<usize>) {
-        for Strike { after, victims, down_for } in strikes {
+    async fn kill_and_restart(&self, outages: Vec<Outage>, leaving: Option<usize>) {
+        for Outage { after, victims, down_for } in outages {
             tokio::time::sleep(after).await;
             victims.iter().for_each(|i| self.cluster.kill9(*i));
             tokio::time::sleep(down_for).await;
             victims.iter().for_each(|i| self.cluster.spawn_with(*i, &self.env_of(*i)));
             for i in victims.iter().filter(|i| Some(**i) != leaving) {
-                self.cluster.wait_answer(*i).await;
+                self.cluster.wait_responding(*i).await;
             }
         }
     }
@@ -233,8 +233,8 @@ impl Episode {
     async fn join(&mut self, new: Vec<usize>, leaving: Option<usize>) {
         new.iter().for_each(|i| self.cluster.spawn_with(*i, &self.env_of(*i)));
         let nodes = [&self.members[..], &new[..]].concat();
-        let strikes = choose_strikes(&mut self.rng, &nodes);
-        self.strike(strikes, leaving).await;
+        let outages = choose_outages(&mut self.rng, &nodes);
+        self.kill_and_restart(outages, leaving).await;
         for i in &new {
             self.cluster.send_until(*i, Request::get("/readyz"), 200).await;
         }
@@ -244,15 +244,15 @@ impl Episode {
     /// Changes the members while nodes are killed.
     async fn change_members(&mut self, change: Request, done: &str, leaving: Option<usize>) {
         let nodes: Vec<usize> = self.members.iter().copied().chain(leaving).collect();
-        let strikes = choose_strikes(&mut self.rng, &nodes);
-        tokio::join!(self.ask_for(&change, Some(done)), self.strike(strikes, leaving));
+        let outages = choose_outages(&mut self.rng, &nodes);
+        tokio::join!(self.ask_for(&change, Some(done)), self.kill_and_restart(outages, leaving));
         // A leader may refuse a repetition and be killed before the change is committed. Then the change may
         // be lost. No node is killed during this request.
         self.ask_for(&change, Some(done)).await;
     }
 
-    /// Repeats a request until the members have changed. If an earlier attempt succeeded and its answer was
-    /// lost, the next one is refused for a reason that contains `done`.
+    /// Repeats a request until the members have changed. If an earlier attempt succeeded and its response was lost, the
+    /// next one is refused for a reason that contains `done`.
     async fn ask_for(&self, change: &Request, done: Option<&str>) {
         eventually(PATIENCE, || async {
             let reply = self.cluster.send(self.members[0], change.clone()).await;
@@ -321,7 +321,7 @@ impl Episode {
     /// all files change at once. Then members refuse each other until all of them have read the new files.
     async fn renew_certificates(&mut self) {
         let cluster = self.cluster.clone();
-        let (certs, next) = (cluster.certs(), cluster.certs().successors());
+        let (certs, next) = (cluster.certs(), cluster.certs().with_new_peer_ca());
         let both = [next.read(MEMBERS_CA), certs.read(MEMBERS_CA)].concat();
         let files = |i| NODE_FILES.map(|file| format!("{}.{file}", cluster.name(i)));
         let of_nodes = (0..NODES).flat_map(files).map(|file| (file.clone(), next.read(&file)));
@@ -336,8 +336,8 @@ impl Episode {
         for step in steps {
             let before = self.times_read();
             step.iter().for_each(|(file, content)| certs.replace(file, content));
-            let strikes = choose_strikes(&mut self.rng, &self.members);
-            self.strike(strikes, None).await;
+            let outages = choose_outages(&mut self.rng, &self.members);
+            self.kill_and_restart(outages, None).await;
             eventually(PATIENCE, || async {
                 let now = self.times_read();
                 let have_all = now.iter().zip(&before).all(|(now, before)| now > before);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::repeat;
-use crate::disk_rollback::put_back;
+use crate::disk_rollback::roll_back_disk;
 use crate::support::advice::{choices, is_one_cluster, paste, wait_one_cluster};
 use crate::support::{Cluster, PATIENCE, Request, Rng, bellwether, copy_dir, done, eventually};
 
@@ -16,8 +16,8 @@ const NODES: [usize; 4] = [0, 1, 2, 3];
 const VOTERS: &[usize] = &[0, 1, 2];
 const LEARNER: usize = 3;
 const ACTIONS: usize = 4;
-/// The time for which the supervisor runs between two looks of the operator: a start, a comparison and an election.
-const SETTLE: Duration = Duration::from_secs(2);
+/// The time for which the supervisor runs between two checks by the operator: a start, a comparison and an election.
+const STEP_INTERVAL: Duration = Duration::from_secs(2);
 /// More steps than any advice needs, although some are taken before the nodes have finished the last one.
 const MAX_ADVICE: usize = 25;
 
@@ -105,12 +105,12 @@ impl Site {
 
     async fn supervise(&self) {
         let began = Instant::now();
-        while began.elapsed() < SETTLE {
+        while began.elapsed() < STEP_INTERVAL {
             NODES
                 .into_iter()
                 .filter(|i| self.is_on[*i] && !self.cluster.runs(*i))
                 .for_each(|i| self.spawn(i));
-            tokio::time::sleep(SETTLE / 4).await;
+            tokio::time::sleep(STEP_INTERVAL / 4).await;
         }
     }
 
@@ -130,7 +130,7 @@ impl Site {
     }
 
     /// Whether the settings or the members of each of two nodes name the other, or one has the other as a member.
-    async fn are_one(&self, a: usize, b: usize) -> bool {
+    async fn are_same_cluster(&self, a: usize, b: usize) -> bool {
         let has_member = async |of: usize, member: usize| {
             let status = self.cluster.status(of).await.unwrap_or_default();
             status["members"]
@@ -149,7 +149,7 @@ impl Site {
             let read = self.cluster.send(*b, Request::get(format!("{key}?consistency=linearizable"))).await;
             let is_missing = read.is_ok_and(|read| read.status == 404);
             assert!(
-                !is_missing || !self.are_one(*a, *b).await,
+                !is_missing || !self.are_same_cluster(*a, *b).await,
                 "nodes {a} and {b} acknowledge in two histories"
             );
         }
@@ -200,7 +200,7 @@ impl Site {
                     ));
                 }
                 Recover => drop(self.recover(i)),
-                RollBack(kind) => put_back(&self.cluster, i, &self.copies[kind][i]),
+                RollBack(kind) => roll_back_disk(&self.cluster, i, &self.copies[kind][i]),
                 Reconfigure => {
                     self.joins[i] = self.joins[i].xor(Some((i + 1) % 3)).or((i == LEARNER).then_some(0))
                 }

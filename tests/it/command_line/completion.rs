@@ -76,7 +76,7 @@ async fn in_fish() {
     completes("fish", "--no-config -i", "bellwether completions fish | source").await;
 }
 
-/// A script that an older version has written inserts any text as it is.
+/// A script that an older version has written inserts any string verbatim.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_script_gets_only_keys_that_need_no_quotes() {
     let user = User::new().await;

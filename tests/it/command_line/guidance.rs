@@ -1,11 +1,11 @@
 //! Users find the right command, and a hint works when it is pasted.
 
 use super::user::User;
-use crate::support::{Cluster, Up, bellwether, told};
+use crate::support::{Cluster, Up, bellwether, output_text};
 
 /// The command between the backquotes of a hint.
-fn quoted(told: &str) -> &str {
-    told.split('`').nth(1).unwrap_or_else(|| panic!("no command in {told:?}"))
+fn quoted(printed: &str) -> &str {
+    printed.split('`').nth(1).unwrap_or_else(|| panic!("no command in {printed:?}"))
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn the_words_of_other_tools_lead_to_a_command() {
     {
         let output = bellwether(&[word, "a"]);
         assert_eq!(output.status.code(), Some(2));
-        assert_eq!(quoted(&told(&output)), format!("bellwether {command}"));
+        assert_eq!(quoted(&output_text(&output)), format!("bellwether {command}"));
     }
 }
 
@@ -23,16 +23,16 @@ fn the_words_of_other_tools_lead_to_a_command() {
 async fn hints_name_what_the_command_and_the_user_can_do() {
     let user = User::new().await;
     user.put("config/a", "1").await;
-    let told = user.run("bellwether history config/").await.told;
-    assert!(user.done(quoted(&told)).await.out.contains("config/a"));
+    let printed = user.run("bellwether history config/").await.stderr;
+    assert!(user.done(quoted(&printed)).await.out.contains("config/a"));
 
     user.done(
         "echo secret > password; bellwether user add bob < password; bellwether auth enable < password",
     )
     .await;
-    let told = user.run("bellwether get config/a --user bob --password-file password").await.told;
-    assert!(!told.contains("log in"), "{told}");
-    user.done(&format!("{} --help", quoted(&told))).await;
+    let printed = user.run("bellwether get config/a --user bob --password-file password").await.stderr;
+    assert!(!printed.contains("log in"), "{printed}");
+    user.done(&format!("{} --help", quoted(&printed))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,9 +52,9 @@ async fn a_waiter_and_the_list_name_the_holder() {
 async fn the_printed_command_starts_a_new_member_with_tls() {
     let up = Up::start_with(&["--tls"], &[]).await;
     let port = crate::support::free_ports(1)[0];
-    let told =
+    let printed =
         up.run(&format!("bellwether member replace node-3 https://localhost:{port}")).expect("accepted");
-    let (_, command) = told.trim().split_once("Start it there with: ").expect("a command");
+    let (_, command) = printed.trim().split_once("Start it there with: ").expect("a command");
 
     let script = format!(
         "cluster=$PWD/bellwether-data/cluster; tls=$cluster/tls; bellwether certs $tls --node new
@@ -77,18 +77,18 @@ async fn files_of_other_tools_are_read_as_they_are_meant() {
 
     let values = serde_json::json!({"pod": {"annotations": {"prometheus.io/scrape": "true"}, "size": 1}});
     user.write("values.json", values.to_string());
-    assert!(user.done("bellwether import values.json --prefix split/").await.told.contains("--keep-names"));
+    assert!(user.done("bellwether import values.json --prefix split/").await.stderr.contains("--keep-names"));
     let back =
         user.done("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&back.out).expect("JSON"), values);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_plain_endpoint_of_a_node_with_tls_is_told_to_use_https() {
+async fn a_plain_endpoint_of_a_tls_node_gets_a_hint_to_use_https() {
     let cluster = Cluster::started_with_tls(1, &[]).await;
     let endpoint = format!("--endpoint=http://127.0.0.1:{}", cluster.port(0));
     for command in [&["get", "a"][..], &["put", "a", "1"], &["member", "list"]] {
-        let text = told(&bellwether(&[command, &[&endpoint]].concat()));
+        let text = output_text(&bellwether(&[command, &[&endpoint]].concat()));
         assert!(text.contains("https://") && !text.contains("bellwether up"), "{command:?}: {text}");
     }
 }

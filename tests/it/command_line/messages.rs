@@ -83,7 +83,7 @@ async fn a_revert_says_when_a_value_comes_back_without_its_ttl() {
     for (second, is_told) in [("put k 2", true), ("del k", true), ("put k 2 --ttl keep", false)] {
         user.done(&format!("bellwether put k 1 --ttl 100s && bellwether {second}")).await;
         let reverted = user.done("bellwether revert k").await;
-        assert_eq!(reverted.told.contains("had a time to live"), is_told, "{second}: {reverted:?}");
+        assert_eq!(reverted.stderr.contains("had a time to live"), is_told, "{second}: {reverted:?}");
     }
 }
 
@@ -97,7 +97,7 @@ async fn suggested_flags_can_be_pasted() {
 
         let exported = user.done("bellwether export --file a.json -- \"$(cat name)/\"").await;
         let refused = user.run("bellwether import a.json --prefix=\"$(cat name)\"").await;
-        for flag in [after(&exported.out, "to import with "), after(&refused.told, "hint: write ")] {
+        for flag in [after(&exported.out, "to import with "), after(&refused.stderr, "hint: write ")] {
             let ran = user.done(&format!("bellwether import a.json {flag}")).await;
             assert_eq!(ran.out, "0 added, 0 changed, 0 removed, 1 unchanged\n", "{flag}");
         }
@@ -121,14 +121,14 @@ async fn a_time_to_live_is_shown_and_so_is_its_removal() {
         [("get job", "1\n"), ("get j --prefix", "job  1\n"), ("ls", "job  1\n"), ("ls --keys-only", "job\n")]
     {
         let ran = user.done(&format!("bellwether {read}")).await;
-        assert!(ran.out == out && ran.told.contains("\"job\" expires in 35"), "{read}: {ran:?}");
+        assert!(ran.out == out && ran.stderr.contains("\"job\" expires in 35"), "{read}: {ran:?}");
     }
-    assert_eq!(user.done("bellwether put job 2 --ttl keep; bellwether get job --json").await.told, "");
+    assert_eq!(user.done("bellwether put job 2 --ttl keep; bellwether get job --json").await.stderr, "");
 
     for write in ["put job 2", "txn --put job=2", "import a.json"] {
         user.done(lease).await;
-        assert!(user.done(&format!("bellwether {write}")).await.told.contains("time to live"), "{write}");
-        assert_eq!(user.done(&format!("bellwether {write}; bellwether get job")).await.told, "", "{write}");
+        assert!(user.done(&format!("bellwether {write}")).await.stderr.contains("time to live"), "{write}");
+        assert_eq!(user.done(&format!("bellwether {write}; bellwether get job")).await.stderr, "", "{write}");
     }
 }
 
@@ -146,7 +146,7 @@ condition 4 does not hold: \"a\" has revision 2, but the condition needs 99
 condition 5 does not hold: \"b\" does not exist
 error: the conditions do not hold
 ";
-    assert_eq!((ran.code, &*ran.out, &*ran.told), (Some(4), "", expected));
+    assert_eq!((ran.code, &*ran.out, &*ran.stderr), (Some(4), "", expected));
 
     let conditions =
         r#"{"key":"a","lease":null}, {"key":"a","is":">","version":5}, {"key":"b","is":"!=","value":null}"#;
@@ -156,7 +156,7 @@ condition 2 does not hold: \"a\" has version 2, but the condition needs more tha
 condition 3 does not hold: \"b\" does not exist
 error: the conditions do not hold
 ";
-    assert_eq!(user.run("bellwether txn txn.json").await.told, expected);
+    assert_eq!(user.run("bellwether txn txn.json").await.stderr, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]

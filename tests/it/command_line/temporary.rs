@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use crate::support::{PATIENCE, child, eventually, search_path, told};
+use crate::support::{PATIENCE, child, eventually, search_path, output_text};
 
 fn command(flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
@@ -27,7 +27,7 @@ async fn clusters_run_side_by_side_and_return_the_code_of_their_command() {
     let script = "bellwether node kill node-1 >&2 && bellwether incr runs && exit 7";
     let outputs = join_all([(); 4].map(|()| child::finish(up(&["--run", script])))).await;
     for output in outputs {
-        assert_eq!((output.status.code(), &output.stdout[..]), (Some(7), &b"1\n"[..]), "{}", told(&output));
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(7), &b"1\n"[..]), "{}", output_text(&output));
     }
 }
 
@@ -42,18 +42,18 @@ async fn a_cluster_is_controlled_in_a_directory_of_any_depth() {
     let output =
         child::finish(command(&["--run", script]).env("TMPDIR", &deep).spawn().expect("it starts")).await;
 
-    let text = told(&output);
+    let text = output_text(&output);
     assert!(output.status.success() && text.contains("node-2 was killed"), "{text}");
     assert!(text.contains(&"Distributed Systems/".repeat(8)), "{text}");
     assert_eq!(std::fs::read_dir(&deep).expect("it is still there").count(), 0);
 }
 
-/// The founders race, so only some of these clusters have one that refuses its first ping.
+/// The initial members race, so only some of these clusters have one that refuses its first ping.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_has_just_been_founded_has_no_cut_link() {
+async fn a_freshly_bootstrapped_cluster_has_no_cut_link() {
     for _ in 0..8 {
         let output = child::finish(up(&["--run", "bellwether status"])).await;
-        let text = told(&output);
+        let text = output_text(&output);
         assert!(text.contains("leads because") && !text.contains("cut off"), "{text}");
     }
 }

@@ -17,10 +17,10 @@ pub struct User {
 
 /// The end of a script.
 #[derive(Debug)]
-pub struct Ran {
+pub struct ScriptOutput {
     pub code: Option<i32>,
     pub out: String,
-    pub told: String,
+    pub stderr: String,
 }
 
 impl User {
@@ -71,12 +71,12 @@ impl User {
         self.command("bash").args(["-c", script]).stdin(Stdio::null()).spawn().expect("bash starts")
     }
 
-    pub async fn run(&self, script: &str) -> Ran {
-        Ran::of(self.start(script)).await
+    pub async fn run(&self, script: &str) -> ScriptOutput {
+        ScriptOutput::of(self.start(script)).await
     }
 
     /// Runs a script that must succeed.
-    pub async fn done(&self, script: &str) -> Ran {
+    pub async fn done(&self, script: &str) -> ScriptOutput {
         let ran = self.run(script).await;
         assert_eq!(ran.code, Some(0), "{script}: {ran:?}");
         ran
@@ -96,11 +96,11 @@ impl User {
     }
 }
 
-impl Ran {
+impl ScriptOutput {
     pub async fn of(child: Child) -> Self {
         let output = child::finish(child).await;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Self { code: output.status.code(), out: text(&output.stdout), told: text(&output.stderr) }
+        Self { code: output.status.code(), out: text(&output.stdout), stderr: text(&output.stderr) }
     }
 }
 
@@ -115,7 +115,7 @@ impl Terminal {
         self.child.stdin.as_mut().expect("piped").write_all(keys.as_bytes()).await.expect("it still runs");
     }
 
-    /// Waits until the terminal shows a text. Returns the output up to its end.
+    /// Waits until the terminal shows a string. Returns the output up to its end.
     pub async fn until(&mut self, text: &str) -> String {
         loop {
             if let Some(at) = self.screen.windows(text.len()).position(|part| part == text.as_bytes()) {
@@ -135,6 +135,6 @@ impl Terminal {
 
     pub async fn exit_code(mut self) -> Option<i32> {
         let _keyboard = self.child.stdin.take();
-        Ran::of(self.child).await.code
+        ScriptOutput::of(self.child).await.code
     }
 }

@@ -26,7 +26,7 @@ async fn a_wrong_file_is_refused_with_its_line_and_changes_nothing() {
         user.write(name, content);
         let ran = user.run(&format!("{command} {name}")).await;
         assert!(
-            ran.code != Some(0) && ran.told.contains("line 2") && ran.told.contains(cause),
+            ran.code != Some(0) && ran.stderr.contains("line 2") && ran.stderr.contains(cause),
             "{name}: {ran:?}"
         );
     }
@@ -53,7 +53,7 @@ async fn an_export_says_what_an_import_will_not_restore() {
         ("same/ --format docker-env --file a.env", "needs --format docker-env"),
     ] {
         let ran = user.done(&format!("bellwether export {arguments}")).await;
-        assert!(ran.told.contains(note), "{arguments}: {ran:?}");
+        assert!(ran.stderr.contains(note), "{arguments}: {ran:?}");
     }
     assert_eq!(user.read("a.env"), "A=it's 5\n");
 
@@ -62,11 +62,11 @@ async fn an_export_says_what_an_import_will_not_restore() {
             "bellwether export same/ --format {format} | bellwether import --prefix same/ --format {format}"
         );
         let ran = user.done(&copy).await;
-        assert_eq!((&*ran.out, &*ran.told), ("0 added, 0 changed, 0 removed, 1 unchanged\n", ""), "{format}");
+        assert_eq!((&*ran.out, &*ran.stderr), ("0 added, 0 changed, 0 removed, 1 unchanged\n", ""), "{format}");
     }
 }
 
-/// The commands that write a file, each with a text that the file then has. All use the path that `login` needs.
+/// The commands that write a file, each with a string that the file then has. All use the path that `login` needs.
 const WRITERS: [(&str, &str); 4] = [
     ("bellwether export --format json --file bellwether/logins.json", "\"key\": 1"),
     ("bellwether template a.tmpl --output-file bellwether/logins.json -- true", "is 1"),
@@ -155,7 +155,7 @@ async fn versions_and_ids_keep_their_digits() {
 
     user.write("a.yaml", "first: 1\n---\nbase: &base {version: 3.10}\nweb:\n  <<: *base\n---\n");
     let ran = user.done("bellwether import a.yaml --document 2 --prefix y/").await;
-    assert!(ran.out.starts_with("2 added") && ran.told.contains("3.10 is a number in YAML"), "{ran:?}");
+    assert!(ran.out.starts_with("2 added") && ran.stderr.contains("3.10 is a number in YAML"), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,7 +164,7 @@ async fn an_unset_prefix_does_not_empty_the_store() {
     user.put("other", "1").await;
     user.write("a.json", r#"{"a":1}"#);
     let ran = user.run("bellwether import a.json --prefix \"$UNSET\" --delete").await;
-    assert!(ran.code == Some(2) && ran.told.contains("--all"), "{ran:?}");
+    assert!(ran.code == Some(2) && ran.stderr.contains("--all"), "{ran:?}");
     let ran = user.run("bellwether import --etcd \"$BELLWETHER_ENDPOINT\" \"$UNSET\" --delete").await;
     assert_eq!(ran.code, Some(2), "{ran:?}");
     let ran = user.done("bellwether import a.json --prefix '' --delete --all").await;

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
-use crate::command_line::user::{Ran, User};
+use crate::command_line::user::{ScriptOutput, User};
 use crate::support::child::{end, lines, next, signal};
 use crate::support::{Cluster, PATIENCE, eventually};
 
@@ -205,7 +205,7 @@ async fn a_template_runs_its_command_until_it_has_succeeded_once() {
     let child = user.start(&template("echo > began; exec sleep 600"));
     user.wait_for("began").await;
     signal(&child, Signal::KILL);
-    Ran::of(child).await;
+    ScriptOutput::of(child).await;
     user.done(&reload).await;
     assert_eq!(user.read("loaded"), "1\n2\n");
     assert_eq!(user.done("ls -A | grep -c bellwether || true").await.out, "0\n", "no marker is left");
@@ -228,7 +228,7 @@ async fn a_watch_that_continues_as_suggested_misses_nothing() {
     for code in [9, 9, 143] {
         let ran = user.run(&format!("bellwether watch w/ {flags} -- sh handler")).await;
         assert_eq!(ran.code, Some(code), "{ran:?}");
-        let (_, advice) = ran.told.split_once("watch with ").expect("an advice");
+        let (_, advice) = ran.stderr.split_once("watch with ").expect("an advice");
         flags = advice.trim().trim_end_matches(" again").to_owned();
     }
     assert_eq!(user.read("log").replace('\n', ""), "aabcddef");

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::{run, start};
 use crate::support::child::{end, lines, next, signal};
 use crate::support::{Cluster, Request, as_user};
-use crate::users::{ask_everybody, call};
+use crate::users::{enable_auth, call};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registration_lives_as_long_as_its_command() {
@@ -82,7 +82,7 @@ async fn a_burst_of_changes_causes_one_reload() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_follows_its_rotated_password_file() {
     let (cluster, dir) = (Cluster::started(1, &[]).await, tempfile::tempdir().expect("a directory"));
-    ask_everybody(&cluster, &[("app", "READWRITE", "a", "b")]).await;
+    enable_auth(&cluster, &[("app", "READWRITE", "a", "b")]).await;
     let file = dir.path().join("password");
     std::fs::write(&file, "app\n").expect("written");
     let _service = start(

@@ -1,4 +1,4 @@
-//! The answers of one node, case by case. The texts are etcd's.
+//! The responses of one node, case by case. The messages are etcd's.
 
 use bellwether::proto::etcdserverpb::request_op::Request;
 use bellwether::proto::etcdserverpb::watch_create_request::FilterType;
@@ -19,7 +19,7 @@ fn key(key: &'static str) -> WatchCreateRequest {
 }
 
 /// The key, value and revision of each event. Deletions have no value.
-fn told(response: &WatchResponse) -> Vec<(String, String, i64)> {
+fn event_rows(response: &WatchResponse) -> Vec<(String, String, i64)> {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let events = response.events.iter().map(|event| event.kv.as_ref().expect("a key"));
     events.map(|kv| (text(&kv.key), text(&kv.value), kv.mod_revision)).collect()
@@ -45,14 +45,14 @@ async fn one_stream_carries_watches_of_keys_and_ranges() {
     assert_eq!([single, prefix, from_key, all], [0, 1, 2, 3]);
     etcd.write("a", "1").await.expect("written");
     let response = watch.next().await;
-    assert_eq!((response.watch_id, told(&response)), (all, vec![row("a", "1", 2)]));
+    assert_eq!((response.watch_id, event_rows(&response)), (all, vec![row("a", "1", 2)]));
     assert_eq!(response.header.expect("a header").revision, 2);
     for (put, watchers) in [("b", vec![single, prefix, all]), ("b1", vec![prefix, from_key, all])] {
         let revision = etcd.write(put, "2").await.expect("written");
         let mut heard = Vec::new();
         for _ in 0..watchers.len() {
             let response = watch.next().await;
-            assert_eq!(told(&response), [row(put, "2", revision)]);
+            assert_eq!(event_rows(&response), [row(put, "2", revision)]);
             heard.push(response.watch_id);
         }
         heard.sort_unstable();
@@ -65,11 +65,11 @@ async fn one_stream_carries_watches_of_keys_and_ranges() {
     watch.cancel(99);
     etcd.write("z", "3").await.expect("written");
     let response = watch.next().await;
-    assert_eq!((response.watch_id, told(&response)), (from_key, vec![row("z", "3", 5)]));
+    assert_eq!((response.watch_id, event_rows(&response)), (from_key, vec![row("z", "3", 5)]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_watched_is_refused_in_etcds_words() {
+async fn an_invalid_watch_gets_etcds_error() {
     let (_cluster, etcd) = one_node().await;
     let mut watch = etcd.watch().await.expect("served");
     assert_eq!(watch.created(WatchCreateRequest { watch_id: 7, ..key("a") }).await, 7);
@@ -85,7 +85,7 @@ async fn what_cannot_be_watched_is_refused_in_etcds_words() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_and_what_was_replaced() {
+async fn filters_and_previous_values() {
     let (_cluster, etcd) = one_node().await;
     let mut watch = etcd.watch().await.expect("served");
     let filtered = |filter: FilterType| WatchCreateRequest { filters: vec![filter.into()], ..key("a") };
@@ -99,7 +99,7 @@ async fn filters_and_what_was_replaced() {
     while heard.values().map(Vec::len).sum::<usize>() < 3 {
         let response = watch.next().await;
         let previous = response.events.iter().map(|event| event.prev_kv.clone().map(|kv| kv.value));
-        let events = told(&response).into_iter().zip(previous);
+        let events = event_rows(&response).into_iter().zip(previous);
         heard.entry(response.watch_id).or_default().extend(events);
     }
     let puts_expected = vec![(row("a", "1", 2), None), (row("a", "2", 3), Some("1".into()))];
@@ -158,7 +158,7 @@ async fn progress_is_a_bookmark() {
     let revision = etcd.write("a", "2").await.expect("written");
     watch.ask_progress();
     let (first, second) = (watch.next().await, watch.next().await);
-    assert_eq!(told(&first), [row("a", "2", revision)]);
+    assert_eq!(event_rows(&first), [row("a", "2", revision)]);
     assert_eq!(second.watch_id, -1);
     assert!(second.header.expect("a header").revision >= revision);
 }
@@ -181,7 +181,7 @@ async fn below_the_compacted_revision_there_is_nothing_to_watch() {
     watch.created(WatchCreateRequest { start_revision: oldest, ..key("a") }).await;
     let mut next = oldest;
     while next <= 11 {
-        for (_, _, revision) in told(&watch.next().await) {
+        for (_, _, revision) in event_rows(&watch.next().await) {
             assert_eq!(revision, next);
             next += 1;
         }
@@ -217,7 +217,7 @@ async fn without_a_leader_only_streams_that_want_one_end() {
     cluster.start(1).await;
     cluster.wait_leader().await;
     let revision = etcd.write("a", "1").await.expect("written");
-    assert_eq!(told(&patient.next().await), [row("a", "1", revision)]);
+    assert_eq!(event_rows(&patient.next().await), [row("a", "1", revision)]);
 }
 
 /// Clients that require a leader open their streams again when they have ended.

@@ -7,12 +7,12 @@ use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::{Address, Driver};
 use futures::future::join_all;
 
-use crate::support::{Cluster, Etcd, PATIENT, Peak, Watch, alone, env_number, resident_bytes};
+use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Watch, alone, env_number, resident_bytes};
 
 /// The number of watches. `TEST_WATCHERS` sets another one.
 const WATCHERS: u64 = 2_000;
 const CONNECTIONS: usize = 4;
-const WATCHES_A_STREAM: usize = 20;
+const WATCHES_PER_STREAM: usize = 20;
 /// The number of changes of the key.
 const PUTS: i64 = 100;
 /// Limit of the memory for an idle watch, including its share of a stream and of a connection.
@@ -30,7 +30,7 @@ async fn open(etcd: Etcd, watches: usize) -> Watch {
 }
 
 /// Reads until each watch of the stream has received every revision, in order.
-async fn hear(mut stream: Watch, watches: usize, first: i64) {
+async fn expect_all_revisions(mut stream: Watch, watches: usize, first: i64) {
     let mut next = vec![first; watches];
     while next.iter().any(|next| *next < first + PUTS) {
         let response = stream.next().await;
@@ -44,27 +44,27 @@ async fn hear(mut stream: Watch, watches: usize, first: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
-async fn many_watchers_of_one_key_are_all_told_all() {
+async fn many_watchers_of_one_key_each_receive_every_event() {
     let _alone = alone().await;
     let watchers = env_number("TEST_WATCHERS", WATCHERS);
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     let pid = cluster.pid(0);
     let writer = Etcd::connect(cluster.port(0)).await.expect("it listens");
     let first = writer.write("hot", "0").await.expect("written") + 1;
     let before = resident_bytes(pid);
-    let streams = usize::try_from(watchers).expect("a number").div_ceil(WATCHES_A_STREAM);
+    let streams = usize::try_from(watchers).expect("a number").div_ceil(WATCHES_PER_STREAM);
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS.max(streams.div_ceil(200)) {
         connections.push(Etcd::connect(cluster.port(0)).await.expect("it listens"));
     }
-    let opening = (0..streams).map(|n| open(connections[n % connections.len()].clone(), WATCHES_A_STREAM));
+    let opening = (0..streams).map(|n| open(connections[n % connections.len()].clone(), WATCHES_PER_STREAM));
     let open = join_all(opening).await;
-    let watches = open.len() * WATCHES_A_STREAM;
+    let watches = open.len() * WATCHES_PER_STREAM;
     let each = resident_bytes(pid).saturating_sub(before) / watches as u64;
     let peak = Peak::watch(pid);
     let began = std::time::Instant::now();
     let hearing =
-        join_all(open.into_iter().map(|stream| tokio::spawn(hear(stream, WATCHES_A_STREAM, first))));
+        join_all(open.into_iter().map(|stream| tokio::spawn(expect_all_revisions(stream, WATCHES_PER_STREAM, first))));
     let writing = async {
         for n in 0..PUTS {
             writer.write("hot", format!("{n} {}", "x".repeat(200))).await.expect("written");
@@ -87,7 +87,7 @@ async fn many_watchers_of_one_key_are_all_told_all() {
 #[tokio::test]
 async fn a_burst_of_requests_on_one_stream_creates_all_its_watches() {
     const BURST: usize = 30_000;
-    let cluster = Cluster::started(1, &[PATIENT]).await;
+    let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     let address = Address::parse(&cluster.url(0)).expect("an address");
     let mut channel = Channel::open(&address, Driver::Runtime).await.expect("it listens");
     let create = |number: usize| {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, PATIENCE, PATIENT, Watch, wait_count};
+use crate::support::{Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Watch, wait_count};
 
 /// The number of writes between two kills.
 const WRITES: i64 = 60;
@@ -25,8 +25,8 @@ fn from(revision: i64) -> WatchCreateRequest {
     }
 }
 
-/// A client that follows every change from revision 2 on, and asks the next node if one does not answer. Each
-/// revision has one change, so the client knows which event must come next.
+/// A client that follows every change from revision 2 on, and asks the next node if one does not respond. Each revision
+/// has one change, so the client knows which event must come next.
 struct Follower {
     cluster: Arc<Cluster>,
     node: usize,
@@ -103,8 +103,8 @@ fn expect_resumable(status: &Status) {
     assert!(status.code() == Code::Unavailable || broken, "{status:?}");
 }
 
-/// Writes until told to stop, through any node that answers. It does not matter which writes succeed, because
-/// each successful one has its own revision.
+/// Writes until told to stop, through any node that responds. It does not matter which writes succeed, because each
+/// successful one has its own revision.
 async fn write(cluster: Arc<Cluster>, written: Arc<AtomicI64>, stop: Arc<AtomicBool>) {
     let mut node = 0;
     let mut number = 0;
@@ -139,8 +139,8 @@ async fn last_revision(cluster: &Cluster) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_are_killed_and_nobody_misses_a_change_or_hears_it_twice() {
-    let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
+async fn watchers_receive_each_change_once_while_nodes_are_killed() {
+    let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let last = Arc::new(AtomicI64::new(0));
     let followers: Vec<_> = (0..WATCHERS)
         .map(|n| tokio::spawn(Follower::new(cluster.clone(), n).follow_to(last.clone())))
@@ -178,7 +178,7 @@ async fn a_snapshot_under_open_watches_skips_nothing() {
         ("LOG_KEEP_ENTRIES", "20"),
         ("SNAPSHOT_EVERY_ENTRIES", "50"),
         ("LOG_SEGMENT_BYTES", "65536"),
-        PATIENT,
+        LONGER_ELECTION_TIMEOUT,
     ];
     let cluster = Cluster::started(3, PURGES).await;
     let leader = cluster.wait_leader().await;
@@ -216,7 +216,7 @@ async fn a_snapshot_under_open_watches_skips_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compaction_does_not_overtake_a_watch_that_was_up_to_date() {
     const PUTS: i64 = 5;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let stopped = (leader + 1) % 3;
     let etcd = Etcd::connect(cluster.port(stopped)).await.expect("it listens");

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::support::repository::read;
-use crate::support::{Cluster, PATIENCE, Process, Request, bare_command, eventually, told};
+use crate::support::{Cluster, PATIENCE, Process, Request, bare_command, eventually, output_text};
 
 async fn wait_nodes(page: u16, holds: impl Fn(&[Value]) -> bool) -> Value {
     eventually(PATIENCE, || async {
@@ -80,7 +80,7 @@ fn a_node_that_does_not_start_ends_the_lab_with_the_reason() {
     command.args(["lab", "up", "--port", &ports.port(0).to_string(), "--", "python3", "missing.py"]);
     let output = command.current_dir(dir.path()).stdin(Stdio::null()).output().expect("it runs");
     assert!(
-        output.status.code() == Some(1) && told(&output).contains("A file or a module is missing"),
+        output.status.code() == Some(1) && output_text(&output).contains("A file or a module is missing"),
         "{output:?}"
     );
 }

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::repository::read;
-use crate::support::{PATIENCE, eventually, seed, told};
+use crate::support::{PATIENCE, eventually, seed, output_text};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
 /// The node's timeout in seconds. Its heartbeats then survive a busy machine.
@@ -74,7 +74,7 @@ fn bellwether_passes_every_level() {
     let mut grader = grader(dir.path(), &["--level", "raft", "--junit", "grade.xml"], &[PROGRAM, "serve"]);
     // Unoptimised nodes beside other tests need more than the default.
     let output = grader.env("BELLWETHER_ELECTION_TIMEOUT_MS", "1000").output().expect("it runs");
-    assert!(output.status.success() && told(&output).contains("Passed 22 of 22"), "{}", told(&output));
+    assert!(output.status.success() && output_text(&output).contains("Passed 22 of 22"), "{}", output_text(&output));
 
     let junit = std::fs::read_to_string(dir.path().join("grade.xml")).expect("written");
     assert!(junit.contains(r#"tests="23" failures="0" errors="0" skipped="0""#), "{junit}");
@@ -85,7 +85,7 @@ fn bellwether_passes_every_level() {
 fn the_chapter_as_written_passes_its_level_and_gets_partial_credit_for_the_next() {
     let source = read("tests/it/grade/chapter.py");
     let (output, _) = grade_source(&source, &["--level", "chapter"]);
-    assert!(output.status.success() && told(&output).contains("Passed 5 of 5"), "{}", told(&output));
+    assert!(output.status.success() && output_text(&output).contains("Passed 5 of 5"), "{}", output_text(&output));
 
     let (output, _) =
         grade_source(&source, &["--stage", "routes,replication,failover", "--output", "gradescope"]);
@@ -101,7 +101,7 @@ fn the_chapter_as_written_passes_its_level_and_gets_partial_credit_for_the_next(
 fn a_node_without_pre_votes_passes_the_basic_level() {
     let (_, words, right, wrong) = BUGS[8];
     let (output, _) = grade_changed(&[(right, wrong)], &[]);
-    let printed = told(&output);
+    let printed = output_text(&output);
     assert!(
         output.status.success() && printed.contains("Passed 8 of 8") && printed.contains(words),
         "{printed}"
@@ -132,10 +132,10 @@ fn a_node_of_the_raft_chapters_is_graded_with_one_flag() {
     let source = changed(read("examples/raft/node.py"), &changes);
     let (output, _) =
         grade_source(&source, &["--api", "consensus", "--stage", "routes,replication,failover"]);
-    assert!(output.status.success(), "{}", told(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 
     let (output, _) = grade_source(&source, &[]);
-    let printed = told(&output);
+    let printed = output_text(&output);
     assert!(printed.contains("needs --api consensus") && printed.contains("Skipped 7"), "{printed}");
 }
 
@@ -211,7 +211,7 @@ fn a_policy_must_choose_the_leader_if_one_is_named() {
     let flags = |policy| ["--stage", "leader", "--election", policy];
     fails_at("leader", "node-1 leads, because it has the lowest name", &flags("lowest-id"), &highest_first);
     let (output, _) = grade_changed(&highest_first, &flags("highest-id"));
-    assert!(output.status.success(), "{}", told(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_slow_second_leader_and_a_leader_of_an_old_term_are_noticed() {
 fn a_node_may_call_its_peers_before_it_listens() {
     let calls = "__main__\":\n    for peer in PEERS:\n        with contextlib.suppress(OSError):\n            urllib.request.urlopen(peer)";
     let (output, _) = grade_changed(&[("__main__\":", calls)], &["--stage", "leader"]);
-    assert!(output.status.success(), "{}", told(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn a_node_may_call_its_peers_before_it_listens() {
 fn a_port_that_is_not_free_after_a_restart_is_explained() {
     let no_reuse = "__main__\":\n    ThreadingHTTPServer.allow_reuse_address = False";
     let (output, _) = grade_changed(&[("__main__\":", no_reuse)], &["--stage", "return"]);
-    assert!(output.status.code() == Some(1) && told(&output).contains("SO_REUSEADDR"), "{}", told(&output));
+    assert!(output.status.code() == Some(1) && output_text(&output).contains("SO_REUSEADDR"), "{}", output_text(&output));
 }
 
 #[test]
@@ -263,9 +263,9 @@ fn a_node_that_does_not_start_is_explained() {
     ] {
         let (output, _) = grade_changed(&[(right, wrong)], &["--stage", "routes"]);
         assert!(
-            output.status.code() == Some(1) && told(&output).contains(words),
+            output.status.code() == Some(1) && output_text(&output).contains(words),
             "{words}: {}",
-            told(&output)
+            output_text(&output)
         );
     }
 
@@ -276,9 +276,9 @@ fn a_node_that_does_not_start_is_explained() {
     ] {
         let output = grader(dir.path(), &[], &command).output().expect("it runs");
         assert!(
-            output.status.code() == Some(1) && told(&output).contains(words),
+            output.status.code() == Some(1) && output_text(&output).contains(words),
             "{words}: {}",
-            told(&output)
+            output_text(&output)
         );
     }
 }
@@ -292,7 +292,7 @@ fn a_students_text_stays_text() {
     ];
     for format in ["text", "junit"] {
         let (output, page) = grade_changed(&changes, &["--output", format]);
-        let printed = told(&output);
+        let printed = output_text(&output);
         assert!(printed.contains("alert(1)") && !printed.contains(['\u{1b}', '\0']), "{printed:?}");
         assert_eq!(printed.contains("<script>"), format == "text", "{printed}");
         assert!(page.contains("alert(1)") && !page.contains("<script"), "{page}");

@@ -5,30 +5,30 @@ use crate::support::{Baseline, Cluster, Raw};
 /// A request and the allowed statuses of its reply. An empty list allows any refusal. Closing the connection
 /// without a reply is always allowed.
 struct Case {
-    told: String,
+    description: String,
     bytes: Vec<u8>,
     statuses: &'static [u16],
 }
 
-fn case(told: &str, bytes: impl Into<Vec<u8>>, statuses: &'static [u16]) -> Case {
-    Case { told: told.to_owned(), bytes: bytes.into(), statuses }
+fn case(description: &str, bytes: impl Into<Vec<u8>>, statuses: &'static [u16]) -> Case {
+    Case { description: description.to_owned(), bytes: bytes.into(), statuses }
 }
 
 fn get(target: &str, statuses: &'static [u16]) -> Case {
-    let told: String = target.chars().take(80).collect();
-    case(&format!("GET {told}"), format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n"), statuses)
+    let description: String = target.chars().take(80).collect();
+    case(&format!("GET {description}"), format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n"), statuses)
 }
 
 /// A write with these headers and this body.
-fn put(told: &str, head: &str, body: impl AsRef<[u8]>, statuses: &'static [u16]) -> Case {
+fn put(description: &str, head: &str, body: impl AsRef<[u8]>, statuses: &'static [u16]) -> Case {
     let mut bytes = format!("PUT /key/never HTTP/1.1\r\nHost: a\r\n{head}\r\n").into_bytes();
     bytes.extend_from_slice(body.as_ref());
-    case(told, bytes, statuses)
+    case(description, bytes, statuses)
 }
 
 /// A write of this text with its correct length.
-fn json(told: &str, text: &str) -> Case {
-    put(told, &format!("Content-Length: {}\r\n", text.len()), text, &[400])
+fn json(description: &str, text: &str) -> Case {
+    put(description, &format!("Content-Length: {}\r\n", text.len()), text, &[400])
 }
 
 fn heads() -> Vec<Case> {
@@ -155,7 +155,7 @@ async fn try_all(cases: Vec<Case>) {
     let baseline = Baseline::of(&cluster).await;
     let mut wrong = Vec::new();
     for node in [baseline.leader(), (baseline.leader() + 1) % 3] {
-        for Case { told, bytes, statuses } in &cases {
+        for Case { description, bytes, statuses } in &cases {
             let heard = Raw::exchange(cluster.port(node), bytes).await;
             let right = match heard.status() {
                 Some(status) => statuses.contains(&status) || (status == 503 && node != baseline.leader()),
@@ -164,7 +164,7 @@ async fn try_all(cases: Vec<Case>) {
             if !right {
                 let text: String = heard.text().chars().take(200).collect();
                 wrong.push(format!(
-                    "{told}, on {}: expected {statuses:?}, heard {text:?}",
+                    "{description}, on {}: expected {statuses:?}, heard {text:?}",
                     cluster.name(node)
                 ));
             }
@@ -193,7 +193,7 @@ async fn a_body_cut_short_is_not_written() {
         let put = format!("PUT /key/cut HTTP/1.1\r\nHost: a\r\n{head}");
         let mut client = Raw::request(cluster.port(baseline.leader()), put.as_bytes()).await;
         client.half_close().await;
-        let heard = client.hear_end().await;
+        let heard = client.read_until_closed().await;
         assert!(matches!(heard.status(), None | Some(400)) && heard.closed, "{heard:?}");
     }
     baseline.expect_untouched(&cluster, "bodies cut short").await;
@@ -201,7 +201,7 @@ async fn a_body_cut_short_is_not_written() {
 
 /// Pipelined requests are all answered, in order, and no faster than the client reads.
 #[tokio::test(flavor = "multi_thread")]
-async fn ten_thousand_requests_in_one_breath_are_answered_in_order() {
+async fn ten_thousand_pipelined_requests_are_answered_in_order() {
     const REQUESTS: usize = 10_000;
     let node = Cluster::started(1, &[]).await;
     let client = Raw::connect(node.port(0)).await.expect("the node listens");

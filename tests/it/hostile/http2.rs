@@ -1,6 +1,6 @@
 //! Broken HTTP/2 and floods, frame by frame.
 
-use crate::support::{Baseline, Cluster, PATIENT, Peak, Raw, Request, Rng, alone, env_number};
+use crate::support::{Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Rng, alone, env_number};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;
@@ -106,12 +106,12 @@ async fn broken_http2_ends_its_connection_and_changes_nothing() {
     let mut wrong = Vec::new();
     let mut cases = broken();
     cases.push(("a preface that goes wrong", b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n".to_vec()));
-    for (told, frames) in cases {
+    for (description, frames) in cases {
         let bytes = if frames.starts_with(b"PRI") { frames } else { [hello(), frames].concat() };
         let mut client = Raw::connect(port).await.expect("the leader listens");
         client.send(&bytes).await;
-        if !client.hear_end().await.closed {
-            wrong.push(told);
+        if !client.read_until_closed().await.closed {
+            wrong.push(description);
         }
     }
     assert!(wrong.is_empty(), "the connection was kept after {wrong:#?}");
@@ -138,24 +138,24 @@ async fn a_request_whose_authority_is_none_is_served() {
 
 /// A flood must end its connection or do no harm. Other clients are served.
 #[tokio::test(flavor = "multi_thread")]
-async fn http2_floods_are_ended_or_borne_in_bounded_memory() {
+async fn http2_floods_are_ended_or_absorbed_in_bounded_memory() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());
-    for (told, frames, must_end) in floods() {
+    for (description, frames, must_end) in floods() {
         let memory = Peak::watch(cluster.pid(baseline.leader()));
         let mut flooder = Raw::connect(port).await.expect("the leader listens");
-        // The client reads nothing meanwhile, so the answers accumulate on the server.
+        // The client reads nothing meanwhile, so the responses accumulate on the server.
         flooder.send(&[hello(), frames].concat()).await;
         cluster.get(baseline.leader(), "/key/a?consistency=linearizable").await.expect(404);
         if must_end {
-            assert!(flooder.hear_end().await.closed, "{told} did not end the connection");
+            assert!(flooder.read_until_closed().await.closed, "{description} did not end the connection");
         }
         drop(flooder);
         let grown = memory.growth();
-        assert!(grown < MAX_GROWTH_BYTES, "{told} cost {grown} bytes");
-        println!("{told}: {} KiB", grown / 1024);
+        assert!(grown < MAX_GROWTH_BYTES, "{description} cost {grown} bytes");
+        println!("{description}: {} KiB", grown / 1024);
     }
     baseline.expect_untouched(&cluster, "floods over HTTP/2").await;
 }

@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Baseline, Cluster, PATIENCE, PATIENT, Peak, Rng, alone, env_number, id};
+use crate::support::{Baseline, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Rng, alone, env_number, id};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -168,17 +168,17 @@ async fn wrong_headers(cluster: &Cluster, node: usize) -> Vec<(&'static str, Opt
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_without_the_right_header_are_refused() {
+async fn non_members_without_the_right_header_are_refused() {
     let cluster = Cluster::started(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut wrong = Vec::new();
     for node in [baseline.leader(), (baseline.leader() + 1) % 3] {
-        for (told, header) in wrong_headers(&cluster, node).await {
+        for (description, header) in wrong_headers(&cluster, node).await {
             for method in methods().into_iter().filter(|method| !OPEN.contains(method)) {
                 let message = framed(&harmful(method, header.clone()));
                 let answer = call(cluster.port(node), &peer_path(method), GRPC, message).await;
                 if answer.as_ref().is_some_and(Answer::is_success) {
-                    wrong.push(format!("{method} with {told}: {answer:?}"));
+                    wrong.push(format!("{method} with {description}: {answer:?}"));
                 }
             }
         }
@@ -187,8 +187,8 @@ async fn strangers_without_the_right_header_are_refused() {
     baseline.expect_untouched(&cluster, "strangers with wrong headers").await;
 }
 
-/// A copy of a member's directory repeatedly sends messages with an older run. The alarm must appear in the
-/// log only once.
+/// A copy of a member's directory repeatedly sends messages with an older boot id. The alarm must appear in the log
+/// only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
     let cluster = Cluster::started(3, &[]).await;
@@ -220,7 +220,7 @@ async fn malformed_calls_of_peers_change_nothing() {
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());
     for method in methods() {
-        for (told, body) in [
+        for (description, body) in [
             ("no message", Vec::new()),
             ("half a prefix", vec![0, 0]),
             ("a message shorter than it says", [&[0, 0, 0, 10, 0][..], b"xyz"].concat()),
@@ -233,8 +233,8 @@ async fn malformed_calls_of_peers_change_nothing() {
             let answer = call(port, &peer_path(method), GRPC, body).await;
             let success = answer.as_ref().is_some_and(Answer::is_success);
             // A stream may end before it begins.
-            let nothing = matches!(method, "Append" | "Ask") && told == "no message";
-            assert!(!success || nothing, "{method} with {told}: {answer:?}");
+            let nothing = matches!(method, "Append" | "Ask") && description == "no message";
+            assert!(!success || nothing, "{method} with {description}: {answer:?}");
         }
     }
     for path in
@@ -251,7 +251,7 @@ async fn malformed_calls_of_peers_change_nothing() {
 
 /// Random bytes are never a valid header.
 #[tokio::test(flavor = "multi_thread")]
-async fn random_messages_of_strangers_change_nothing() {
+async fn random_messages_of_non_members_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
     println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it random_messages_of_strangers");
     let cluster = Cluster::started(3, &[]).await;
@@ -268,7 +268,7 @@ async fn random_messages_of_strangers_change_nothing() {
                     message[at] ^= 1 << rng.below(8);
                 }),
             }
-            // The answer does not matter, but there must be one, and nothing may change.
+            // The response does not matter, but there must be one, and nothing may change.
             call(cluster.port(round % 3), &peer_path(method), GRPC, framed(&message)).await;
         }
     }
@@ -276,9 +276,9 @@ async fn random_messages_of_strangers_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stranger_s_huge_message_is_refused_in_bounded_memory() {
+async fn a_non_member_s_huge_message_is_refused_in_bounded_memory() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let memory = Peak::watch(cluster.pid(baseline.leader()));
     for method in ["Vote", "Ask", "Append", "InstallSnapshot"] {
@@ -299,7 +299,7 @@ async fn a_stranger_s_huge_message_is_refused_in_bounded_memory() {
 /// A stream without any message is ended, like a silent client.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for timeouts: .ci/run slow"]
-async fn a_stranger_s_stream_without_a_message_is_ended() {
+async fn a_non_member_s_stream_without_a_message_is_ended() {
     let cluster = Cluster::started(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut silent = Vec::new();
@@ -327,7 +327,7 @@ async fn a_stranger_s_stream_without_a_message_is_ended() {
 
 /// With a secret, the greeting of a member and the right ids are not enough.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_know_the_secret_is_no_member() {
+async fn a_peer_without_the_secret_is_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     let secret = dir.path().join("secret");
     let cluster = Cluster::started(3, &[("CLUSTER_SECRET_FILE", &secret.display().to_string())]).await;
@@ -340,7 +340,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
     let mut heard = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, stranger.read_to_end(&mut heard)).await;
     assert!(ended.is_ok() && heard.len() <= 64, "{heard:?}");
-    cluster.wait_told(0, "a client without the cluster secret tried to connect as a member").await;
+    cluster.wait_logged(0, "a client without the cluster secret tried to connect as a member").await;
 
     // A node with another secret cannot return, and says what to do.
     let other = dir.path().join("other");
@@ -355,7 +355,7 @@ async fn who_does_not_know_the_secret_is_no_member() {
 
 /// The stolen key of one member gives the rights of that member only, and not those of all members.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_s_certificate_speaks_for_that_member_alone() {
+async fn a_member_s_certificate_authenticates_only_that_member() {
     let cluster = Cluster::started_with_tls(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;
     let run = |starts| Some(pb::Run { starts, nonce: 1 });
@@ -363,12 +363,12 @@ async fn a_member_s_certificate_speaks_for_that_member_alone() {
     let speaks = cluster.status(1).await.expect("answers");
     let (group, to, from) = (id(&asked, "clusterId"), id(&asked, "memberId"), id(&speaks, "memberId"));
     for (shows, is_refused_for_it) in [("node-3.peer", true), ("node-2.peer", false)] {
-        let connector = cluster.certs().speaker("peer-ca.crt", Some(shows), &["bellwether/1"]);
+        let connector = cluster.certs().connector("peer-ca.crt", Some(shows), &["bellwether/1"]);
         let stream = TcpStream::connect(("127.0.0.1", cluster.port(0))).await.expect("it listens");
         let host = "localhost".try_into().expect("a name");
         let mut stream = connector.connect(host, stream).await.expect("a member's certificate");
         stream.write_all(MEMBER_PREFACE).await.expect("sent");
-        // The header has an older run, so even the right certificate is refused, but for another reason.
+        // The header has an older boot id, so even the right certificate is refused, but for another reason.
         let header = pb::Header { cluster: group, from, to, run: run(0), ..pb::Header::default() };
         let message = framed(&harmful("PreVote", Some(header)));
         let answer = call_over(connect(stream).await, &peer_path("PreVote"), GRPC, message).await;

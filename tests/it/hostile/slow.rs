@@ -10,15 +10,15 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Baseline, Cluster, PATIENCE, PATIENT, Peak, Raw, Request, Settings, Workload, alone, eventually,
-    may_open, open_files, skip,
+    Baseline, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Settings, Workload, alone, eventually,
+    raise_open_files_limit, open_files, skip,
 };
 
 /// The number of slow clients of each kind, at the leader.
 const SLOW_CLIENTS: usize = 50;
 /// A value near the largest size. Together, the replies to its readers far exceed the budget for replies.
 const LARGE_VALUE_BYTES: usize = 1_000_000;
-const DEAF_READERS: usize = 600;
+const STALLED_READERS: usize = 600;
 const LONG_PAGES: usize = 100;
 /// Limit of additional memory: the 256 MiB for replies, and memory for running reads and the allocator.
 const MAX_GROWTH_BYTES: u64 = (256 + 128) << 20;
@@ -35,7 +35,7 @@ async fn connect(port: u16) -> Raw {
 }
 
 /// The first bytes of each kind of slow client. No more bytes follow.
-fn beginnings() -> Vec<(&'static str, Vec<u8>)> {
+fn partial_requests() -> Vec<(&'static str, Vec<u8>)> {
     let put = "PUT /key/never HTTP/1.1\r\nHost: a\r\n";
     vec![
         ("silent", Vec::new()),
@@ -53,18 +53,18 @@ fn beginnings() -> Vec<(&'static str, Vec<u8>)> {
 #[ignore = "long: .ci/full long"]
 async fn slow_clients_are_cut_off_while_others_are_served() {
     let _alone = alone().await;
-    let cluster = Arc::new(Cluster::started(3, &[PATIENT]).await);
+    let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());
     let (mut slow, mut drips) = (Vec::new(), Vec::new());
-    for (told, beginning) in beginnings() {
+    for (description, beginning) in partial_requests() {
         for n in 0..SLOW_CLIENTS {
             let mut client = connect(port).await;
             client.send(&beginning).await;
             if n % 5 == 0 {
                 client.half_close().await;
             }
-            slow.push((told, client));
+            slow.push((description, client));
         }
     }
     for _ in 0..SLOW_CLIENTS {
@@ -75,15 +75,15 @@ async fn slow_clients_are_cut_off_while_others_are_served() {
     for drip in drips {
         assert!(drip.await.expect("no panic"), "a dripped head was never cut off");
     }
-    for (told, client) in slow {
+    for (description, client) in slow {
         // An HTTP/2 connection without a request is idle, which may last longer.
-        if !told.contains("preface") {
+        if !description.contains("preface") {
             let mut client = client;
-            assert!(client.hear_end().await.closed, "{told}: never cut off");
+            assert!(client.read_until_closed().await.closed, "{description}: never cut off");
         }
     }
     workload.finish().await;
-    baseline.expect_kept(&cluster, "slow clients").await;
+    baseline.expect_undisturbed(&cluster, "slow clients").await;
     cluster.wait_equal_hashes().await;
     cluster.get(baseline.leader(), "/key/never").await.expect(404);
 }
@@ -105,7 +105,7 @@ async fn drip(port: u16) -> bool {
 #[ignore = "long: .ci/full long"]
 async fn replies_that_nobody_reads_are_bounded() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let large = json!("v".repeat(LARGE_VALUE_BYTES)).to_string();
     for n in 0..8 {
@@ -115,7 +115,7 @@ async fn replies_that_nobody_reads_are_bounded() {
     let baseline = Baseline::of(&cluster).await;
     let memory = Peak::watch(cluster.pid(leader));
     let mut deaf = Vec::new();
-    for n in 0..DEAF_READERS {
+    for n in 0..STALLED_READERS {
         let mut reader = connect(cluster.port(leader)).await;
         let target = if n % 2 == 0 { "/key/large/1" } else { "/v1/keys?prefix=large/" };
         reader.send(format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await;
@@ -131,11 +131,11 @@ async fn replies_that_nobody_reads_are_bounded() {
     cluster.put(leader, "/key/small", "2").await.expect(200);
     let grown = memory.growth();
     assert!(grown < MAX_GROWTH_BYTES, "{} MiB for replies that nobody reads", grown >> 20);
-    println!("{DEAF_READERS} deaf readers: {} MiB", grown >> 20);
+    println!("{STALLED_READERS} deaf readers: {} MiB", grown >> 20);
     drop(deaf);
     // The memory is free again.
     cluster.ask_until(leader, Request::get("/v1/keys?prefix=large/"), 200).await;
-    baseline.expect_kept(&cluster, "deaf readers").await;
+    baseline.expect_undisturbed(&cluster, "deaf readers").await;
 }
 
 /// Pages grow a few at a time. A client gets 429 only while others are slow to read theirs.
@@ -170,7 +170,7 @@ async fn many_long_pages_at_once_are_bounded() {
 #[ignore = "long: .ci/full long"]
 async fn bodies_that_never_end_are_bounded() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, memory) = (baseline.leader(), Peak::watch(cluster.pid(baseline.leader())));
     let head = "PUT /key/never HTTP/1.1\r\nHost: a\r\nContent-Length: 1500000\r\n\r\n";
@@ -183,7 +183,7 @@ async fn bodies_that_never_end_are_bounded() {
     }
     let mut refused = 0;
     for client in &mut clients {
-        let heard = client.hear_head().await;
+        let heard = client.read_head().await;
         match heard.status() {
             Some(429) => refused += 1,
             status => assert!(heard.closed || status == Some(408), "{heard:?}"),
@@ -194,18 +194,18 @@ async fn bodies_that_never_end_are_bounded() {
     assert!(grown < MAX_GROWTH_BYTES, "{} MiB for bodies", grown >> 20);
     println!("{refused} of {ENDLESS_BODIES} bodies refused, {} MiB", grown >> 20);
     cluster.put(leader, "/key/small", "1").await.expect(200);
-    baseline.expect_kept(&cluster, "endless bodies").await;
+    baseline.expect_undisturbed(&cluster, "endless bodies").await;
     cluster.get(leader, "/key/never").await.expect(404);
 }
 
 /// Unknown clients that open more connections than a node accepts, and send nothing. Each closed connection
 /// is opened again.
-struct Crowd {
+struct IdleConnections {
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Crowd {
+impl IdleConnections {
     fn at(port: u16, strangers: usize) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stranger = |_| {
@@ -217,7 +217,7 @@ impl Crowd {
                         tokio::time::sleep(Duration::from_millis(50)).await;
                         continue;
                     };
-                    silent.hear_end().await;
+                    silent.read_until_closed().await;
                 }
             })
         };
@@ -225,7 +225,7 @@ impl Crowd {
     }
 }
 
-impl Drop for Crowd {
+impl Drop for IdleConnections {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.iter().for_each(JoinHandle::abort);
@@ -235,12 +235,12 @@ impl Drop for Crowd {
 /// Every node has more unknown connections than its limit. A node that restarts must still reach the other
 /// members, and they must reach it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_comes_back_through_a_crowd_of_silent_strangers() {
+async fn a_node_rejoins_despite_a_flood_of_idle_connections() {
     let _alone = alone().await;
-    let cluster = Cluster::started(3, &[PATIENT, ("MAX_CONNECTIONS", "16")]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_CONNECTIONS", "16")]).await;
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
-    let crowds: Vec<Crowd> = (0..3).map(|i| Crowd::at(cluster.port(i), 250)).collect();
+    let crowds: Vec<IdleConnections> = (0..3).map(|i| IdleConnections::at(cluster.port(i), 250)).collect();
     for i in [leader, follower] {
         eventually(PATIENCE, || async {
             let open = open_files(cluster.pid(i));
@@ -274,8 +274,8 @@ async fn a_node_comes_back_through_a_crowd_of_silent_strangers() {
 #[ignore = "long: .ci/full long"]
 async fn connections_leave_the_log_the_files_it_needs() {
     let _alone = alone().await;
-    if may_open() < 4 * MANY_CONNECTIONS as u64 {
-        return skip(&format!("this process may open only {} files", may_open()));
+    if raise_open_files_limit() < 4 * MANY_CONNECTIONS as u64 {
+        return skip(&format!("this process may open only {} files", raise_open_files_limit()));
     }
     let cluster = Cluster::new(1, &[("LOG_SEGMENT_BYTES", "65536")]).with_max_files(FEW_FILES);
     cluster.start_all().await;

@@ -34,7 +34,7 @@ fn id_in(stream: &str) -> Option<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_source_comes_back_after_a_temporary_refusal() {
-    // One node of three cannot found the cluster.
+    // One node of three cannot bootstrap the cluster.
     let cluster = Cluster::new(3, &[("REQUEST_TIMEOUT_MS", "200")]);
     cluster.start(0).await;
     cluster.get(0, "/v1/watch").await.expect(503);
@@ -61,7 +61,7 @@ async fn an_event_source_comes_back_after_a_temporary_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_event_source_is_told_of_a_gap_and_goes_on() {
+async fn an_event_source_is_notified_of_a_gap_and_continues() {
     let node = one().await;
     let mut at = 0;
     for value in ["1", "2", "3"] {

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Cluster, PATIENCE, bare_command, bellwether, eventually, search_path, told};
+use super::{Cluster, PATIENCE, bare_command, bellwether, eventually, search_path, output_text};
 
 /// The findings of `doctor` at the addresses of all nodes.
 pub fn findings(cluster: &Cluster) -> Vec<Value> {
@@ -23,7 +23,7 @@ pub fn paste(finding: &Value) -> Result<(), String> {
     let mut shell = std::process::Command::new("sh");
     shell.env_clear().envs(bare_command().get_envs().filter_map(|(name, value)| Some((name, value?))));
     let output = shell.env("PATH", search_path()).args(["-c", command]).output().expect("a shell");
-    if output.status.success() { Ok(()) } else { Err(format!("{command}: {}", told(&output))) }
+    if output.status.success() { Ok(()) } else { Err(format!("{command}: {}", output_text(&output))) }
 }
 
 /// Waits for the choice to keep the data of exactly these nodes, such as `node-1 and node-2`, among so many.

@@ -30,27 +30,27 @@ impl Baseline {
     }
 
     /// Expects that no data has changed. The log may have new entries that change no data.
-    pub async fn expect_untouched(&self, cluster: &Cluster, told: &str) {
-        self.expect_kept(cluster, told).await;
-        assert_eq!(cluster.wait_equal_hashes().await["hash"], self.hash["hash"], "{told} changed the state");
+    pub async fn expect_untouched(&self, cluster: &Cluster, description: &str) {
+        self.expect_undisturbed(cluster, description).await;
+        assert_eq!(cluster.wait_equal_hashes().await["hash"], self.hash["hash"], "{description} changed the state");
     }
 
     /// Expects the same processes, the same leader in the same term, and no flood of log lines.
-    pub async fn expect_kept(&self, cluster: &Cluster, told: &str) {
-        self.expect_led(cluster, told).await;
+    pub async fn expect_undisturbed(&self, cluster: &Cluster, description: &str) {
+        self.expect_same_leader(cluster, description).await;
         for (i, (now, before)) in log_lines(cluster).iter().zip(&self.log_lines).enumerate() {
             let added = now - before;
-            assert!(added <= MAX_LOG_LINES, "{told} made {} write {added} lines", cluster.name(i));
+            assert!(added <= MAX_LOG_LINES, "{description} made {} write {added} lines", cluster.name(i));
         }
     }
 
     /// Expects the same processes, and the same leader in the same term.
-    pub async fn expect_led(&self, cluster: &Cluster, told: &str) {
+    pub async fn expect_same_leader(&self, cluster: &Cluster, description: &str) {
         for (i, pid) in self.pids.iter().enumerate() {
-            assert!(cluster.runs(i) && cluster.pid(i) == *pid, "{} did not survive {told}", cluster.name(i));
-            let status = cluster.status(i).await.unwrap_or_else(|why| panic!("after {told}: {why}"));
-            assert_eq!(status["term"], self.term, "{told} made an election: {status}");
-            assert_eq!(status["leaderId"], cluster.name(self.leader), "{told}: {status}");
+            assert!(cluster.runs(i) && cluster.pid(i) == *pid, "{} did not survive {description}", cluster.name(i));
+            let status = cluster.status(i).await.unwrap_or_else(|why| panic!("after {description}: {why}"));
+            assert_eq!(status["term"], self.term, "{description} made an election: {status}");
+            assert_eq!(status["leaderId"], cluster.name(self.leader), "{description}: {status}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The contents of a directory in memory, and the mishaps that befall its files.
+//! The contents of a directory in memory, and faults to inject into its files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,8 +22,8 @@ pub enum Loss {
     Older,
 }
 
-/// A path, and what happens to its file. A path that ends with `/` stands for all files below it.
-pub type Mishap = (String, Loss);
+/// A path and the fault of its file. A path that ends with `/` stands for all files below it.
+pub type FileFault = (String, Loss);
 
 impl Files {
     /// Leaves out `LOCK`, which has no data, and which even a node that refuses to start creates.
@@ -62,9 +62,9 @@ impl Files {
         paths.filter(|path| self.0.get(*path) != other.0.get(*path)).collect()
     }
 
-    pub fn after(&self, mishaps: &[Mishap], older: &Self) -> Self {
+    pub fn after(&self, faults: &[FileFault], older: &Self) -> Self {
         let mut files = self.clone();
-        for (path, loss) in mishaps {
+        for (path, loss) in faults {
             let is_hit = |name: &String| name == path || (path.ends_with('/') && name.starts_with(path));
             let hit = files.0.iter_mut().filter(|(name, _)| is_hit(name)).map(|(_, bytes)| bytes);
             match loss {
@@ -80,17 +80,17 @@ impl Files {
         files
     }
 
-    /// Each mishap of each file and of the directory `whole`, and each pair of mishaps at different places. Of
-    /// mishaps with the same result, only the first one counts.
-    pub fn mishaps(&self, older: &Self, whole: &str) -> (Vec<Vec<Mishap>>, Vec<Vec<Mishap>>) {
+    /// Each fault of each file and of the directory `whole`, and each pair of faults at different places. Of faults
+    /// with the same result, only the first one counts.
+    pub fn faults(&self, older: &Self, whole: &str) -> (Vec<Vec<FileFault>>, Vec<Vec<FileFault>>) {
         let (mut all, mut results) = (Vec::new(), vec![self.clone()]);
         for path in self.0.keys().map(String::as_str).chain([whole]) {
             for loss in [Loss::Missing, Loss::Empty, Loss::Truncated, Loss::Older] {
-                let mishap = (path.to_owned(), loss);
-                let result = self.after(std::slice::from_ref(&mishap), older);
+                let fault = (path.to_owned(), loss);
+                let result = self.after(std::slice::from_ref(&fault), older);
                 if !results.contains(&result) {
                     results.push(result);
-                    all.push(mishap);
+                    all.push(fault);
                 }
             }
         }
@@ -98,12 +98,12 @@ impl Files {
         let mut pairs = Vec::new();
         for (place, first) in all.iter().enumerate() {
             let is_apart =
-                |second: &&Mishap| second.0 != first.0 && !(second.0 == whole && first.0.starts_with(whole));
+                |second: &&FileFault| second.0 != first.0 && !(second.0 == whole && first.0.starts_with(whole));
             pairs.extend(
                 all[place..].iter().filter(is_apart).map(|second| vec![first.clone(), second.clone()]),
             );
         }
-        (all.into_iter().map(|mishap| vec![mishap]).collect(), pairs)
+        (all.into_iter().map(|fault| vec![fault]).collect(), pairs)
     }
 }
 

@@ -9,7 +9,7 @@ use super::{Cluster, PATIENCE, Request, eventually, others};
 /// Logs that are so short that a node needs a snapshot after missing some writes.
 pub const SHORT_LOGS: &[(&str, &str)] = &[("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
 
-/// A cluster with a laboratory.
+/// A cluster in lab mode.
 pub struct Lab {
     pub cluster: Arc<Cluster>,
 }
@@ -25,15 +25,15 @@ impl Lab {
     }
 
     /// Sets the faults of messages between `at` and `peer` on the node `at`.
-    pub async fn spoil(&self, at: usize, peer: usize, rules: Value) {
+    pub async fn set_faults(&self, at: usize, peer: usize, rules: Value) {
         let target = format!("/v1/lab/network/{}", self.cluster.name(peer));
         self.cluster.ask(at, Request::put(target, rules.to_string())).await.expect(200);
     }
 
     /// Sets the faults of all messages between the node `at` and its peers.
-    pub async fn spoil_all(&self, at: usize, rules: Value) {
+    pub async fn set_all_faults(&self, at: usize, rules: Value) {
         for peer in others(at) {
-            self.spoil(at, peer, rules.clone()).await;
+            self.set_faults(at, peer, rules.clone()).await;
         }
     }
 
@@ -44,15 +44,15 @@ impl Lab {
     }
 
     /// The number of messages on the node `at` that faults of this kind have affected.
-    pub async fn struck(&self, at: usize, kind: &str) -> u64 {
+    pub async fn fault_hits(&self, at: usize, kind: &str) -> u64 {
         let network = self.cluster.get(at, "/v1/lab/network").await.expect(200).json();
         let links = network["links"].as_array().expect("links").iter();
         let ways = links.flat_map(|link| [&link["send"], &link["receive"]]);
         ways.map(|way| way["counts"][kind].as_u64().expect("a count")).sum()
     }
 
-    pub async fn expect_struck(&self, at: usize, kind: &str) {
-        assert!(self.struck(at, kind).await > 0, "{kind} never struck at {}", self.cluster.name(at));
+    pub async fn expect_fault_hit(&self, at: usize, kind: &str) {
+        assert!(self.fault_hits(at, kind).await > 0, "{kind} never struck at {}", self.cluster.name(at));
     }
 
     pub async fn term(&self, i: usize) -> u64 {
@@ -60,15 +60,15 @@ impl Lab {
     }
 
     /// Expects a healthy cluster: one leader on which all nodes agree, equal states, and successful writes.
-    pub async fn expect_whole(&self) {
+    pub async fn expect_healthy(&self) {
         let leader = self.cluster.wait_leader().await;
         self.cluster.put(leader, "/key/after", "1").await.expect(200);
         self.cluster.wait_equal_hashes().await;
     }
 }
 
-/// Returns when a fault of the node's disk has struck.
-pub async fn wait_disk_struck(cluster: &Cluster, at: usize) {
+/// Waits until an injected disk fault has affected an operation of the node.
+pub async fn wait_disk_fault_hit(cluster: &Cluster, at: usize) {
     eventually(PATIENCE, || async {
         let disk = cluster.get(at, "/v1/lab/disk").await.json();
         if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }

@@ -23,7 +23,7 @@ pub fn open_files(pid: u32) -> usize {
 }
 
 /// Raises the soft limit of open files to the hard limit, and returns the limit.
-pub fn may_open() -> u64 {
+pub fn raise_open_files_limit() -> u64 {
     raise_limit() as u64
 }
 

@@ -29,11 +29,11 @@ pub use bellwether_testkit::{
     eventually, free_ports, skip, wait_count,
 };
 pub use etcd::Etcd;
-pub use files::{Files, Loss, Mishap, copy_dir, unpack, unpack_into};
-pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_struck};
-pub use measure::{Peak, may_open, open_files, resident_bytes};
-pub use observer::{Observer, expect_one_logged_leader_a_term};
-pub use program::{bare_command, bellwether, client, done, search_path, told};
+pub use files::{Files, Loss, FileFault, copy_dir, unpack, unpack_into};
+pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_fault_hit};
+pub use measure::{Peak, raise_open_files_limit, open_files, resident_bytes};
+pub use observer::{Observer, expect_one_logged_leader_per_term};
+pub use program::{bare_command, bellwether, client, done, search_path, output_text};
 pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
 pub use small_disk::SmallDisk;
@@ -47,9 +47,9 @@ pub async fn alone() -> tokio::sync::MutexGuard<'static, ()> {
     ALONE.lock().await
 }
 
-/// A setting for these tests. On a machine that is busy on purpose, a node that gets no processor time for a
+/// A longer election timeout for these tests. On a machine that is busy on purpose, a node that gets no CPU time for a
 /// second is not a lost leader.
-pub const PATIENT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "3000");
+pub const LONGER_ELECTION_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "3000");
 
 /// A temporary directory for a Unix socket, whose path may have only about 100 bytes. `TMPDIR` can be longer.
 pub fn socket_dir() -> tempfile::TempDir {

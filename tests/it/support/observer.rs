@@ -11,7 +11,7 @@ use super::{Cluster, Request};
 /// Shorter than an election (150 ms), so that no leader is missed for long.
 const INTERVAL: Duration = Duration::from_millis(25);
 /// A paused node must not delay the checks of the others.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(250);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The leaders of each term, over the whole history of a cluster.
 pub struct Observer {
@@ -37,7 +37,7 @@ impl Observer {
     }
 
     #[track_caller]
-    pub fn expect_one_leader_a_term(&self) {
+    pub fn expect_one_leader_per_term(&self) {
         let leaders = self.leaders();
         assert!(!leaders.is_empty(), "nobody was ever seen leading: the watch proves nothing");
         assert!(leaders.values().all(|names| names.len() == 1), "two leaders in one term: {leaders:?}");
@@ -50,10 +50,10 @@ impl Drop for Observer {
     }
 }
 
-/// Like [`Observer::expect_one_leader_a_term`], but reads the leaders from the logs of all nodes. Returns the
+/// Like [`Observer::expect_one_leader_per_term`], but reads the leaders from the logs of all nodes. Returns the
 /// number of terms with a leader.
 #[track_caller]
-pub fn expect_one_logged_leader_a_term(cluster: &Cluster) -> usize {
+pub fn expect_one_logged_leader_per_term(cluster: &Cluster) -> usize {
     let mut leaders = BTreeMap::<u64, BTreeSet<&str>>::new();
     for (i, log) in cluster.logs().iter().enumerate() {
         for (_, term) in log.lines().filter_map(|line| line.split_once("Became LEADER for term ")) {
@@ -69,7 +69,7 @@ pub fn expect_one_logged_leader_a_term(cluster: &Cluster) -> usize {
 /// Polls one node. Only its statement about itself counts, because its knowledge of the others may be old.
 async fn watch(port: u16, leaders: Arc<Mutex<BTreeMap<u64, BTreeSet<String>>>>) {
     loop {
-        if let Ok(reply) = Request::get("/status").timeout(ANSWER_TIMEOUT).send(port).await
+        if let Ok(reply) = Request::get("/status").timeout(RESPONSE_TIMEOUT).send(port).await
             && let Ok(status) = serde_json::from_slice::<serde_json::Value>(&reply.body)
             && status["role"] == "leader"
             && let (Some(term), Some(name)) = (status["term"].as_u64(), status["nodeId"].as_str())

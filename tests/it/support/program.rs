@@ -34,7 +34,7 @@ pub fn search_path() -> String {
 }
 
 /// Everything that a command has printed.
-pub fn told(output: &Output) -> String {
+pub fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 

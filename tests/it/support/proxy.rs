@@ -1,4 +1,4 @@
-//! A port that forwards its connections to another port, as a distant, thin or faulty link would.
+//! A port that forwards its connections to another port, and simulates a high RTT, low bandwidth or packet loss.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
@@ -156,7 +156,7 @@ impl Proxy {
     }
 
     /// Forwards new connections to this port. Open connections stay as they are.
-    pub fn lead_to(&self, port: u16) {
+    pub fn set_target(&self, port: u16) {
         self.target.store(port, Ordering::Relaxed);
     }
 

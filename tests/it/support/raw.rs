@@ -1,4 +1,4 @@
-//! A client that sends any bytes, and returns the bytes of the answer.
+//! A client that sends any bytes, and returns the bytes of the response.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -13,20 +13,20 @@ use super::PATIENCE;
 /// The time in which the server must accept the bytes. If it stops reading, the rest is not sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// More than any reply that a test needs.
-const MAX_HEARD_BYTES: usize = 1 << 20;
+const MAX_RECEIVED_BYTES: usize = 1 << 20;
 
 /// One connection.
 pub struct Raw(TcpStream);
 
 /// The received bytes.
 #[derive(Debug, Default)]
-pub struct Heard {
+pub struct Received {
     pub bytes: Vec<u8>,
     /// True if the server closed or reset the connection.
     pub closed: bool,
 }
 
-impl Heard {
+impl Received {
     /// The status of the first reply, or `None` if there is no reply.
     pub fn status(&self) -> Option<u16> {
         let line = self.bytes.split(|byte| *byte == b'\r').next()?;
@@ -77,13 +77,13 @@ impl Raw {
     }
 
     /// Reads until `enough` returns true, the connection ends, or the time is up.
-    pub async fn hear(&mut self, enough: impl Fn(&[u8]) -> bool) -> Heard {
-        let mut heard = Heard::default();
+    pub async fn hear(&mut self, enough: impl Fn(&[u8]) -> bool) -> Received {
+        let mut received = Received::default();
         let reading = async {
-            while !enough(&heard.bytes) && heard.bytes.len() < MAX_HEARD_BYTES {
-                match self.0.read_buf(&mut heard.bytes).await {
+            while !enough(&received.bytes) && received.bytes.len() < MAX_RECEIVED_BYTES {
+                match self.0.read_buf(&mut received.bytes).await {
                     Ok(0) | Err(_) => {
-                        heard.closed = true;
+                        received.closed = true;
                         return;
                     }
                     Ok(_) => {}
@@ -92,16 +92,16 @@ impl Raw {
         };
         // A timeout shows in the result.
         let _ = timeout(PATIENCE, reading).await;
-        heard
+        received
     }
 
     /// Reads the head of the next reply, or until the connection ends.
-    pub async fn hear_head(&mut self) -> Heard {
+    pub async fn read_head(&mut self) -> Received {
         self.hear(|bytes| bytes.windows(4).any(|end| end == b"\r\n\r\n")).await
     }
 
     /// Reads until the server closes the connection.
-    pub async fn hear_end(&mut self) -> Heard {
+    pub async fn read_until_closed(&mut self) -> Received {
         self.hear(|_| false).await
     }
 
@@ -109,39 +109,39 @@ impl Raw {
     pub async fn pipeline(mut self, request: &str, times: usize, answer: &str) -> usize {
         let requests = request.repeat(times);
         let (mut read, mut write) = self.0.split();
-        let (mut heard, mut answers) = (Vec::new(), 0);
+        let (mut received, mut answers) = (Vec::new(), 0);
         let sending = async { drop(write.write_all(requests.as_bytes()).await) };
-        let hearing = async {
-            while answers < times && read.read_buf(&mut heard).await.is_ok_and(|bytes| bytes > 0) {
-                while let Some(at) = heard.windows(answer.len()).position(|found| found == answer.as_bytes())
+        let receiving = async {
+            while answers < times && read.read_buf(&mut received).await.is_ok_and(|bytes| bytes > 0) {
+                while let Some(at) = received.windows(answer.len()).position(|found| found == answer.as_bytes())
                 {
                     answers += 1;
-                    heard.drain(..at + answer.len());
+                    received.drain(..at + answer.len());
                 }
             }
         };
-        let _ = timeout(PATIENCE, async { tokio::join!(sending, hearing) }).await;
+        let _ = timeout(PATIENCE, async { tokio::join!(sending, receiving) }).await;
         answers
     }
 
     /// Sends and reads at the same time, which is necessary if the server answers early.
-    pub async fn exchange(port: u16, bytes: &[u8]) -> Heard {
+    pub async fn exchange(port: u16, bytes: &[u8]) -> Received {
         let Ok(mut raw) = Self::connect(port).await else {
-            return Heard { closed: true, ..Heard::default() };
+            return Received { closed: true, ..Received::default() };
         };
         let (mut read, mut write) = raw.0.split();
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         let sending = async { drop(timeout(SEND_TIMEOUT, write.write_all(bytes)).await) };
-        let hearing = async {
+        let receiving = async {
             loop {
-                match read.read_buf(&mut heard).await {
+                match read.read_buf(&mut received).await {
                     Ok(0) | Err(_) => return true,
-                    Ok(_) if heard.windows(4).any(|end| end == b"\r\n\r\n") => return false,
+                    Ok(_) if received.windows(4).any(|end| end == b"\r\n\r\n") => return false,
                     Ok(_) => {}
                 }
             }
         };
-        let (_, closed) = tokio::join!(sending, timeout(PATIENCE, hearing));
-        Heard { bytes: heard, closed: closed.unwrap_or(false) }
+        let (_, closed) = tokio::join!(sending, timeout(PATIENCE, receiving));
+        Received { bytes: received, closed: closed.unwrap_or(false) }
     }
 }

@@ -14,7 +14,7 @@ const NODES: u16 = 3;
 /// One more port than nodes at the start, because a test may add a node.
 const PORTS: u16 = NODES + 1;
 /// Long timeouts, so that the leader changes only when a test kills it, and not because the machine is busy.
-const PATIENT_NODES: [&str; 3] = ["--", "--heartbeat-ms=100", "--election-timeout-ms=1000"];
+const LONG_TIMEOUT_FLAGS: [&str; 3] = ["--", "--heartbeat-ms=100", "--election-timeout-ms=1000"];
 /// At the default size, each cluster would preallocate 200 MB.
 const SMALL_SEGMENTS: &str = "--log-segment-bytes=2MiB";
 
@@ -44,7 +44,7 @@ impl Up {
         let process = Command::new(env!("CARGO_BIN_EXE_bellwether"))
             .args(["up", "--port", &first_port.to_string()])
             .args(own_flags)
-            .args(PATIENT_NODES)
+            .args(LONG_TIMEOUT_FLAGS)
             .arg(SMALL_SEGMENTS)
             .args(flags)
             .current_dir(dir.path())

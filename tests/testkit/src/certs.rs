@@ -49,7 +49,7 @@ impl Certs {
     }
 
     /// Other certificates for the same nodes. Members get a new CA, and clients keep theirs.
-    pub fn successors(&self) -> Self {
+    pub fn with_new_peer_ca(&self) -> Self {
         let next = Self::empty(temporary_dir(), self.nodes);
         for file in ["ca.crt", "ca.key"] {
             fs::copy(self.path(file), next.path(file)).expect("the CA of the clients");
@@ -119,22 +119,22 @@ impl Certs {
         (name.to_owned(), self.path(file).display().to_string())
     }
 
-    /// A client that trusts the CA of the nodes, and shows this certificate if there is one.
-    pub fn client(&self, shows: Option<&str>) -> TlsConnector {
-        self.speaker("ca.crt", shows, &[])
+    /// A client that trusts the CA of the nodes, and presents the certificate `identity` if there is one.
+    pub fn client(&self, identity: Option<&str>) -> TlsConnector {
+        self.connector("ca.crt", identity, &[])
     }
 
     /// A client with any CA and its own protocols.
-    pub fn speaker(&self, trusts: &str, shows: Option<&str>, protocols: &[&str]) -> TlsConnector {
-        let mut config = self.config(trusts, shows).expect("certificates and a key");
+    pub fn connector(&self, ca_file: &str, identity: Option<&str>, protocols: &[&str]) -> TlsConnector {
+        let mut config = self.config(ca_file, identity).expect("certificates and a key");
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         TlsConnector::from(Arc::new(config))
     }
 
-    /// The configuration of a client that trusts the CA in this file, and shows this certificate.
-    pub fn config(&self, trusts: &str, shows: Option<&str>) -> Result<ClientConfig> {
+    /// The configuration of a client that trusts the CA in this file, and presents the certificate `identity`.
+    pub fn config(&self, ca_file: &str, identity: Option<&str>) -> Result<ClientConfig> {
         let pair = |name: &str| (self.path(&format!("{name}.crt")), self.path(&format!("{name}.key")));
-        let tls = Tls { ca: Some(self.path(trusts)), certificate: shows.map(pair), ..Tls::default() };
+        let tls = Tls { ca: Some(self.path(ca_file)), certificate: identity.map(pair), ..Tls::default() };
         Ok(tls.config()?)
     }
 }

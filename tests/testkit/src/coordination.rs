@@ -1,7 +1,7 @@
 //! Clients that use leases, a lock, an election, a counter and accounts, and record what they learn.
 //!
 //! They reach the cluster through [`Nodes`], so the same clients run against real processes and in the simulation.
-//! [`bellwether_check::coordination`] judges their history.
+//! [`bellwether_check::coordination`] checks their history.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::{Failure, Reply, Request, Rng};
 
-/// The shortest that a lease can have, so that many end during a history.
+/// The shortest TTL that a lease can have, so that many end during a history.
 const TTL: Duration = Duration::from_secs(2);
 /// A contender waits for less time than a holder may keep the lock, so some leave from the middle of the queue.
 const MAX_WAIT_MS: u64 = 900;
@@ -37,11 +37,11 @@ pub const ROLES: [Role; 10] = {
     [Leaseholder, lock, lock, lock, election, election, Observer, Counter, Banker, Banker]
 };
 
-/// The kinds of events that a history needs to put all promises to the test.
+/// The kinds of events that a history needs to exercise all guarantees.
 pub const KINDS: [&str; 6] =
     ["lease ended", "write under a lock", "value proclaimed", "leader seen", "count", "transfer"];
 
-/// The way to a cluster.
+/// The transport to a cluster.
 pub trait Nodes {
     fn count(&self) -> usize;
     /// The time on one clock for all clients, which is at least as fast as that of any node.
@@ -49,7 +49,7 @@ pub trait Nodes {
     fn is_stopped(&self) -> bool;
     /// The time that a node gets for a request.
     fn deadline(&self) -> Duration;
-    /// Waits for the answer for longer than the deadline and a contender's wait together.
+    /// Waits for the response for longer than the deadline and a contender's wait together.
     fn send(&self, node: usize, request: Request) -> impl Future<Output = Result<Reply, Failure>>;
 }
 
@@ -63,7 +63,7 @@ impl Coordination {
     pub async fn client<N: Nodes>(&self, nodes: &N, role: Role, seed: u64) {
         let mut client = Client { history: &self.history, nodes, rng: Rng::new(seed), counted: 0 };
         while client.pause().await {
-            // A round ends at the first request without a useful answer.
+            // A round ends at the first request without a useful response.
             match role {
                 Role::Leaseholder => client.use_lease().await,
                 Role::Contender(queue) => client.contend(queue).await,
@@ -102,14 +102,14 @@ struct Client<'a, N> {
 }
 
 /// A reply, with the times around its request.
-struct Heard {
+struct TimedReply {
     began: Duration,
     ended: Duration,
     status: u16,
     body: Value,
 }
 
-impl Heard {
+impl TimedReply {
     fn ok(self) -> Option<Self> {
         (self.status == 200).then_some(self)
     }
@@ -136,21 +136,21 @@ impl<N: Nodes> Client<'_, N> {
         format!("{path}timeout={}ms", self.nodes.deadline().as_millis())
     }
 
-    async fn ask(&mut self, request: Request) -> Option<Heard> {
+    async fn ask(&mut self, request: Request) -> Option<TimedReply> {
         let (node, began) = (self.rng.below(self.nodes.count()), self.nodes.now());
         let reply = self.nodes.send(node, request).await.ok()?;
         let status = reply.status.as_u16();
         assert!(!matches!(status, 400 | 422), "a valid request was refused: {}", reply.text());
-        Some(Heard { began, ended: self.nodes.now(), status, body: reply.json_or_null() })
+        Some(TimedReply { began, ended: self.nodes.now(), status, body: reply.json_or_null() })
     }
 
-    async fn txn(&mut self, txn: Value) -> Option<Heard> {
+    async fn txn(&mut self, txn: Value) -> Option<TimedReply> {
         let done = self.ask(Request::post(self.target("/v1/txn?forward&"), txn.to_string())).await?.ok();
         done.filter(|done| done.body["succeeded"] == true)
     }
 
-    fn note(&self, heard: &Heard, fact: Fact) {
-        self.history.lock().push(Answer { began: heard.began, ended: heard.ended, fact });
+    fn note(&self, response: &TimedReply, fact: Fact) {
+        self.history.lock().push(Answer { began: response.began, ended: response.ended, fact });
     }
 
     /// Renews a lease with a key for up to several times its time to live, and then watches both end.
@@ -165,7 +165,7 @@ impl<N: Nodes> Client<'_, N> {
         let of_lease = self.target(&format!("/v1/leases/{lease:x}?"));
         let of_key = self.target(&format!("/key/leased/{lease}?consistency=linearizable&"));
         let (mut renewals, mut ends) = (self.rng.below(40), 0);
-        // It looks again after the end, because neither may come back.
+        // The client keeps polling after the expiry, because neither may come back.
         while ends < 4 && self.pause().await {
             let (request, fact) = match renewals {
                 0 if self.rng.below(2) == 0 => (Request::get(&of_key), Fact::Alive { lease }),
@@ -174,9 +174,9 @@ impl<N: Nodes> Client<'_, N> {
             };
             renewals = renewals.saturating_sub(1);
             match self.ask(request).await {
-                Some(heard) if heard.status == 200 => self.note(&heard, fact),
-                Some(heard) if heard.status == 404 => {
-                    self.note(&heard, Fact::Ended { lease });
+                Some(response) if response.status == 200 => self.note(&response, fact),
+                Some(response) if response.status == 404 => {
+                    self.note(&response, Fact::Ended { lease });
                     ends += 1;
                 }
                 _ => {}
@@ -231,7 +231,7 @@ impl<N: Nodes> Client<'_, N> {
         let done = self.ask(add.header("idempotency-key", format!("count-{nth}"))).await?.ok()?;
         self.note(&done, Fact::Counted { nth, sum: done.number("value") });
 
-        // Otherwise the client repeats the request, as if this answer had been lost.
+        // Otherwise the client repeats the request, as if this response had been lost.
         self.counted += u64::from(self.rng.below(4) > 0);
         Some(())
     }

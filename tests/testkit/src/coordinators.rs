@@ -10,7 +10,7 @@ use crate::coordination::{Coordination, KINDS, Nodes, ROLES};
 use crate::{Cluster, Failure, PATIENCE, Reply, Request, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(2);
-/// Ends calls to nodes that do not answer at all.
+/// Ends calls to nodes that do not respond at all.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The running clients. [`Coordinators::finish`] stops them and checks the history.
@@ -59,7 +59,7 @@ impl Coordinators {
         Self { shared, clients }
     }
 
-    /// Waits until each promise was put to the test, and panics if one was broken.
+    /// Waits until each guarantee was exercised, and panics if one was violated.
     pub async fn finish(self) {
         let (processes, coordination) = &*self.shared;
         eventually(PATIENCE, || async {

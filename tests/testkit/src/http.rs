@@ -1,5 +1,5 @@
-//! A small HTTP/1.1 client. Each request has its own connection, so that "the request was never sent" and "no
-//! answer came" can be told apart exactly.
+//! A small HTTP/1.1 client. Each request has its own connection, so that "the request was never sent" and "no response
+//! came" can be told apart exactly.
 
 use std::fmt::Display;
 use std::io;
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
-/// Longer than the server's default timeout (5 s), so that the client receives the server's answer.
+/// Longer than the server's default timeout (5 s), so that the client receives the server's response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
@@ -86,7 +86,7 @@ impl Request {
     pub async fn send_over(self, port: u16, tls: Option<&TlsConnector>) -> Result<Reply, Failure> {
         let stream = connected(self.timeout, TcpStream::connect((HOST, port))).await?;
         let Some(tls) = tls else { return self.send_on(stream).await };
-        answered(self.timeout, async {
+        await_response(self.timeout, async {
             let stream = tls.connect(HOST.into(), stream).await?;
             self.exchange(stream).await.map_err(io::Error::other)
         })
@@ -95,7 +95,7 @@ impl Request {
 
     /// Sends the request on a new connection of any network.
     pub async fn send_on(self, stream: impl Stream) -> Result<Reply, Failure> {
-        answered(self.timeout, self.exchange(stream)).await
+        await_response(self.timeout, self.exchange(stream)).await
     }
 
     async fn exchange(self, stream: impl Stream) -> hyper::Result<Reply> {
@@ -126,12 +126,12 @@ pub async fn connected<T>(
     }
 }
 
-/// Waits for an answer. After a failure here, the request may still take effect.
-async fn answered<T>(
+/// Waits for a response. After a failure here, the request may still take effect.
+async fn await_response<T>(
     timeout: Duration,
-    answering: impl Future<Output = Result<T, impl Display>>,
+    responding: impl Future<Output = Result<T, impl Display>>,
 ) -> Result<T, Failure> {
-    match tokio::time::timeout(timeout, answering).await {
+    match tokio::time::timeout(timeout, responding).await {
         Ok(reply) => reply.map_err(|error| Failure::NoAnswer(error.to_string())),
         Err(_) => Err(Failure::NoAnswer("no answer in time".to_owned())),
     }
@@ -162,7 +162,7 @@ impl Session {
 
     /// Sends a request. After an error, the session can no longer be used.
     pub async fn send(&mut self, request: Request) -> Result<Reply, Failure> {
-        answered(request.timeout, async { Reply::read(self.begin(request).await?).await }).await
+        await_response(request.timeout, async { Reply::read(self.begin(request).await?).await }).await
     }
 
     /// Sends a request, and returns as soon as the head of the reply has arrived.

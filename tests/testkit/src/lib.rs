@@ -1,7 +1,7 @@
 //! The tools that the integration tests, the simulation, the comparison with etcd and the benchmarks share.
 //!
-//! A fault test starts a [`Cluster`] of real processes, runs a [`Workload`] on it, breaks something, and lets
-//! the checker judge what the clients saw:
+//! A fault test starts a [`Cluster`] of real processes, runs a [`Workload`] on it, breaks something, and lets the
+//! checker verify what the clients saw:
 //!
 //! ```no_run
 //! # use std::sync::Arc;
@@ -58,7 +58,7 @@ pub use workload::{Settings, Workload};
 /// for its end.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The time between two checks of a condition.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Repeats `attempt` until it succeeds. At the deadline, panics with its last error.
 #[track_caller]
@@ -76,7 +76,7 @@ where
                 Err(why) if Instant::now() > end => {
                     panic!("not within {deadline:?}, at {caller}: {why}")
                 }
-                Err(_) => tokio::time::sleep(POLL).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }

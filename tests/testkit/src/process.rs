@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The time between two checks whether a process has ended. It is short, because benchmarks time restarts.
-const END_POLL: Duration = Duration::from_millis(2);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of log lines that a failed test shows.
 const TAIL_LINES: usize = 40;
 
@@ -58,7 +58,7 @@ impl Process {
         loop {
             match self.exited() {
                 Some(status) => return status,
-                None => tokio::time::sleep(END_POLL).await,
+                None => tokio::time::sleep(EXIT_POLL_INTERVAL).await,
             }
         }
     }
@@ -102,7 +102,7 @@ pub(crate) fn wait_until_logged(pid: u32) {
         while std::fs::read_to_string(thread.path().join("stat")).is_ok_and(is_writing)
             && Instant::now() < deadline
         {
-            std::thread::sleep(END_POLL);
+            std::thread::sleep(EXIT_POLL_INTERVAL);
         }
     }
 }

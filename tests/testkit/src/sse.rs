@@ -25,8 +25,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// Opens a stream after the event with the id `cursor`. An error has the text of a refusal, or says why
-    /// there was no answer.
+    /// Opens a stream after the event with the id `cursor`. An error has the text of a refusal, or says why there was
+    /// no response.
     pub async fn open(port: u16, target: &str, cursor: Option<u64>) -> Result<Self, String> {
         let opening = async {
             let mut request = Request::get(target);

@@ -19,12 +19,12 @@ use crate::{Cluster, Failure, PATIENCE, Reply, Request, Rng, eventually, wait_co
 /// The number of keys in use at one time. There are few, so that clients compete for them.
 pub const KEYS_AT_ONCE: u64 = 4;
 /// The number of operations before the clients move to the next keys.
-const OPS_A_WINDOW: u64 = KEYS_AT_ONCE * 200;
+const OPS_PER_WINDOW: u64 = KEYS_AT_ONCE * 200;
 /// The pause between two operations of one client, which leaves the two cores time for the servers.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The time limit for the server, which also limits how long the outcome of a call is open.
 const DEADLINE: &str = "2s";
-/// Ends calls to nodes that do not answer at all.
+/// Ends calls to nodes that do not respond at all.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 const PADDED_BYTES: usize = 1100;
 
@@ -88,7 +88,7 @@ impl Workload {
             cluster: cluster.clone(),
             recorder: Recorder::new(),
             stop: AtomicBool::new(false),
-            turns: Turns::new(OPS_A_WINDOW),
+            turns: Turns::new(OPS_PER_WINDOW),
             acknowledged: AtomicU64::new(0),
         });
         let client = |id| {
@@ -148,13 +148,13 @@ impl Recording {
         }
     }
 
-    /// Returns the outcome, and a note with the answer and the node.
+    /// Returns the outcome, and a note with the response and the node.
     async fn call(&self, client: u32, node: usize, key: &str, action: Action) -> (Outcome, String) {
         let op = self.recorder.begin(client, key, action);
         let request = request(Call::new(key, action, DEADLINE)).timeout(CLIENT_TIMEOUT);
         let reply = self.cluster.send(node, request).await;
         let outcome = outcome(action, &reply);
-        let told = match &reply {
+        let note = match &reply {
             Ok(reply) if reply.status == 503 => format!("{}, {}", self.cluster.name(node), reply.text()),
             Ok(reply) => format!("{}, {}", self.cluster.name(node), reply.status.as_u16()),
             Err(e) => format!("{}, {e}", self.cluster.name(node)),
@@ -162,15 +162,15 @@ impl Recording {
         if action.is_write() && matches!(outcome, Outcome::Done { .. }) {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
-        self.recorder.end(op, outcome, told.clone());
-        (outcome, told)
+        self.recorder.end(op, outcome, note.clone());
+        (outcome, note)
     }
 
     async fn final_read(&self, key: u64) -> Result<(), String> {
         let node = (0..self.cluster.len()).find(|i| self.cluster.runs(*i)).ok_or("no node runs")?;
         match self.call(u32::MAX, node, &key_name(key), Action::Get).await {
             (Outcome::Read(_), _) => Ok(()),
-            (_, told) => Err(format!("the last read of key {key}: {told}")),
+            (_, note) => Err(format!("the last read of key {key}: {note}")),
         }
     }
 }
@@ -179,7 +179,7 @@ pub fn key_name(key: u64) -> String {
     format!("register-{key}")
 }
 
-/// Spaces make some values long enough for the table to compress them, and JSON ignores those.
+/// Spaces make some values long enough for the database to compress them, and JSON ignores those.
 pub fn request(call: Call) -> Request {
     let is_padded = call.body.ends_with('7');
     let body = if is_padded { format!("{:PADDED_BYTES$}", call.body) } else { call.body };
@@ -190,7 +190,7 @@ pub fn request(call: Call) -> Request {
     }
 }
 
-/// The outcome of a call. Panics on an answer that no client of this API should have to understand.
+/// The outcome of a call. Panics on a response that no client of this API should have to understand.
 pub fn outcome(action: Action, reply: &Result<Reply, Failure>) -> Outcome {
     match reply {
         Ok(reply) => {

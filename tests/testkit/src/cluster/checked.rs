@@ -49,10 +49,10 @@ impl Cluster {
     /// Starts a node with the program of another version.
     pub async fn start_version(&self, i: usize, program: &Path) {
         self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
-        self.wait_answer(i).await;
+        self.wait_responding(i).await;
     }
 
-    /// Starts a node without waiting for an answer.
+    /// Starts a node without waiting for a response.
     pub fn spawn(&self, i: usize) {
         self.spawn_with(i, &self.env_of(i));
     }
@@ -63,11 +63,11 @@ impl Cluster {
 
     pub async fn start_with(&self, i: usize, env: &[(String, String)]) {
         self.spawn_with(i, env);
-        self.wait_answer(i).await;
+        self.wait_responding(i).await;
     }
 
-    /// Waits until a started node answers. Panics if the node has ended.
-    pub async fn wait_answer(&self, i: usize) {
+    /// Waits until a started node responds. Panics if the node has ended.
+    pub async fn wait_responding(&self, i: usize) {
         eventually(PATIENCE, || async {
             if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
                 panic!("{} ended with {status}:\n{}", self.name(i), tail(&self.log_path(self.name(i))));
@@ -135,7 +135,7 @@ impl Cluster {
         std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
     }
 
-    /// The log of a node, over all its starts.
+    /// The log of a node, across all its boots.
     pub fn log(&self, i: usize) -> String {
         self.pids().into_iter().for_each(wait_until_logged);
         std::fs::read_to_string(self.log_path(self.name(i))).expect("a started node has a log")
@@ -148,14 +148,14 @@ impl Cluster {
         (0..self.len()).map(log).collect()
     }
 
-    /// Whether the node's log contains this text.
+    /// Whether the node's log contains this string.
     pub fn told(&self, i: usize, what: &str) -> bool {
         self.log(i).contains(what)
     }
 
-    /// Waits until the node's log contains this text.
+    /// Waits until the node's log contains this string.
     #[track_caller]
-    pub fn wait_told(&self, i: usize, what: &str) -> impl Future<Output = ()> {
+    pub fn wait_logged(&self, i: usize, what: &str) -> impl Future<Output = ()> {
         eventually(PATIENCE, move || async move {
             if self.told(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
         })
@@ -167,9 +167,9 @@ impl Cluster {
 
     /// Sends a request that must be answered, with any status.
     pub async fn ask(&self, i: usize, request: Request) -> Reply {
-        let told = format!("{request:?}");
+        let description = format!("{request:?}");
         let reply = self.send(i, request).await;
-        reply.unwrap_or_else(|e| panic!("{} did not answer {told}: {e}", self.name(i)))
+        reply.unwrap_or_else(|e| panic!("{} did not answer {description}: {e}", self.name(i)))
     }
 
     /// Repeats a request until the reply has this status. Every attempt must be answered.
@@ -177,20 +177,20 @@ impl Cluster {
     pub fn ask_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
         eventually(PATIENCE, move || {
             let asking = self.ask(i, request.clone());
-            async move { having(status, asking.await) }
+            async move { expect_status(status, asking.await) }
         })
     }
 
-    /// Repeats a request until the reply has this status, also while the node does not answer.
+    /// Repeats a request until the reply has this status, also while the node does not respond.
     #[track_caller]
     pub fn send_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
         eventually(PATIENCE, move || {
             let sending = self.send(i, request.clone());
-            async move { having(status, sending.await.map_err(|error| error.to_string())?) }
+            async move { expect_status(status, sending.await.map_err(|error| error.to_string())?) }
         })
     }
 
-    /// Repeats a GET until the reply contains this text, and returns the reply's whole text.
+    /// Repeats a GET until the reply contains this string, and returns the reply's whole text.
     #[track_caller]
     pub fn wait_text(&self, i: usize, target: &str, text: &str) -> impl Future<Output = String> {
         eventually(PATIENCE, move || async move {
@@ -221,7 +221,7 @@ impl Cluster {
         serde_json::from_slice(&reply.body).map_err(|e| format!("{e}: {}", reply.text()))
     }
 
-    /// Waits until the node answers with a status that meets this condition.
+    /// Waits until the node responds with a status that meets this condition.
     #[track_caller]
     pub fn wait_status(&self, i: usize, holds: impl Fn(&Value) -> bool + Copy) -> impl Future<Output = ()> {
         eventually(PATIENCE, move || async move {
@@ -310,6 +310,6 @@ impl Cluster {
     }
 }
 
-fn having(status: u16, reply: Reply) -> Result<Reply, String> {
+fn expect_status(status: u16, reply: Reply) -> Result<Reply, String> {
     if reply.status == status { Ok(reply) } else { Err(format!("{}: {}", reply.status, reply.text())) }
 }

@@ -94,9 +94,9 @@ impl Cluster {
         self
     }
 
-    /// Turns on TLS. The test shows the nodes this certificate.
-    pub fn with_tls(mut self, certs: Certs, shows: Option<&str>) -> Self {
-        let client = certs.client(shows);
+    /// Turns on TLS. The test presents the certificate `identity` to the nodes.
+    pub fn with_tls(mut self, certs: Certs, identity: Option<&str>) -> Self {
+        let client = certs.client(identity);
         self.tls = Some((certs, client));
         self
     }
@@ -175,7 +175,7 @@ impl Cluster {
         own.chain(tls).chain(self.env.iter().cloned()).collect()
     }
 
-    /// The environment of a node that founds its own cluster.
+    /// The environment of a node that bootstraps its own cluster.
     pub fn env_alone(&self, i: usize) -> Vec<(String, String)> {
         let mut env = self.env_of(i);
         env.retain(|(name, _)| name != "PEERS");
@@ -193,7 +193,7 @@ impl Cluster {
         (0..self.len()).try_for_each(|i| self.launch(i))
     }
 
-    /// Starts the process of a node, for the first time or again, without waiting for an answer.
+    /// Starts the process of a node, for the first time or again, without waiting for a response.
     pub fn launch(&self, i: usize) -> Result<()> {
         let command = match &self.other {
             Some(command_of) => command_of(self, i)?,
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_ended_is_told_with_its_last_words() {
+    fn a_server_that_exited_is_reported_with_its_last_log_line() {
         let cluster = running("echo port in use; exit 3");
         let error = loop {
             match cluster.check() {
