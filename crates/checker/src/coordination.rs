@@ -1,14 +1,14 @@
-//! Judges what clients learn from leases, locks, elections, repeated writes and transactions.
+//! Checks what clients observe of leases, locks, elections, retried writes and transactions.
 //!
-//! The history has only answers that tell something. A request without one may or may not have taken effect, so each
-//! rule must hold whatever such requests did. Most rules name two answers that cannot both be right.
+//! The history contains only definite responses. A request without one may or may not have taken effect, so each
+//! rule must hold whatever such requests did. Most rules name two responses that cannot both be right.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use crate::{Revision, ValueId};
 
-/// An answer, with the times at which its request was sent and its reply had arrived.
+/// A response, with the times at which its request was sent and its reply had arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub began: Duration,
@@ -46,7 +46,7 @@ pub enum Fact {
         token: Revision,
         revision: Revision,
     },
-    /// A write was made on the condition that the place with this token still exists.
+    /// A write was made on the condition that the waiter key with this token still exists.
     Guarded {
         queue: Queue,
         token: Revision,
@@ -66,7 +66,7 @@ pub enum Fact {
     NoLeader {
         revision: Revision,
     },
-    /// The answer to the nth addition of 1. The client repeats each with its idempotency key until it is answered.
+    /// The response to the nth addition of 1. The client retries each with its idempotency key until it is answered.
     Counted {
         nth: u64,
         sum: u64,
@@ -77,31 +77,31 @@ pub enum Fact {
     Transferred([AccountAt; 2]),
 }
 
-/// A broken promise, and the answers that prove it.
+/// A violated guarantee, and the responses that prove it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contradiction {
-    pub promise: &'static str,
+    pub guarantee: &'static str,
     pub answers: Vec<Answer>,
 }
 
 impl Display for Contradiction {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "broken promise: {}", self.promise)?;
+        write!(f, "broken promise: {}", self.guarantee)?;
         self.answers
             .iter()
             .try_for_each(|it| write!(f, "\n  {:?} to {:?}: {:?}", it.began, it.ended, it.fact))
     }
 }
 
-/// Compares each answer with each other one, which is quick enough for some thousands.
+/// Compares each response with each other one, which is quick enough for some thousands.
 pub fn check_coordination(history: &[Answer]) -> Result<(), Contradiction> {
     for (i, one) in history.iter().enumerate() {
-        if let Some(promise) = broken_by(&one.fact) {
-            return Err(Contradiction { promise, answers: vec![one.clone()] });
+        if let Some(guarantee) = broken_by(&one.fact) {
+            return Err(Contradiction { guarantee, answers: vec![one.clone()] });
         }
         for (_, other) in history.iter().enumerate().filter(|(j, _)| i != *j) {
-            if let Some(promise) = broken_by_both(one, other) {
-                return Err(Contradiction { promise, answers: vec![one.clone(), other.clone()] });
+            if let Some(guarantee) = broken_by_both(one, other) {
+                return Err(Contradiction { guarantee, answers: vec![one.clone(), other.clone()] });
             }
         }
     }
@@ -120,7 +120,7 @@ fn broken_by(fact: &Fact) -> Option<&'static str> {
 fn broken_by_both(one: &Answer, other: &Answer) -> Option<&'static str> {
     use Fact::*;
     let is_earlier = one.ended < other.began;
-    let (is_broken, promise) = match (&one.fact, &other.fact) {
+    let (is_broken, guarantee) = match (&one.fact, &other.fact) {
         (Renewed { lease, ttl }, Ended { lease: same }) if lease == same => {
             // The cluster cannot have renewed it before the request was sent.
             (other.ended < one.began + *ttl, "a lease lives for its time after each renewal")
@@ -153,7 +153,7 @@ fn broken_by_both(one: &Answer, other: &Answer) -> Option<&'static str> {
         }
         _ => return None,
     };
-    is_broken.then_some(promise)
+    is_broken.then_some(guarantee)
 }
 
 /// The queue, token and revision of a write that only a holder can make.
@@ -181,13 +181,13 @@ mod tests {
     use super::Fact::*;
     use super::*;
 
-    /// Each answer takes a second, and begins this many seconds after the one before.
+    /// Each response takes a second, and begins this many seconds after the one before.
     fn broken(apart_s: u64, facts: &[Fact]) -> Option<&'static str> {
         let answer = |(n, fact): (u64, &Fact)| {
             let began = Duration::from_secs(n * apart_s);
             Answer { began, ended: began + Duration::from_secs(1), fact: fact.clone() }
         };
-        check_coordination(&(0..).zip(facts).map(answer).collect::<Vec<_>>()).err().map(|it| it.promise)
+        check_coordination(&(0..).zip(facts).map(answer).collect::<Vec<_>>()).err().map(|it| it.guarantee)
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         let guarded = |token, revision| Guarded { queue, token, revision };
         let proclaimed = Proclaimed { token: 2, revision: 5, value: 1 };
         let leader = |token, revision, value| Leader { token, revision, value };
-        for (apart_s, facts, promise) in [
+        for (apart_s, facts, guarantee) in [
             (2, [renewed.clone(), Ended { lease: 1 }], Some("lives for its time")),
             (4, [renewed.clone(), Ended { lease: 1 }], None),
             (2, [renewed, Ended { lease: 2 }], None),
@@ -226,7 +226,8 @@ mod tests {
             (0, [Transferred([(0, 4), (1, 4)]), Transferred([(2, 4), (1, 5)])], None),
         ] {
             let found = broken(apart_s, &facts);
-            let agrees = found.zip(promise).map_or(found == promise, |(found, part)| found.contains(part));
+            let agrees =
+                found.zip(guarantee).map_or(found == guarantee, |(found, part)| found.contains(part));
             assert!(agrees, "{facts:?}: {found:?}");
         }
     }

@@ -77,21 +77,21 @@ pub struct Op {
     pub action: Action,
     pub outcome: Outcome,
     pub invoked_at: Time,
-    /// `None` if no answer ever came. The outcome is then unknown, whatever `outcome` says.
+    /// `None` if no response ever came. The outcome is then unknown, whatever `outcome` says.
     pub completed_at: Option<Time>,
-    /// A note for people: the node that was asked, and the status code.
+    /// A human-readable note: the node that was asked, and the status code.
     pub note: String,
 }
 
 impl Op {
     /// The outcome, where a call without an end counts as unknown.
-    pub(crate) fn settled(&self) -> Outcome {
+    pub(crate) fn effective_outcome(&self) -> Outcome {
         if self.completed_at.is_some() { self.outcome } else { Outcome::Unknown }
     }
 
     /// The revision this write is known to have made.
     pub(crate) fn written_at(&self) -> Option<Revision> {
-        match self.settled() {
+        match self.effective_outcome() {
             Outcome::Done { revision } => revision,
             _ => None,
         }
@@ -99,7 +99,7 @@ impl Op {
 
     /// The latest moment at which the call can have taken effect.
     pub(crate) fn ends(&self) -> Time {
-        match self.settled() {
+        match self.effective_outcome() {
             Outcome::Unknown => Time::MAX,
             _ => self.completed_at.unwrap_or(Time::MAX),
         }
@@ -122,7 +122,7 @@ impl fmt::Display for Op {
                 Condition::Exists => write!(f, " if it exists")?,
             }
         }
-        match self.settled() {
+        match self.effective_outcome() {
             Outcome::Done { revision: Some(at) } => write!(f, " -> done, revision {at}")?,
             Outcome::Done { revision: None } => write!(f, " -> done")?,
             Outcome::NotFound | Outcome::Read(None) => write!(f, " -> no such key")?,
@@ -176,7 +176,7 @@ impl Recorder {
         OpId(state.ops.len() - 1)
     }
 
-    /// Must be called when the whole answer has arrived.
+    /// Must be called when the whole response has arrived.
     pub fn end(&self, id: OpId, outcome: Outcome, note: impl Into<String>) {
         let mut state = self.lock();
         state.now += 1;

@@ -55,7 +55,7 @@ impl Failure {
     }
 }
 
-/// The outcome that a reply reports. `etag` is the revision in its entity tag. An error means an answer that
+/// The outcome that a reply reports. `etag` is the revision in its entity tag. An error means a response that
 /// no client of this API should have to understand.
 pub fn outcome(action: Action, status: u16, etag: Option<u64>, body: &Value) -> Result<Outcome, String> {
     let unexpected = |why: &str| Err(format!("{why} in the answer to {action:?}: {status} {body}"));
@@ -87,18 +87,18 @@ mod tests {
 
     use super::*;
 
-    fn told(action: Action, status: u16, body: Value) -> Result<Outcome, String> {
+    fn outcome_of(action: Action, status: u16, body: Value) -> Result<Outcome, String> {
         outcome(action, status, Some(7), &body)
     }
 
     #[test]
     fn a_refusal_of_a_write_says_whether_it_may_have_happened() {
         let put = Action::put(1);
-        assert_eq!(told(put, 503, json!({"outcome": "not_applied"})), Ok(Outcome::NotApplied));
-        assert_eq!(told(put, 504, json!({"outcome": "unknown"})), Ok(Outcome::Unknown));
-        assert!(told(put, 503, json!({"error": "no"})).is_err());
-        assert!(told(put, 302, Value::Null).is_err());
-        assert_eq!(told(Action::Get, 503, Value::Null), Ok(Outcome::NotApplied));
+        assert_eq!(outcome_of(put, 503, json!({"outcome": "not_applied"})), Ok(Outcome::NotApplied));
+        assert_eq!(outcome_of(put, 504, json!({"outcome": "unknown"})), Ok(Outcome::Unknown));
+        assert!(outcome_of(put, 503, json!({"error": "no"})).is_err());
+        assert!(outcome_of(put, 302, Value::Null).is_err());
+        assert_eq!(outcome_of(Action::Get, 503, Value::Null), Ok(Outcome::NotApplied));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! One key as the client sees it: the sequential specification that the search replays.
 //!
-//! The revision of a write without an answer is unknown, so a state may contain a value without a revision. A
+//! The revision of a write without a response is unknown, so a state may contain a value without a revision. A
 //! condition on such a value may hold or fail, and both are allowed.
 
 use crate::history::{Action, Condition, Outcome, Revision, Seen};
@@ -8,20 +8,20 @@ use crate::history::{Action, Condition, Outcome, Revision, Seen};
 /// The content of the key between two operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct KeyState {
-    pub value: Option<Held>,
+    pub value: Option<StoredValue>,
     /// The highest revision that any write of this key is known to have. The next write has a higher one.
     pub floor: Revision,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Held {
+pub(crate) struct StoredValue {
     pub value: u64,
     pub revision: Option<Revision>,
 }
 
 /// An operation that the search can place.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SettledOp {
+pub(crate) struct ModelOp {
     pub action: Action,
     pub outcome: Outcome,
     /// The revision of a write, from its own reply or from a read of its value.
@@ -31,11 +31,11 @@ pub(crate) struct SettledOp {
 impl KeyState {
     /// The state after `op`, or `None` if the outcome of `op` is impossible here. For an unknown write, this
     /// is the state in which it took effect. The search itself covers the case in which it never does.
-    pub fn after(&self, op: &SettledOp) -> Option<KeyState> {
+    pub fn after(&self, op: &ModelOp) -> Option<KeyState> {
         match (op.action, op.outcome) {
             (Action::Get, Outcome::Read(seen)) => self.read(seen),
             (Action::Put { value, when }, Outcome::Done { .. } | Outcome::Unknown) => {
-                let held = Held { value, revision: op.revision };
+                let held = StoredValue { value, revision: op.revision };
                 self.may_hold(when).then(|| self.write(Some(held), op.revision)).flatten()
             }
             (Action::Delete { when }, Outcome::Done { .. } | Outcome::Unknown) => {
@@ -60,7 +60,7 @@ impl KeyState {
                     (_, None) => Some(*self),
                     // The read contains the revision that the write's own reply did not.
                     (None, Some(at)) => {
-                        let held = Held { revision: Some(at), ..held };
+                        let held = StoredValue { revision: Some(at), ..held };
                         self.write(Some(held), Some(at))
                     }
                 }
@@ -69,7 +69,7 @@ impl KeyState {
         }
     }
 
-    fn write(&self, value: Option<Held>, revision: Option<Revision>) -> Option<KeyState> {
+    fn write(&self, value: Option<StoredValue>, revision: Option<Revision>) -> Option<KeyState> {
         match revision {
             Some(at) if at <= self.floor => None,
             Some(at) => Some(KeyState { value, floor: at }),

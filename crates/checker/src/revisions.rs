@@ -18,9 +18,9 @@ use crate::report::Verdict;
 
 type Finding = Result<(), Verdict>;
 
-/// Judges the whole history by its revisions. Replies without a revision are ignored.
+/// Checks the whole history by its revisions. Replies without a revision are ignored.
 pub fn check_revisions(history: &[Op]) -> Verdict {
-    let rules = [one_write_a_revision, writes_follow_real_time, reads_match_writes, keys_never_go_back];
+    let rules = [one_write_per_revision, writes_follow_real_time, reads_match_writes, keys_never_go_back];
     match rules.iter().try_for_each(|rule| rule(history)) {
         Ok(()) => Verdict::Ok,
         Err(verdict) => verdict,
@@ -34,13 +34,13 @@ fn acknowledged(history: &[Op]) -> impl Iterator<Item = (Revision, &Op)> {
 
 /// Answered reads that found something.
 fn reads(history: &[Op]) -> impl Iterator<Item = (Seen, &Op)> {
-    history.iter().filter_map(|op| match op.settled() {
+    history.iter().filter_map(|op| match op.effective_outcome() {
         Outcome::Read(Some(seen)) => Some((seen, op)),
         _ => None,
     })
 }
 
-fn one_write_a_revision(history: &[Op]) -> Finding {
+fn one_write_per_revision(history: &[Op]) -> Finding {
     let mut writes: BTreeMap<Revision, &Op> = BTreeMap::new();
     for (revision, op) in acknowledged(history) {
         if let Some(other) = writes.insert(revision, op) {
@@ -52,9 +52,9 @@ fn one_write_a_revision(history: &[Op]) -> Finding {
 }
 
 fn writes_follow_real_time(history: &[Op]) -> Finding {
-    let mut newest = Sweep::default();
+    let mut newest = HighWaterMarks::default();
     for (revision, op) in acknowledged(history) {
-        newest.learn(op.ends(), revision, op);
+        newest.record(op.ends(), revision, op);
     }
     newest.prepare();
     for (revision, op) in acknowledged(history) {
@@ -79,8 +79,9 @@ fn reads_match_writes(history: &[Op]) -> Finding {
     for (seen, op) in reads(history) {
         let writers = by_value.get(&(op.key.as_str(), seen.value)).map_or(&[][..], Vec::as_slice);
         let possible = |w: &&&Op| {
-            let told_no = matches!(w.settled(), Outcome::NotApplied | Outcome::PreconditionFailed);
-            !told_no && w.invoked_at <= op.ends()
+            let was_rejected =
+                matches!(w.effective_outcome(), Outcome::NotApplied | Outcome::PreconditionFailed);
+            !was_rejected && w.invoked_at <= op.ends()
         };
         let mut possible = writers.iter().filter(possible);
         let Some(writer) = possible.next() else {
@@ -106,14 +107,14 @@ fn reads_match_writes(history: &[Op]) -> Finding {
     applied_once(history)
 }
 
-/// Whether `told`, a write or a read, puts the same value at the revision as `read` does.
-fn agrees(told: &Op, read: &Op, value: ValueId) -> bool {
-    let told_value = match (told.action, told.settled()) {
+/// Whether `other`, a write or a read, puts the same value at the revision as `read` does.
+fn agrees(other: &Op, read: &Op, value: ValueId) -> bool {
+    let other_value = match (other.action, other.effective_outcome()) {
         (Action::Put { value, .. }, _) => Some(value),
         (_, Outcome::Read(Some(seen))) => Some(seen.value),
         _ => None,
     };
-    told.key == read.key && told_value == Some(value)
+    other.key == read.key && other_value == Some(value)
 }
 
 /// One put creates one revision, even if its client never learned the number.
@@ -131,10 +132,10 @@ fn applied_once(history: &[Op]) -> Finding {
         if puts.get(&key) != Some(&1) {
             continue;
         }
-        let (known, told_by) = *first.entry(key).or_insert((revision, op));
+        let (known, reported_by) = *first.entry(key).or_insert((revision, op));
         if known != revision {
             let why = format!("one put took effect twice, at revisions {known} and {revision}");
-            return Err(Verdict::illegal(&op.key, why, vec![told_by, op]));
+            return Err(Verdict::illegal(&op.key, why, vec![reported_by, op]));
         }
     }
     Ok(())
@@ -149,19 +150,19 @@ fn keys_never_go_back(history: &[Op]) -> Finding {
 }
 
 fn key_never_goes_back(ops: &[&Op]) -> Finding {
-    let mut newest = Sweep::default();
+    let mut newest = HighWaterMarks::default();
     for op in ops {
-        let known = match op.settled() {
+        let known = match op.effective_outcome() {
             Outcome::Read(Some(Seen { revision, .. })) | Outcome::Done { revision } => revision,
             _ => None,
         };
         if let Some(revision) = known {
-            newest.learn(op.ends(), revision, op);
+            newest.record(op.ends(), revision, op);
         }
     }
     newest.prepare();
     for op in ops {
-        let Outcome::Read(seen) = op.settled() else { continue };
+        let Outcome::Read(seen) = op.effective_outcome() else { continue };
         let Some((earlier, floor)) = newest.before(op.invoked_at) else { continue };
         match seen {
             Some(Seen { revision: Some(at), .. }) if at < floor => {
@@ -184,7 +185,7 @@ fn key_never_goes_back(ops: &[&Op]) -> Finding {
 fn deletable(ops: &[&Op], read: &Op, floor: Revision) -> bool {
     ops.iter().any(|op| {
         let began_in_time = op.invoked_at <= read.ends();
-        let effect = match op.settled() {
+        let effect = match op.effective_outcome() {
             Outcome::Done { revision } => revision.is_none_or(|at| at >= floor),
             Outcome::Unknown => true,
             _ => false,
@@ -195,13 +196,13 @@ fn deletable(ops: &[&Op], read: &Op, floor: Revision) -> bool {
 
 /// Finds the highest revision that any client knew before a given moment, and the client that knew it.
 #[derive(Default)]
-struct Sweep<'a> {
+struct HighWaterMarks<'a> {
     /// After `prepare`, sorted by time, each with the highest revision up to this time.
     known: Vec<(Time, Revision, &'a Op)>,
 }
 
-impl<'a> Sweep<'a> {
-    fn learn(&mut self, at: Time, revision: Revision, op: &'a Op) {
+impl<'a> HighWaterMarks<'a> {
+    fn record(&mut self, at: Time, revision: Revision, op: &'a Op) {
         self.known.push((at, revision, op));
     }
 

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use crate::history::{Action, Op, Outcome, Revision, Time, ValueId};
-use crate::model::{KeyState, SettledOp};
+use crate::model::{KeyState, ModelOp};
 use crate::report::Verdict;
 
 /// Limit of steps in the search of one key. It also bounds the memory, because a configuration takes about
@@ -21,9 +21,9 @@ pub const DEFAULT_STEPS: u64 = 2_000_000;
 
 /// A failing history is shortened by one operation at a time, with a new search for each. Longer histories
 /// are shown whole.
-const MAX_THINNED_OPS: usize = 400;
+const MAX_MINIMIZED_OPS: usize = 400;
 /// Limit of steps in each of these searches. If the search does not decide, the operation is shown.
-const THINNING_STEPS: u64 = 5_000;
+const MINIMIZE_STEPS: u64 = 5_000;
 
 /// Searches the history of every key. If several keys fail, the result shows the one with the fewest
 /// operations.
@@ -37,12 +37,12 @@ pub fn check_linearizable(history: &[Op], steps: u64) -> Verdict {
     for (key, mut ops) in keys {
         ops.sort_by_key(|op| op.invoked_at);
         match decide(&ops, steps) {
-            Found::Order => {}
-            Found::OutOfSteps => undecided = undecided.or(Some(key)),
-            Found::Nothing if worst.as_ref().is_none_or(|(len, ..)| ops.len() < *len) => {
+            SearchResult::Order => {}
+            SearchResult::OutOfSteps => undecided = undecided.or(Some(key)),
+            SearchResult::Nothing if worst.as_ref().is_none_or(|(len, ..)| ops.len() < *len) => {
                 worst = Some((ops.len(), key, ops));
             }
-            Found::Nothing => {}
+            SearchResult::Nothing => {}
         }
     }
     match (worst, undecided) {
@@ -53,7 +53,7 @@ pub fn check_linearizable(history: &[Op], steps: u64) -> Verdict {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum SearchResult {
     Order,
     Nothing,
     OutOfSteps,
@@ -65,10 +65,10 @@ struct Candidate {
     ends: Time,
     /// False for an unknown write, which may stay unplaced. All other operations were answered.
     required: bool,
-    settled: SettledOp,
+    model_op: ModelOp,
 }
 
-fn decide(ops: &[&Op], steps: u64) -> Found {
+fn decide(ops: &[&Op], steps: u64) -> SearchResult {
     let candidates = prepare(ops);
     Search::new(&candidates, steps).run()
 }
@@ -79,7 +79,7 @@ fn prepare(ops: &[&Op]) -> Vec<Candidate> {
     let only_puts_and_gets =
         ops.iter().all(|op| matches!(op.action, Action::Get | Action::Put { when: None, .. }));
     let read: HashSet<ValueId> = ops.iter().filter_map(|op| seen_value(op)).collect();
-    let matters = |op: &&&Op| match (op.action, op.settled()) {
+    let matters = |op: &&&Op| match (op.action, op.effective_outcome()) {
         (_, Outcome::NotApplied) | (Action::Get, Outcome::Unknown) => false,
         // The value was never read and no reply depends on it, so the write makes no difference.
         (Action::Put { value, .. }, Outcome::Unknown) => !only_puts_and_gets || read.contains(&value),
@@ -90,10 +90,10 @@ fn prepare(ops: &[&Op]) -> Vec<Candidate> {
         .map(|op| Candidate {
             begins: op.invoked_at,
             ends: op.ends(),
-            required: op.settled() != Outcome::Unknown,
-            settled: SettledOp {
+            required: op.effective_outcome() != Outcome::Unknown,
+            model_op: ModelOp {
                 action: op.action,
-                outcome: op.settled(),
+                outcome: op.effective_outcome(),
                 revision: op.written_at().or_else(|| match op.action {
                     Action::Put { value, .. } => revisions.get(&value).copied(),
                     _ => None,
@@ -111,7 +111,7 @@ fn revisions_of_values(ops: &[&Op]) -> BTreeMap<ValueId, Revision> {
             *writers.entry(value).or_default() += 1;
         }
     }
-    let known = ops.iter().filter_map(|op| match op.settled() {
+    let known = ops.iter().filter_map(|op| match op.effective_outcome() {
         Outcome::Read(Some(seen)) => Some((seen.value, seen.revision?)),
         _ => None,
     });
@@ -119,7 +119,7 @@ fn revisions_of_values(ops: &[&Op]) -> BTreeMap<ValueId, Revision> {
 }
 
 fn seen_value(op: &Op) -> Option<ValueId> {
-    match op.settled() {
+    match op.effective_outcome() {
         Outcome::Read(seen) => seen.map(|seen| seen.value),
         _ => None,
     }
@@ -170,30 +170,30 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(mut self) -> Found {
+    fn run(mut self) -> SearchResult {
         let mut frames = vec![self.frame(KeyState::default())];
         let mut path = Vec::new();
         while self.required_left > 0 {
-            let Some(frame) = frames.last_mut() else { return Found::Nothing };
+            let Some(frame) = frames.last_mut() else { return SearchResult::Nothing };
             let Some(&choice) = frame.choices.get(frame.tried) else {
                 frames.pop();
                 if let Some(last) = path.pop() {
-                    self.take_back(last);
+                    self.backtrack(last);
                 }
                 continue;
             };
             frame.tried += 1;
             if self.steps_left == 0 {
-                return Found::OutOfSteps;
+                return SearchResult::OutOfSteps;
             }
             self.steps_left -= 1;
-            let Some(next) = frame.state.after(&self.ops[choice].settled) else { continue };
+            let Some(next) = frame.state.after(&self.ops[choice].model_op) else { continue };
             if self.place(choice, next) {
                 path.push(choice);
                 frames.push(self.frame(next));
             }
         }
-        Found::Order
+        SearchResult::Order
     }
 
     /// Returns false if the search has already been in this configuration.
@@ -207,7 +207,7 @@ impl<'a> Search<'a> {
         true
     }
 
-    fn take_back(&mut self, i: usize) {
+    fn backtrack(&mut self, i: usize) {
         self.placed.flip(i);
         self.required_left += usize::from(self.ops[i].required);
     }
@@ -226,12 +226,12 @@ impl<'a> Search<'a> {
         }
         let fits = |i: &usize| {
             let op = &self.ops[*i];
-            op.settled.action == Action::Get && state.after(&op.settled) == Some(state)
+            op.model_op.action == Action::Get && state.after(&op.model_op) == Some(state)
         };
         if let Some(read) = choices.iter().copied().find(fits) {
             choices = vec![read];
         }
-        self.keep_to_revisions(&mut choices);
+        self.prune_by_revision(&mut choices);
         choices.sort_by_key(|i| (!self.ops[*i].required, self.ops[*i].ends));
         Frame { state, choices, tried: 0 }
     }
@@ -239,25 +239,25 @@ impl<'a> Search<'a> {
 
 impl Search<'_> {
     /// Among the answered writes with a known revision, only the one with the lowest revision can be next.
-    fn keep_to_revisions(&self, choices: &mut Vec<usize>) {
-        let known = |i: &usize| self.ops[*i].settled.revision.filter(|_| self.ops[*i].required);
+    fn prune_by_revision(&self, choices: &mut Vec<usize>) {
+        let known = |i: &usize| self.ops[*i].model_op.revision.filter(|_| self.ops[*i].required);
         let Some(lowest) = choices.iter().filter_map(known).min() else { return };
-        choices.retain(|i| self.ops[*i].settled.revision.is_none_or(|at| at <= lowest));
+        choices.retain(|i| self.ops[*i].model_op.revision.is_none_or(|at| at <= lowest));
     }
 }
 
-/// Shows the shortest prefix that fails. Its last answer is the one that no order explains.
+/// Shows the shortest prefix that fails. Its last response is the one that no order explains.
 fn explain(key: &str, ops: &[&Op], steps: u64) -> Verdict {
     let mut ends: Vec<Time> = ops.iter().filter_map(|op| op.completed_at).collect();
     ends.sort_unstable();
     // Every prefix of a linearizable history is linearizable. So all failing prefixes follow the correct
     // ones, and a binary search finds the first.
-    let first_bad = ends.partition_point(|at| is_fine(&cut(ops, *at), steps));
+    let first_bad = ends.partition_point(|at| may_be_linearizable(&cut(ops, *at), steps));
     let Some(&at) = ends.get(first_bad) else {
         return Verdict::illegal(key, "no order explains these replies".into(), ops.to_vec());
     };
     let mut prefix = cut(ops, at);
-    thin_out(&mut prefix, at, steps.min(THINNING_STEPS));
+    minimize(&mut prefix, at, steps.min(MINIMIZE_STEPS));
     let why = match prefix.iter().find(|op| op.completed_at == Some(at)) {
         Some(last) => format!("no order explains the reply of client {}'s {}", last.client, describe(last)),
         None => "no order explains these replies".to_owned(),
@@ -265,8 +265,8 @@ fn explain(key: &str, ops: &[&Op], steps: u64) -> Verdict {
     Verdict::illegal(key, why, prefix.iter().collect())
 }
 
-fn is_fine(ops: &[Op], steps: u64) -> bool {
-    decide(&ops.iter().collect::<Vec<_>>(), steps) != Found::Nothing
+fn may_be_linearizable(ops: &[Op], steps: u64) -> bool {
+    decide(&ops.iter().collect::<Vec<_>>(), steps) != SearchResult::Nothing
 }
 
 /// The history as it was at that moment: later calls had not begun, and unanswered calls were still unknown.
@@ -285,8 +285,8 @@ fn cut(ops: &[&Op], at: Time) -> Vec<Op> {
 /// order of all operations is also an order of the rest. Removing a write is correct only if no reply depends
 /// on it. So only puts that were never read are removed, and only if the history consists of plain puts and
 /// gets.
-fn thin_out(ops: &mut Vec<Op>, culprit_ends: Time, steps: u64) {
-    if ops.len() > MAX_THINNED_OPS {
+fn minimize(ops: &mut Vec<Op>, culprit_ends: Time, steps: u64) {
+    if ops.len() > MAX_MINIMIZED_OPS {
         return;
     }
     let plain = ops.iter().all(|op| matches!(op.action, Action::Get | Action::Put { when: None, .. }));
@@ -294,17 +294,17 @@ fn thin_out(ops: &mut Vec<Op>, culprit_ends: Time, steps: u64) {
     while i < ops.len() {
         let op = &ops[i];
         let unread = |value| ops.iter().all(|op| seen_value(op) != Some(value));
-        let fair = match op.action {
+        let is_removable = match op.action {
             Action::Get => true,
             Action::Put { value, .. } => plain && unread(value),
             Action::Delete { .. } => false,
         };
-        if !fair || op.completed_at == Some(culprit_ends) {
+        if !is_removable || op.completed_at == Some(culprit_ends) {
             i += 1;
             continue;
         }
         let left_out = ops.remove(i);
-        if is_fine(ops, steps) {
+        if may_be_linearizable(ops, steps) {
             ops.insert(i, left_out);
             i += 1;
         }
@@ -312,7 +312,7 @@ fn thin_out(ops: &mut Vec<Op>, culprit_ends: Time, steps: u64) {
 }
 
 fn describe(op: &Op) -> String {
-    match (op.action, op.settled()) {
+    match (op.action, op.effective_outcome()) {
         (Action::Get, Outcome::Read(Some(seen))) => format!("get, which returned {}", seen.value),
         (Action::Get, _) => "get, which found no such key".to_owned(),
         (Action::Put { value, .. }, _) => format!("put {value}"),

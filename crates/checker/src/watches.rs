@@ -1,7 +1,7 @@
-//! Judges what watches have reported to their clients.
+//! Checks the events that watches have delivered to their clients.
 //!
-//! All watches of a test are judged together: an event that one watch has reported must also come from the
-//! others. Each kind of failure breaks one of etcd's promises for watches, and has that promise's name.
+//! All watches of a test are checked together: an event that one watch has reported must also come from the
+//! others. Each kind of failure breaks one of etcd's watch guarantees, and is named after it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -45,9 +45,9 @@ pub struct Watched {
     pub told: Vec<Told>,
 }
 
-/// The promise that was broken.
+/// The guarantee that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Promise {
+pub enum Guarantee {
     /// Events after a bookmark are newer than the bookmark, and all events before it have been reported.
     Bookmarkable,
     Ordered,
@@ -66,25 +66,25 @@ pub enum Promise {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BrokenPromise {
-    pub promise: Promise,
+pub struct WatchViolation {
+    pub guarantee: Guarantee,
     pub why: String,
 }
 
-impl fmt::Display for BrokenPromise {
+impl fmt::Display for WatchViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "watches are not {:?}: {}", self.promise, self.why)
+        write!(f, "watches are not {:?}: {}", self.guarantee, self.why)
     }
 }
 
 /// The events of all watches that watch everything, by revision and key.
 type Changes = BTreeMap<(Revision, String), Option<String>>;
 
-/// Judges watches of one store. Every revision of the store must change something. `compacted` is the newest
+/// Checks watches of one store. Every revision of the store must change something. `compacted` is the newest
 /// revision that was ever compacted.
-pub fn check_watches(watches: &[Watched], compacted: Revision) -> Result<(), BrokenPromise> {
+pub fn check_watches(watches: &[Watched], compacted: Revision) -> Result<(), WatchViolation> {
     let mut changes = Changes::new();
-    for event in watches.iter().filter(|watched| watched.is_whole()).flat_map(Watched::events) {
+    for event in watches.iter().filter(|watched| watched.is_unfiltered()).flat_map(Watched::events) {
         changes.entry((event.revision, event.key.clone())).or_insert_with(|| event.value.clone());
     }
     for watched in watches {
@@ -93,23 +93,23 @@ pub fn check_watches(watches: &[Watched], compacted: Revision) -> Result<(), Bro
             let mut known = changes.range((event.revision, String::new())..next).peekable();
             let same = |((_, key), value): (&(_, _), &_)| (key, value) == (&event.key, &event.value);
             if known.peek().is_some() && !known.any(same) {
-                let why = format!("{} was told {event:?}, others were not", watched.name);
-                return Err(BrokenPromise { promise: Promise::Reliable, why });
+                let why = format!("{} received {event:?}, but others did not", watched.name);
+                return Err(WatchViolation { guarantee: Guarantee::Reliable, why });
             }
         }
     }
-    watches.iter().try_for_each(|watched| Judge::new(watched, &changes, compacted).judge())
+    watches.iter().try_for_each(|watched| WatchChecker::new(watched, &changes, compacted).check())
 }
 
 impl Watched {
     fn events(&self) -> impl Iterator<Item = &Event> {
-        self.told.iter().flat_map(|told| match told {
+        self.told.iter().flat_map(|message| match message {
             Told::Events(events) => &events[..],
             _ => &[],
         })
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_unfiltered(&self) -> bool {
         self.prefix.is_empty() && self.puts && self.deletes
     }
 
@@ -118,7 +118,7 @@ impl Watched {
     }
 }
 
-struct Judge<'a> {
+struct WatchChecker<'a> {
     watched: &'a Watched,
     changes: &'a Changes,
     compacted: Revision,
@@ -129,36 +129,39 @@ struct Judge<'a> {
     bookmark: Revision,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> WatchChecker<'a> {
     fn new(watched: &'a Watched, changes: &'a Changes, compacted: Revision) -> Self {
         let complete = watched.start.saturating_sub(1);
         Self { watched, changes, compacted, complete, last: 0, bookmark: 0 }
     }
 
-    fn broken<T>(&self, promise: Promise, why: impl fmt::Display) -> Result<T, BrokenPromise> {
+    fn broken<T>(&self, guarantee: Guarantee, why: impl fmt::Display) -> Result<T, WatchViolation> {
         let Watched { name, start, .. } = self.watched;
-        Err(BrokenPromise { promise, why: format!("{name}, from {start}: {why}") })
+        Err(WatchViolation { guarantee, why: format!("{name}, from {start}: {why}") })
     }
 
-    fn judge(mut self) -> Result<(), BrokenPromise> {
-        for (place, told) in self.watched.told.iter().enumerate() {
-            match told {
-                _ if (place == 0) != (*told == Told::Created) => {
-                    return self.broken(Promise::CreatedOnce, format!("response {place} is {told:?}"));
+    fn check(mut self) -> Result<(), WatchViolation> {
+        for (place, message) in self.watched.told.iter().enumerate() {
+            match message {
+                _ if (place == 0) != (*message == Told::Created) => {
+                    return self.broken(Guarantee::CreatedOnce, format!("response {place} is {message:?}"));
                 }
                 Told::Created => {}
-                Told::Events(events) => self.hear(events)?,
+                Told::Events(events) => self.check_events(events)?,
                 Told::Progress(revision) if revision + 1 < self.watched.start => {
-                    return self.broken(Promise::Resumable, format!("word of {revision} is older"));
+                    return self.broken(
+                        Guarantee::Resumable,
+                        format!("progress notification {revision} is before the start"),
+                    );
                 }
                 Told::Progress(revision) => {
-                    self.require_all_before(revision + 1, Promise::Bookmarkable)?;
+                    self.require_all_before(revision + 1, Guarantee::Bookmarkable)?;
                     self.bookmark = *revision;
                     self.complete = self.complete.max(*revision);
                 }
                 Told::Compacted(oldest) if *oldest <= self.complete + 1 => {
                     let why = format!("cancelled at {oldest}, though it had {}", self.complete);
-                    return self.broken(Promise::Reliable, why);
+                    return self.broken(Guarantee::Reliable, why);
                 }
                 Told::Compacted(_) => {}
             }
@@ -166,32 +169,35 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// Judges one response.
-    fn hear(&mut self, events: &[Event]) -> Result<(), BrokenPromise> {
+    /// Checks one response.
+    fn check_events(&mut self, events: &[Event]) -> Result<(), WatchViolation> {
         let mut here: Vec<&Event> = Vec::new();
         for event in events {
             let Event { revision, key, value, .. } = event;
             let newest = here.last().map_or(self.last, |event| event.revision);
-            if here.iter().any(|told| (told.revision, &told.key) == (*revision, key)) {
-                return self.broken(Promise::Unique, format!("{event:?} came twice"));
+            if here.iter().any(|message| (message.revision, &message.key) == (*revision, key)) {
+                return self.broken(Guarantee::Unique, format!("{event:?} came twice"));
             }
             if *revision < self.watched.start {
-                return self.broken(Promise::Resumable, format!("{event:?} is older"));
+                return self.broken(Guarantee::Resumable, format!("{event:?} is older"));
             }
             if *revision <= self.bookmark {
-                return self.broken(Promise::Bookmarkable, format!("{event:?} after {}", self.bookmark));
+                return self.broken(Guarantee::Bookmarkable, format!("{event:?} after {}", self.bookmark));
             }
-            if *revision <= self.last && self.was_told(event) {
-                return self.broken(Promise::Unique, format!("{event:?} came again"));
+            if *revision <= self.last && self.is_duplicate(event) {
+                return self.broken(Guarantee::Unique, format!("{event:?} came again"));
             }
             if *revision == self.last {
-                return self.broken(Promise::Atomic, format!("{event:?} came later than others of it"));
+                return self.broken(
+                    Guarantee::Atomic,
+                    format!("{event:?} came later than other events of its revision"),
+                );
             }
             if *revision < newest {
-                return self.broken(Promise::Ordered, format!("{event:?} after {newest}"));
+                return self.broken(Guarantee::Ordered, format!("{event:?} after {newest}"));
             }
             if !self.watched.wants(key, value) {
-                return self.broken(Promise::Filtered, format!("{event:?}"));
+                return self.broken(Guarantee::Filtered, format!("{event:?}"));
             }
             self.check_previous(event)?;
             here.push(event);
@@ -201,12 +207,12 @@ impl<'a> Judge<'a> {
             !here.iter().any(|event| (event.revision, &event.key) == (*revision, key))
         });
         if let Some((revision, key)) = lacks {
-            let promise = match (self.last, here.iter().any(|event| event.revision == *revision)) {
-                (_, true) => Promise::Atomic,
-                (0, _) => Promise::Resumable,
-                _ => Promise::Reliable,
+            let guarantee = match (self.last, here.iter().any(|event| event.revision == *revision)) {
+                (_, true) => Guarantee::Atomic,
+                (0, _) => Guarantee::Resumable,
+                _ => Guarantee::Reliable,
             };
-            return self.broken(promise, format!("{key} at {revision} is missing before {last}"));
+            return self.broken(guarantee, format!("{key} at {revision} is missing before {last}"));
         }
         (self.last, self.complete) = (last, last);
         Ok(())
@@ -219,26 +225,26 @@ impl<'a> Judge<'a> {
         rest.filter(|((_, key), value)| watched.wants(key, value)).map(|(place, _)| place)
     }
 
-    fn require_all_before(&self, before: Revision, promise: Promise) -> Result<(), BrokenPromise> {
+    fn require_all_before(&self, before: Revision, guarantee: Guarantee) -> Result<(), WatchViolation> {
         match self.expected(before).next() {
             None => Ok(()),
-            Some((revision, key)) => self.broken(promise, format!("{key} at {revision} was not told")),
+            Some((revision, key)) => self.broken(guarantee, format!("{key} at {revision} was not delivered")),
         }
     }
 
-    fn was_told(&self, event: &Event) -> bool {
-        let same = |told: &&Event| (told.revision, &told.key) == (event.revision, &event.key);
+    fn is_duplicate(&self, event: &Event) -> bool {
+        let same = |message: &&Event| (message.revision, &message.key) == (event.revision, &event.key);
         self.watched.events().filter(same).count() > 1
     }
 
-    fn check_previous(&self, event: &Event) -> Result<(), BrokenPromise> {
+    fn check_previous(&self, event: &Event) -> Result<(), WatchViolation> {
         let Event { revision, key, previous, .. } = event;
         let Some(expected) = self.before(*revision, key) else { return Ok(()) };
         let may_lack = !self.watched.previous || *revision <= self.compacted;
         if previous == expected || previous.is_none() && may_lack {
             return Ok(());
         }
-        self.broken(Promise::Previous, format!("{event:?} instead of {expected:?}"))
+        self.broken(Guarantee::Previous, format!("{event:?} instead of {expected:?}"))
     }
 
     /// The value of the key before this revision. Returns `None` if no watch has reported it.

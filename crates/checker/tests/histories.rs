@@ -50,7 +50,7 @@ fn put_if(began: u64, ended: u64, value: u64, when: Condition, outcome: Outcome)
 fn passes(history: &[Op]) {
     check_revisions(history).expect_ok();
     check_linearizable(history, DEFAULT_STEPS).expect_ok();
-    check_linearizable(&blind(history), DEFAULT_STEPS).expect_ok();
+    check_linearizable(&without_revisions(history), DEFAULT_STEPS).expect_ok();
 }
 
 /// Expects that both checks fail, and that the search also fails if no reply contains a revision.
@@ -63,11 +63,14 @@ fn fails(history: &[Op]) {
 #[track_caller]
 fn fails_search(history: &[Op]) {
     assert!(check_linearizable(history, DEFAULT_STEPS).is_illegal(), "the search found an order");
-    assert!(check_linearizable(&blind(history), DEFAULT_STEPS).is_illegal(), "found an order, blind");
+    assert!(
+        check_linearizable(&without_revisions(history), DEFAULT_STEPS).is_illegal(),
+        "found an order, blind"
+    );
 }
 
 /// Removes all revisions from the replies of a history.
-fn blind(history: &[Op]) -> Vec<Op> {
+fn without_revisions(history: &[Op]) -> Vec<Op> {
     let strip = |op: &Op| {
         let outcome = match op.outcome {
             Outcome::Done { .. } => Outcome::Done { revision: None },

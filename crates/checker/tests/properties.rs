@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 /// The request of a client, before its outcome is known.
 #[derive(Clone, Copy, Debug)]
-enum Ask {
+enum Request {
     Get,
     Put,
     PutIfAbsent,
@@ -17,39 +17,39 @@ enum Ask {
     Delete,
 }
 
-/// The time by which a call extends before and after the moment of its effect, and whether its answer is
+/// The time by which a call extends before and after the moment of its effect, and whether its response is
 /// lost.
-type Reach = (u64, u64, bool);
+type Timing = (u64, u64, bool);
 
-fn asks() -> impl Strategy<Value = Vec<(Ask, Reach)>> {
-    let ask = prop_oneof![
-        4 => Just(Ask::Get),
-        3 => Just(Ask::Put),
-        1 => Just(Ask::PutIfAbsent),
-        1 => Just(Ask::PutIfCurrent),
-        1 => Just(Ask::PutIfStale),
-        1 => Just(Ask::Delete),
+fn requests() -> impl Strategy<Value = Vec<(Request, Timing)>> {
+    let request = prop_oneof![
+        4 => Just(Request::Get),
+        3 => Just(Request::Put),
+        1 => Just(Request::PutIfAbsent),
+        1 => Just(Request::PutIfCurrent),
+        1 => Just(Request::PutIfStale),
+        1 => Just(Request::Delete),
     ];
-    let reach = (0u64..100, 0u64..100, prop::bool::weighted(0.1));
-    prop::collection::vec((ask, reach), 1..80)
+    let timing = (0u64..100, 0u64..100, prop::bool::weighted(0.1));
+    prop::collection::vec((request, timing), 1..80)
 }
 
 /// Runs the calls one after another on a register, 20 time units apart, and then extends each call around its
 /// moment. The resulting history is linearizable by construction.
-fn execute(asks: &[(Ask, Reach)]) -> Vec<Op> {
+fn execute(requests: &[(Request, Timing)]) -> Vec<Op> {
     let mut held: Option<(u64, u64)> = None;
     let mut revision = 1;
     let mut history = Vec::new();
-    for (i, (ask, (before, after, lost))) in asks.iter().enumerate() {
+    for (i, (request, (before, after, lost))) in requests.iter().enumerate() {
         let value = i as u64 + 1000;
-        let (action, holds) = match (ask, held) {
-            (Ask::Get, _) => (Action::Get, true),
-            (Ask::Put, _) => (Action::put(value), true),
-            (Ask::PutIfAbsent, _) => (put_if(value, Condition::Absent), held.is_none()),
-            (Ask::PutIfCurrent, Some((_, at))) => (put_if(value, Condition::Revision(at)), true),
-            (Ask::PutIfCurrent, None) => (put_if(value, Condition::Exists), false),
-            (Ask::PutIfStale, _) => (put_if(value, Condition::Revision(1)), false),
-            (Ask::Delete, _) => (Action::delete(), true),
+        let (action, holds) = match (request, held) {
+            (Request::Get, _) => (Action::Get, true),
+            (Request::Put, _) => (Action::put(value), true),
+            (Request::PutIfAbsent, _) => (put_if(value, Condition::Absent), held.is_none()),
+            (Request::PutIfCurrent, Some((_, at))) => (put_if(value, Condition::Revision(at)), true),
+            (Request::PutIfCurrent, None) => (put_if(value, Condition::Exists), false),
+            (Request::PutIfStale, _) => (put_if(value, Condition::Revision(1)), false),
+            (Request::Delete, _) => (Action::delete(), true),
         };
         let outcome = match action {
             _ if !holds => Outcome::PreconditionFailed,
@@ -90,15 +90,15 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn an_execution_passes_however_its_calls_overlap(asks in asks()) {
-        let history = execute(&asks);
+    fn an_execution_passes_however_its_calls_overlap(requests in requests()) {
+        let history = execute(&requests);
         let verdict = check(&history, DEFAULT_STEPS);
         prop_assert!(verdict.is_ok(), "{verdict}");
     }
 
     #[test]
-    fn an_impossible_value_fails(asks in asks(), pick in any::<prop::sample::Index>()) {
-        let mut history = execute(&asks);
+    fn an_impossible_value_fails(requests in requests(), pick in any::<prop::sample::Index>()) {
+        let mut history = execute(&requests);
         let reads: Vec<_> = (0..history.len())
             .filter(|i| matches!(history[*i].outcome, Outcome::Read(_)))
             .collect();
@@ -120,7 +120,7 @@ proptest! {
     }
 }
 
-/// Up to six calls with arbitrary answers, over three values that may be written more than once.
+/// Up to six calls with arbitrary responses, over three values that may be written more than once.
 fn small_histories() -> impl Strategy<Value = Vec<Op>> {
     let value = 1u64..4;
     let when = prop::option::weighted(0.3, prop_oneof![Just(Condition::Absent), Just(Condition::Exists)]);
@@ -173,7 +173,7 @@ fn some_order(ops: &[Op], placed: &mut Vec<usize>, held: Option<u64>) -> bool {
     })
 }
 
-/// The register after the call, or `None` if the call's answer is impossible here.
+/// The register after the call, or `None` if the call's response is impossible here.
 fn apply(op: &Op, held: Option<u64>) -> Option<Option<u64>> {
     let (Action::Put { when, .. } | Action::Delete { when }) = op.action else {
         let Outcome::Read(seen) = op.outcome else { return None };

@@ -1,7 +1,7 @@
-//! Tests of the judge for watches: one history that keeps all promises, and for each promise a history that
-//! breaks it.
+//! Tests of the watch checker: one history that keeps all guarantees, and for each guarantee a history that
+//! violates it.
 
-use bellwether_check::{Event, Promise, Told, Watched, check_watches};
+use bellwether_check::{Event, Guarantee, Told, Watched, check_watches};
 
 fn event(revision: u64, key: &str, value: Option<&str>, previous: Option<&str>) -> Event {
     let own = |text: &str| text.to_owned();
@@ -30,12 +30,12 @@ fn responses(events: Vec<Event>) -> Vec<Told> {
     events.chunk_by(|a, b| a.revision == b.revision).map(|events| Told::Events(events.to_vec())).collect()
 }
 
-/// Judges `other` together with a watch that reports everything.
+/// Checks `other` together with a watch that reports everything.
 #[track_caller]
-fn breaks(promise: Promise, other: Watched) {
+fn breaks(guarantee: Guarantee, other: Watched) {
     let whole = watched(2, responses(everything()));
     let broken = check_watches(&[whole, other], 0).expect_err("a promise is broken");
-    assert_eq!(broken.promise, promise, "{broken}");
+    assert_eq!(broken.guarantee, guarantee, "{broken}");
 }
 
 #[test]
@@ -53,69 +53,69 @@ fn watches_that_keep_all_promises_pass() {
 fn watches_are_bookmarkable() {
     let mut early = responses(everything());
     early.insert(1, Told::Progress(3));
-    breaks(Promise::Bookmarkable, watched(2, early));
-    breaks(Promise::Bookmarkable, watched(2, vec![Told::Progress(2)]));
+    breaks(Guarantee::Bookmarkable, watched(2, early));
+    breaks(Guarantee::Bookmarkable, watched(2, vec![Told::Progress(2)]));
 }
 
 #[test]
 fn watches_are_ordered() {
     let mut events = everything();
     events.swap(0, 1);
-    breaks(Promise::Ordered, watched(2, vec![Told::Events(events)]));
+    breaks(Guarantee::Ordered, watched(2, vec![Told::Events(events)]));
 }
 
 #[test]
 fn watches_are_unique() {
     let mut again = responses(everything());
     again.push(again[3].clone());
-    breaks(Promise::Unique, watched(2, again));
+    breaks(Guarantee::Unique, watched(2, again));
     let event = everything().remove(0);
-    breaks(Promise::Unique, watched(2, vec![Told::Events(vec![event.clone(), event])]));
+    breaks(Guarantee::Unique, watched(2, vec![Told::Events(vec![event.clone(), event])]));
 }
 
 #[test]
 fn watches_are_atomic() {
     let one_by_one = everything().into_iter().map(|event| Told::Events(vec![event]));
-    breaks(Promise::Atomic, watched(2, one_by_one.collect()));
+    breaks(Guarantee::Atomic, watched(2, one_by_one.collect()));
 }
 
 #[test]
 fn watches_are_reliable() {
     let mut events = everything();
     events.remove(1);
-    breaks(Promise::Reliable, watched(2, responses(events)));
+    breaks(Guarantee::Reliable, watched(2, responses(events)));
     // A watch that has reported everything must not report a compaction.
     let mut cancelled = responses(everything());
     cancelled.push(Told::Compacted(6));
-    breaks(Promise::Reliable, watched(2, cancelled));
-    breaks(Promise::Reliable, watched(2, vec![Told::Events(vec![event(2, "a", Some("other"), None)])]));
+    breaks(Guarantee::Reliable, watched(2, cancelled));
+    breaks(Guarantee::Reliable, watched(2, vec![Told::Events(vec![event(2, "a", Some("other"), None)])]));
 }
 
 #[test]
 fn watches_are_resumable() {
-    breaks(Promise::Resumable, watched(3, responses(everything().split_off(2))));
-    breaks(Promise::Resumable, watched(4, responses(everything().split_off(1))));
-    breaks(Promise::Resumable, watched(9, vec![Told::Progress(5)]));
+    breaks(Guarantee::Resumable, watched(3, responses(everything().split_off(2))));
+    breaks(Guarantee::Resumable, watched(4, responses(everything().split_off(1))));
+    breaks(Guarantee::Resumable, watched(9, vec![Told::Progress(5)]));
 }
 
 #[test]
 fn watches_tell_what_was_there_before() {
     let mut events = everything();
     events[1].previous = Some("0".to_owned());
-    breaks(Promise::Previous, watched(2, responses(events.clone())));
+    breaks(Guarantee::Previous, watched(2, responses(events.clone())));
     events[1].previous = None;
-    breaks(Promise::Previous, watched(2, responses(events.clone())));
+    breaks(Guarantee::Previous, watched(2, responses(events.clone())));
     check_watches(&[watched(2, responses(events))], 3).expect("it may be compacted");
 }
 
 #[test]
 fn watches_are_created_once() {
-    breaks(Promise::CreatedOnce, watched(2, vec![Told::Created]));
-    breaks(Promise::CreatedOnce, Watched { told: responses(everything()), ..watched(2, vec![]) });
+    breaks(Guarantee::CreatedOnce, watched(2, vec![Told::Created]));
+    breaks(Guarantee::CreatedOnce, Watched { told: responses(everything()), ..watched(2, vec![]) });
 }
 
 #[test]
 fn watches_are_filtered() {
-    breaks(Promise::Filtered, Watched { puts: false, ..watched(2, responses(everything())) });
-    breaks(Promise::Filtered, Watched { prefix: "b".to_owned(), ..watched(2, responses(everything())) });
+    breaks(Guarantee::Filtered, Watched { puts: false, ..watched(2, responses(everything())) });
+    breaks(Guarantee::Filtered, Watched { prefix: "b".to_owned(), ..watched(2, responses(everything())) });
 }

@@ -26,7 +26,7 @@ pub struct RaisedAlarm {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms(Option<Arc<Vec<RaisedAlarm>>>);
 
-/// An alarm in the table's record and in a snapshot's header.
+/// An alarm in the database's record and in a snapshot's header.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct StoredAlarm {
     #[prost(uint64, tag = "1")]
@@ -58,7 +58,7 @@ impl Alarms {
         let is_raised = |kind| self.all().iter().any(|alarm| alarm.kind == kind);
         if self.0.is_none() {
             None
-        } else if is_raised(AlarmKind::Corrupt) && is_of_a_client(command) {
+        } else if is_raised(AlarmKind::Corrupt) && is_client_write(command) {
             Some(Refusal::Alarm(AlarmKind::Corrupt))
         } else if is_raised(AlarmKind::NoSpace) && grows(command) {
             Some(Refusal::Alarm(AlarmKind::NoSpace))
@@ -84,9 +84,9 @@ impl Alarms {
     }
 }
 
-/// Whether the command is a write of a client: a change of keys, a compaction, or the start or end
-/// of a lease. The cluster's own commands, such as the end of expired leases, are never refused.
-fn is_of_a_client(command: &Command) -> bool {
+/// Whether the command is a client's write: a change of keys, a compaction, or the grant or revocation of a lease.
+/// The cluster's own commands, such as lease expiry, are never refused.
+fn is_client_write(command: &Command) -> bool {
     matches!(
         command.op,
         Some(
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refuses_what_it_must() {
+    fn each_alarm_refuses_the_right_commands() {
         let command = |op| Command { op: Some(op), ..Command::default() };
         let put = command(Op::Put(Default::default()));
         let delete = command(Op::Delete(Default::default()));

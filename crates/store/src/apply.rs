@@ -6,7 +6,7 @@
 //!
 //! One command may change a million keys. Such a command is applied in small pieces, and readers
 //! can read between two pieces. Readers read at [`StoreState::visible`], so they see all changes of an
-//! entry or none. [`StoreState::is_long`] tells beforehand that an entry takes long, and the caller then
+//! entry or none. [`StoreState::is_long`] predicts that an entry will be slow, and the caller then
 //! applies that entry on a worker.
 
 use std::io;
@@ -15,12 +15,12 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
+use super::database::invalid;
 use super::index::{Key, Latest};
-use super::queues::Written;
+use super::queues::BatchWrites;
 use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 use super::row::{Row, RowId, TailRow};
 use super::state::{StoreState, read_row};
-use super::table::invalid;
 use super::types::{KeyRange, KeyValue, Lease, RangeQuery};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::Refusal;
@@ -32,18 +32,18 @@ use bellwether_base::proto::log::{
 use bellwether_base::types::{MemberId, Revision};
 
 /// The number of rows that are read or changed under one lock: about 30 µs.
-const ROWS_A_LOCK: usize = if cfg!(test) { 2 } else { 16 };
+const ROWS_PER_LOCK: usize = if cfg!(test) { 2 } else { 16 };
 /// The number of keys that a command looks up at once.
-pub(super) const KEYS_A_STEP: usize = if cfg!(test) { 3 } else { 256 };
+pub(super) const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 256 };
 
-/// The state while an entry is applied. Nothing else changes the keys meanwhile.
-pub(super) struct Applying<'a> {
+/// Applies one log entry under the state's write lock. Nothing else changes the keys meanwhile.
+pub(super) struct Applier<'a> {
     state: RwLockWriteGuard<'a, StoreState>,
-    /// The number of rows since readers were last let in.
+    /// The number of rows processed since the lock was last yielded to readers.
     rows: usize,
 }
 
-impl Deref for Applying<'_> {
+impl Deref for Applier<'_> {
     type Target = StoreState;
 
     fn deref(&self) -> &StoreState {
@@ -51,22 +51,22 @@ impl Deref for Applying<'_> {
     }
 }
 
-impl DerefMut for Applying<'_> {
+impl DerefMut for Applier<'_> {
     fn deref_mut(&mut self) -> &mut StoreState {
         &mut self.state
     }
 }
 
-impl<'a> Applying<'a> {
+impl<'a> Applier<'a> {
     pub fn new(state: RwLockWriteGuard<'a, StoreState>) -> Self {
         Self { state, rows: 0 }
     }
 
     /// Counts `rows` that were read or changed. After enough rows, waiting readers get the lock for
     /// a moment.
-    pub fn worked(&mut self, rows: usize) {
+    pub fn count_and_yield(&mut self, rows: usize) {
         self.rows += rows;
-        if self.rows >= ROWS_A_LOCK {
+        if self.rows >= ROWS_PER_LOCK {
             self.rows = 0;
             RwLockWriteGuard::bump(&mut self.state);
         }
@@ -77,10 +77,10 @@ impl<'a> Applying<'a> {
         self.leases.advance_clock(batch.lease_clock_ms);
         self.tail.begin_entry(batch.commands.len());
         let clock_ms = self.leases.clock_ms();
-        self.answers.forget_old(clock_ms);
+        self.responses.evict_expired(clock_ms);
         let apply = |command| {
             let reply = self.apply_command(command);
-            self.worked(1);
+            self.count_and_yield(1);
             reply
         };
         let replies = batch.commands.iter().map(apply).collect();
@@ -96,7 +96,7 @@ impl<'a> Applying<'a> {
             return Ok(Reply::Refused { why: Refusal::Unauthorized(why) });
         }
         if let Some(idempotency) = &command.idempotency
-            && let Some(reply) = self.answer_again(idempotency)?
+            && let Some(reply) = self.cached_reply(idempotency)?
         {
             return if is_planted(Bug::RepetitionExecuted) {
                 self.execute_command(command)
@@ -113,20 +113,22 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Executes a command that the caller may give.
+    /// Executes a command that has passed the checks for permissions and alarms.
     pub fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
-        let making = &mut Making::after(self.revision);
+        let builder = &mut RevisionBuilder::after(self.revision);
         match &command.op {
-            Some(Op::Put(put)) => self.put_alone(put, condition, making),
+            Some(Op::Put(put)) => self.standalone_put(put, condition, builder),
             Some(Op::Delete(delete)) if delete.range_end.is_empty() => {
-                self.delete_key(delete, condition, making)
+                self.delete_key(delete, condition, builder)
             }
-            Some(Op::Increment(increment)) => self.increment(increment, condition, making),
-            Some(_) if condition.is_some() => Ok(senseless("a precondition needs a command on one key")),
-            Some(Op::Delete(delete)) => self.delete_range(delete, making),
+            Some(Op::Increment(increment)) => self.increment(increment, condition, builder),
+            Some(_) if condition.is_some() => {
+                Ok(invalid_command("a precondition needs a command on one key"))
+            }
+            Some(Op::Delete(delete)) => self.delete_range(delete, builder),
             Some(Op::Compact(compact)) => Ok(self.compact(compact.revision)),
-            Some(Op::Txn(txn)) => self.txn(txn, making),
+            Some(Op::Txn(txn)) => self.txn(txn, builder),
             Some(Op::LeaseGrant(grant)) => Ok(self.grant(grant)),
             Some(Op::LeaseRenew(renew)) => Ok(self.renew(renew.id)),
             Some(Op::LeaseRevoke(revoke)) => self.revoke(revoke.id),
@@ -144,20 +146,20 @@ impl<'a> Applying<'a> {
                 self.tail.mark(MemberId(check.leader));
                 Ok(Reply::Marked { revision: self.revision })
             }
-            None => Ok(senseless("the command says not what to do")),
+            None => Ok(invalid_command("the command has no operation")),
         }
     }
 
-    /// Applies a put that is a command of its own. Such a put can be refused.
-    fn put_alone(
+    /// Applies a put that is not part of a transaction. Such a put can be refused.
+    fn standalone_put(
         &mut self,
         put: &Put,
         condition: Option<&Precondition>,
-        making: &mut Making,
+        builder: &mut RevisionBuilder,
     ) -> io::Result<Reply> {
         match self.lacks_lease(put).or_else(|| self.lacks_kept_key(put)) {
             Some(why) => Ok(Reply::Refused { why }),
-            None => self.put(put, condition, making),
+            None => self.put(put, condition, builder),
         }
     }
 
@@ -165,9 +167,9 @@ impl<'a> Applying<'a> {
         &mut self,
         put: &Put,
         condition: Option<&Precondition>,
-        making: &mut Making,
+        builder: &mut RevisionBuilder,
     ) -> io::Result<Reply> {
-        let (before, id) = (self.revision, making.next_row()?);
+        let (before, id) = (self.revision, builder.next_row()?);
         // A single walk through the index finds the key and changes it.
         let updated = self.index.update(&put.key, |latest| {
             check_precondition(before, latest, condition)?;
@@ -179,7 +181,7 @@ impl<'a> Applying<'a> {
             Ok(updated) => updated,
             Err(reply) => return Ok(reply),
         };
-        let needs_old = put.ignore_value || (put.prev_kv && self.answering);
+        let needs_old = put.ignore_value || (put.prev_kv && self.needs_replies);
         let old = latest.filter(|_| needs_old).map(|latest| self.key_value(latest.id)).transpose()?;
         let lease = if put.ignore_lease { self.leases.of_key(&put.key) } else { put.lease };
         let value = match &old {
@@ -209,7 +211,7 @@ impl<'a> Applying<'a> {
         &mut self,
         Increment { key, by }: &Increment,
         condition: Option<&Precondition>,
-        making: &mut Making,
+        builder: &mut RevisionBuilder,
     ) -> io::Result<Reply> {
         let latest = self.index.latest(key);
         if let Err(reply) = check_precondition(self.revision, latest, condition) {
@@ -225,7 +227,7 @@ impl<'a> Applying<'a> {
         };
         let text = value.to_string().into();
         let put = Put { key: key.clone(), value: text, ignore_lease: true, ..Put::default() };
-        Ok(match self.put(&put, None, making)? {
+        Ok(match self.put(&put, None, builder)? {
             Reply::Put(PutDone { revision, create_revision, version, .. }) => {
                 Reply::Incremented(Incremented { revision, create_revision, version, value })
             }
@@ -237,14 +239,14 @@ impl<'a> Applying<'a> {
         &mut self,
         delete: &Delete,
         condition: Option<&Precondition>,
-        making: &mut Making,
+        builder: &mut RevisionBuilder,
     ) -> io::Result<Reply> {
         let latest = self.index.latest(&delete.key);
         if let Err(reply) = check_precondition(self.revision, latest, condition) {
             return Ok(reply);
         }
         let row = latest.map(|latest| (delete.key.clone(), latest.id));
-        let previous = self.delete_rows(row.into_iter().collect(), delete.prev_kv, making)?;
+        let previous = self.delete_rows(row.into_iter().collect(), delete.prev_kv, builder)?;
         Ok(Reply::Deleted(Deleted {
             revision: self.revision,
             deleted: u64::from(latest.is_some()),
@@ -252,19 +254,19 @@ impl<'a> Applying<'a> {
         }))
     }
 
-    pub fn delete_range(&mut self, delete: &Delete, making: &mut Making) -> io::Result<Reply> {
+    pub fn delete_range(&mut self, delete: &Delete, builder: &mut RevisionBuilder) -> io::Result<Reply> {
         let range = KeyRange::of_request(&delete.key, &delete.range_end);
         let rows = self.index.live_in(&range);
         self.tail.reserve(rows);
         let (mut previous, mut last) = (Vec::new(), None);
         loop {
-            let wants_previous = delete.prev_kv && self.answering;
+            let wants_previous = delete.prev_kv && self.needs_replies;
             let StoreState { index, leases, tail, view, revision, .. } = &mut **self;
-            let deleted = index.delete_next(&range, &mut last, KEYS_A_STEP, |key, latest| {
+            let deleted = index.delete_next(&range, &mut last, KEYS_PER_STEP, |key, latest| {
                 if wants_previous {
                     previous.push(read_row(tail, view, latest.id)?);
                 }
-                let id = making.next_row()?;
+                let id = builder.next_row()?;
                 leases.detach(&key);
                 tail.push(id, TailRow::Tombstone { key, previous: latest.id });
                 *revision = id.revision;
@@ -277,7 +279,7 @@ impl<'a> Applying<'a> {
                     previous,
                 }));
             }
-            self.worked(deleted);
+            self.count_and_yield(deleted);
         }
     }
 
@@ -287,31 +289,31 @@ impl<'a> Applying<'a> {
         &mut self,
         rows: Vec<(Bytes, RowId)>,
         prev_kv: bool,
-        making: &mut Making,
+        builder: &mut RevisionBuilder,
     ) -> io::Result<Vec<KeyValue>> {
         let mut previous = Vec::new();
         for (key, old_id) in rows {
-            if prev_kv && self.answering {
+            if prev_kv && self.needs_replies {
                 previous.push(self.key_value(old_id)?);
             }
-            let id = making.next_row()?;
+            let id = builder.next_row()?;
             self.index.record(&key, Latest { id, create_revision: 0, version: 0 });
             self.leases.detach(&key);
             self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id });
             self.revision = id.revision;
-            self.worked(1);
+            self.count_and_yield(1);
         }
         Ok(previous)
     }
 
-    fn txn(&mut self, txn: &Txn, making: &mut Making) -> io::Result<Reply> {
+    fn txn(&mut self, txn: &Txn, builder: &mut RevisionBuilder) -> io::Result<Reply> {
         let plan = match self.plan(txn)? {
             Ok(plan) => plan,
             Err(why) => return Ok(Reply::Refused { why }),
         };
         match self.refusal(&plan) {
             Some(why) => Ok(Reply::Refused { why }),
-            None => self.execute(&plan, making),
+            None => self.execute(&plan, builder),
         }
     }
 
@@ -353,20 +355,20 @@ impl<'a> Applying<'a> {
 
     /// Deletes the lease's keys, all at one revision and in order. Then removes the lease.
     fn end_lease(&mut self, id: i64) -> io::Result<()> {
-        let making = &mut Making::after(self.revision);
+        let builder = &mut RevisionBuilder::after(self.revision);
         let keys = self.leases.key_count(id);
         self.tail.reserve(keys);
         loop {
             // The deleted keys no longer belong to the lease, so each round starts with the next
             // keys.
-            self.index.prefetch(self.leases.keys(id).take(KEYS_A_STEP));
-            let keys = self.leases.keys(id).take(KEYS_A_STEP);
+            self.index.prefetch(self.leases.keys(id).take(KEYS_PER_STEP));
+            let keys = self.leases.keys(id).take(KEYS_PER_STEP);
             let some = keys.filter_map(|key| Some((key.clone(), self.index.latest(key)?.id)));
             let some: Vec<_> = some.collect();
             if some.is_empty() {
                 break;
             }
-            self.delete_rows(some, false, making)?;
+            self.delete_rows(some, false, builder)?;
         }
         self.leases.remove(id);
         Ok(())
@@ -388,21 +390,20 @@ impl<'a> Applying<'a> {
     }
 }
 
-/// An entry with more rows than this takes long: more than a millisecond.
+/// An entry with more rows than this is slow: it takes more than a millisecond to apply.
 const LONG_ROWS: usize = if cfg!(test) { 8 } else { 512 };
 
 impl StoreState {
-    /// Whether the batch takes long, by the number of rows that its commands read or change. A
+    /// Whether the batch is slow to apply, estimated from the number of rows that its commands read or change. A
     /// command on a single key counts as 0, because the number of commands in a batch has its own
     /// limit.
     pub fn is_long(&self, batch: &CommandBatch) -> bool {
-        let written = Written::by(batch);
+        let written = BatchWrites::by(batch);
         batch.commands.iter().map(|command| self.rows_of(command, &written)).sum::<usize>() > LONG_ROWS
     }
 
-    /// The number of rows that the command reads or changes, without one row for each of its
-    /// operations.
-    fn rows_of(&self, command: &Command, written: &Written<'_>) -> usize {
+    /// The number of rows that the command reads or changes, not counting operations on a single key.
+    fn rows_of(&self, command: &Command, written: &BatchWrites<'_>) -> usize {
         match &command.op {
             Some(Op::Delete(delete)) => self.rows_in(&delete.key, &delete.range_end),
             Some(Op::Txn(txn)) => self.rows_of_txn(txn, written),
@@ -416,16 +417,16 @@ impl StoreState {
         if range_end.is_empty() { 0 } else { self.index.live_in(&KeyRange::of_request(key, range_end)) }
     }
 
-    fn rows_of_txn(&self, txn: &Txn, written: &Written<'_>) -> usize {
+    fn rows_of_txn(&self, txn: &Txn, written: &BatchWrites<'_>) -> usize {
         let compares = txn.compares.iter().map(|compare| self.rows_in(&compare.key, &compare.range_end));
         let operations = txn.success.iter().chain(&txn.failure).map(|operation| match &operation.op {
             Some(txn_op::Op::Range(range)) => {
                 let rows = self.rows_in(&range.key, &range.range_end);
                 let query = RangeQuery::from(range);
                 let candidates = self.leases.queues.candidates(&query, rows);
-                match candidates.filter(|_| query.at.is_none() && !written.disturb(&range.key)) {
+                match candidates.filter(|_| query.at.is_none() && !written.disables_fast_path(&range.key)) {
                     Some(keys) => keys.len(),
-                    None if is_cut_early(range) => rows.min(range.limit as usize),
+                    None if stops_at_limit(range) => rows.min(range.limit as usize),
                     None => rows,
                 }
             }
@@ -448,17 +449,17 @@ impl StoreState {
 }
 
 /// Whether the limit ends the read early, before every row of the range was read.
-fn is_cut_early(range: &Range) -> bool {
+fn stops_at_limit(range: &Range) -> bool {
     range.limit > 0 && range.sort.is_none() && range.revision.is_none()
 }
 
 /// Numbers the rows of one command. All rows get the next revision.
-pub(super) struct Making {
+pub(super) struct RevisionBuilder {
     revision: Revision,
     subs: u32,
 }
 
-impl Making {
+impl RevisionBuilder {
     fn after(revision: Revision) -> Self {
         Self { revision: revision + 1, subs: 0 }
     }
@@ -486,7 +487,7 @@ fn check_precondition(
     if holds { Ok(()) } else { Err(Reply::PreconditionFailed { current, revision }) }
 }
 
-fn senseless(why: &'static str) -> Reply {
+fn invalid_command(why: &'static str) -> Reply {
     Reply::Refused { why: Refusal::Invalid(why.into()) }
 }
 

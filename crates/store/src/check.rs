@@ -1,4 +1,4 @@
-//! Compares the checksums of all pages before the table is used, and changes nothing.
+//! Compares the checksums of all pages before the database is used, and changes nothing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,76 +8,77 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use redb::{DatabaseError, ReadableDatabase, StorageError};
 
+use super::database::{STATE_FILE, builder, invalid, read_meta, redb_error};
 use super::meta::Meta;
-use super::table::{STATE_FILE, builder, invalid, read_meta, redb_error};
 use bellwether_base::env::File;
 use bellwether_base::env::scratch::Scratch;
 
 /// The size of redb's page cache during the check, in bytes. Each page is needed only once, so the
-/// cache is small enough to fit into the processor's own cache.
+/// cache is small enough to fit into the CPU cache.
 const CACHE_BYTES: usize = 128 * 1024;
 /// The progress that redb's repair reports once all checksums have matched.
-const REPAIR_HAS_COMPARED: f64 = 0.6;
+const CHECKSUMS_VERIFIED_PROGRESS: f64 = 0.6;
 /// The number of bytes that are read from the file at a time.
 const WINDOW_BYTES: u64 = 64 * 1024;
 /// The number of windows in memory. The pages below one branch of the tree are usually in this many
 /// windows.
 const WINDOWS: usize = 32;
 
-/// Checks the table, and returns the record that describes it.
+/// Checks the database, and returns its meta record.
 pub(super) fn read(file: &Arc<dyn File>) -> io::Result<Meta> {
-    // redb would make a new database of an empty file. A table gets its name only when it is complete.
+    // redb would initialize an empty file as a new database. But the file gets its name only once it is complete,
+    // so an empty one is corrupt.
     if file.len()? == 0 {
-        return Err(damaged("it is empty"));
+        return Err(corrupt("it is empty"));
     }
-    whole(Arc::new(Scratch::over(file.clone())?))?;
+    verify_checksums(Arc::new(Scratch::over(file.clone())?))?;
     let scratch = Windowed::new(Arc::new(Scratch::over(file.clone())?));
     let db = builder(CACHE_BYTES).create_with_backend(scratch).map_err(redb_error)?;
     read_meta(&db.begin_read().map_err(redb_error)?)
 }
 
-/// Reads the whole table and compares the checksum of every page. Without this check redb would
-/// open a table with a flipped bit, and the node would serve the wrong value.
+/// Reads the whole database and compares the checksum of every page. Without this check redb would
+/// open a database with a flipped bit, and the node would serve the wrong value.
 ///
 /// redb's own repair reads everything twice. The second time, it finds out which pages are in use.
-/// Each of our commits already records that ([`super::table::Table::write`]), so the repair is
+/// Each of our commits already records that ([`super::database::Database::write`]), so the repair is
 /// stopped after the first time.
-fn whole(file: Arc<dyn File>) -> io::Result<()> {
-    let sound = Arc::new(AtomicBool::new(false));
+fn verify_checksums(file: Arc<dyn File>) -> io::Result<()> {
+    let intact = Arc::new(AtomicBool::new(false));
     let mut builder = builder(CACHE_BYTES);
     builder.set_check_integrity_on_open(true);
     builder.set_repair_callback({
-        let sound = sound.clone();
+        let intact = intact.clone();
         move |repair| {
             if repair.progress() > 0.0 {
-                sound.store(repair.progress() >= REPAIR_HAS_COMPARED, Ordering::Relaxed);
+                intact.store(repair.progress() >= CHECKSUMS_VERIFIED_PROGRESS, Ordering::Relaxed);
                 repair.abort();
             }
         }
     });
     match builder.create_with_backend(Windowed::new(file)) {
         Ok(_) => Ok(()),
-        Err(DatabaseError::RepairAborted) if sound.load(Ordering::Relaxed) => Ok(()),
+        Err(DatabaseError::RepairAborted) if intact.load(Ordering::Relaxed) => Ok(()),
         // redb could go back to the previous commit, but the log may no longer have the entries
         // since then.
-        Err(DatabaseError::RepairAborted) => Err(damaged("a checksum does not match")),
+        Err(DatabaseError::RepairAborted) => Err(corrupt("a checksum does not match")),
         Err(DatabaseError::Storage(StorageError::Corrupted(why))) if why.starts_with("Primary") => {
-            Err(damaged("a checksum does not match"))
+            Err(corrupt("a checksum does not match"))
         }
         Err(DatabaseError::Storage(StorageError::Io(error))) => match error.kind() {
-            io::ErrorKind::UnexpectedEof => Err(damaged("it has been cut short")),
-            io::ErrorKind::InvalidData => Err(damaged(&error.to_string())),
+            io::ErrorKind::UnexpectedEof => Err(corrupt("it has been cut short")),
+            io::ErrorKind::InvalidData => Err(corrupt(&error.to_string())),
             _ => Err(error),
         },
-        Err(error) => Err(damaged(&error.to_string())),
+        Err(error) => Err(corrupt(&error.to_string())),
     }
 }
 
-fn damaged(why: &str) -> io::Error {
+fn corrupt(why: &str) -> io::Error {
     invalid(format!("DATA_DIR/{STATE_FILE} is damaged: {why}"))
 }
 
-/// The file, as redb reads it for the check: page by page, nearly in the order of the file.
+/// A read-ahead cache for the check, during which redb reads the file page by page and almost sequentially.
 #[derive(Debug)]
 struct Windowed {
     file: Arc<dyn File>,

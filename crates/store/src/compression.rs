@@ -1,6 +1,6 @@
-//! Compresses large values in the table (docs/adr/0070).
+//! Compresses large values in the database (docs/adr/0070).
 //!
-//! Only the table has compressed rows. The tail, snapshots and hashes have the canonical encoding of [`RowRef`], so
+//! Only the database has compressed rows. The tail, snapshots and hashes have the canonical encoding of [`RowRef`], so
 //! each replica may compress other rows. A compressed row looks like this:
 //!
 //! ```text
@@ -16,28 +16,28 @@ use std::ops::AddAssign;
 use prost::encoding::{decode_varint, encode_varint};
 use zstd::bulk::{Compressor, Decompressor};
 
+use super::database::invalid;
 use super::row::RowRef;
-use super::table::invalid;
 
-/// The first format of log entries whose readers can all open a table with compressed rows.
+/// The first format of log entries whose readers can all open a database with compressed rows.
 const FIRST_ENTRY_FORMAT: u32 = 6;
 /// No canonical encoding begins like this, because a row without a previous revision has no previous sub-number.
 const MARK: [u8; 2] = [0, 1];
 /// Shorter values share their pages, and have too few repetitions to pay for the time.
 const MIN_VALUE_BYTES: usize = if cfg!(test) { 128 } else { 1024 };
-/// Limits the memory that a wrong length could ask for. Longer values are stored as they are.
+/// Limits the allocation that a corrupt length could cause. Longer values are stored as they are.
 const MAX_VALUE_BYTES: usize = 256 * 1024 * 1024;
-/// A row is compressed only if that saves one part in so many, because each read pays for it.
-const MIN_SAVED_PART: usize = 8;
+/// A row is compressed only if that saves at least 1/`MIN_SAVING_DIVISOR` of its value, because each read pays for it.
+const MIN_SAVING_DIVISOR: usize = 8;
 /// The fastest level that also encodes single bytes by their frequency.
 const ZSTD_LEVEL: i32 = 1;
 
-/// Whether a cluster that has applied an entry in this format can no longer go back to a version without compression.
+/// Whether a cluster that has applied an entry in this format can no longer roll back to a version without compression.
 pub(super) fn is_allowed(entry_format: u32) -> bool {
     entry_format >= FIRST_ENTRY_FORMAT
 }
 
-/// The size of some rows of the table.
+/// The size of some rows of the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RowBytes {
     /// Their canonical encodings, which are the same on all replicas.
@@ -53,7 +53,7 @@ impl AddAssign for RowBytes {
     }
 }
 
-/// A row as the table has it.
+/// A row as it is stored in the database.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRow<'a> {
     stored: &'a [u8],
@@ -70,7 +70,7 @@ impl<'a> StoredRow<'a> {
             return Ok(Self { stored, body: stored, row: RowRef::decode(stored)?, expanded_len: None });
         };
         let len = decode_varint(&mut body).ok().and_then(|len| usize::try_from(len).ok());
-        let len = len.filter(|len| *len <= MAX_VALUE_BYTES).ok_or_else(damaged)?;
+        let len = len.filter(|len| *len <= MAX_VALUE_BYTES).ok_or_else(corrupt)?;
         Ok(Self { stored, body, row: RowRef::decode(body)?, expanded_len: Some(len) })
     }
 
@@ -96,7 +96,7 @@ impl<'a> StoredRow<'a> {
         encoded[..head.len()].copy_from_slice(head);
         match Decompressor::new()?.decompress_to_buffer(self.row.value, &mut encoded[head.len()..]) {
             Ok(written) if written == len => Ok(Cow::Owned(encoded)),
-            _ => Err(damaged()),
+            _ => Err(corrupt()),
         }
     }
 
@@ -124,7 +124,7 @@ pub(super) struct RowCompressor {
 }
 
 impl RowCompressor {
-    /// The form in which the table keeps `row`. That is `row` itself, unless compressing it pays.
+    /// The form in which the database keeps `row`. That is `row` itself, unless compression saves enough space.
     pub fn compress<'a>(&'a mut self, row: &'a [u8]) -> io::Result<&'a [u8]> {
         if row.len() < MIN_VALUE_BYTES {
             return Ok(row);
@@ -142,7 +142,7 @@ impl RowCompressor {
         self.frame.clear();
         self.frame.reserve(zstd::zstd_safe::compress_bound(value.len()));
         zstd.compress_to_buffer(value, &mut self.frame)?;
-        if self.frame.len() > value.len() - value.len() / MIN_SAVED_PART {
+        if self.frame.len() > value.len() - value.len() / MIN_SAVING_DIVISOR {
             return Ok(row);
         }
 
@@ -156,8 +156,8 @@ impl RowCompressor {
     }
 }
 
-fn damaged() -> io::Error {
-    invalid("a compressed row of the state table cannot be decoded")
+fn corrupt() -> io::Error {
+    invalid("a compressed row of the database cannot be decoded")
 }
 
 #[cfg(test)]
@@ -203,15 +203,15 @@ mod tests {
             prop_assert_eq!(&compress(&stored), &stored);
 
             let decoded = StoredRow::decode(&stored).expect("a row");
-            prop_assert_eq!(&decoded.expand().expect("sound")[..], &row[..]);
-            prop_assert_eq!(decoded.read(|row| row.value.to_vec()).expect("sound"), value);
+            prop_assert_eq!(&decoded.expand().expect("intact")[..], &row[..]);
+            prop_assert_eq!(decoded.read(|row| row.value.to_vec()).expect("intact"), value);
             let (canonical, saved) = (row.len() as u64, (row.len() - stored.len()) as u64);
             prop_assert_eq!(decoded.bytes(), RowBytes { canonical, saved });
         }
 
-        /// The checksums of the pages find such damage first, but a salvage also reads pages that have failed them.
+        /// The checksums of the pages find such corruption first, but a salvage also reads pages that have failed them.
         #[test]
-        fn a_damaged_row_is_refused_or_has_the_length_that_it_names(place: usize, flip in 1..=255u8) {
+        fn a_corrupt_row_is_refused_or_has_the_length_that_it_names(place: usize, flip in 1..=255u8) {
             let mut stored = compress(&encode(&b"a value, ".repeat(50)));
             let place = place % stored.len();
             stored[place] ^= flip;

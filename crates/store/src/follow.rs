@@ -1,7 +1,7 @@
 //! Readers that follow the history, page after page, even if compactions happen meanwhile.
 //!
 //! A reader pins its position (`pins`). So compaction keeps all later changes until the reader has
-//! moved on. Only a snapshot from another member can replace the table without those changes.
+//! moved on. Only a snapshot from another member can replace the database without those changes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! Frames, of which snapshots and checkpoints of the index consist. A frame has a header (kind, raw
+//! The frames that make up snapshots and index checkpoints. A frame has a header (kind, raw
 //! length, stored length, CRC32C) and the stored bytes.
 
 use std::io;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::database::invalid;
 use crate::row::RowId;
-use crate::table::invalid;
 use crate::types::Lease;
 use bellwether_base::env::File;
 use prost::encoding::{decode_varint, encode_varint};
@@ -26,7 +26,7 @@ pub(super) const CHECKPOINT: Stream = Stream { magic: b"bwindex\n", name: "check
 /// little-endian.
 const HEADER_BYTES: usize = 13;
 /// The largest frame, raw or stored, in bytes. A part is complete with the row that fills it, so
-/// this also limits the size of a row. The limit keeps a damaged length from reserving all memory.
+/// this also limits the size of a row. The limit keeps a corrupt length from reserving all memory.
 const MAX_FRAME_BYTES: usize = 256 * 1024 * 1024;
 /// The compression level of zstd. Level 1 is the fastest, and higher levels are slower than the
 /// network.
@@ -39,7 +39,7 @@ pub(super) enum Kind {
     Footer = 3,
     Leases = 4,
     Keys = 5,
-    Answers = 6,
+    Responses = 6,
 }
 
 impl Kind {
@@ -50,14 +50,14 @@ impl Kind {
             3 => Ok(Kind::Footer),
             4 => Ok(Kind::Leases),
             5 => Ok(Kind::Keys),
-            6 => Ok(Kind::Answers),
+            6 => Ok(Kind::Responses),
             other => Err(invalid(format!("a frame of unknown kind {other}"))),
         }
     }
 
     fn is_compressed(self) -> bool {
         match self {
-            Kind::Rows | Kind::Leases | Kind::Keys | Kind::Answers => true,
+            Kind::Rows | Kind::Leases | Kind::Keys | Kind::Responses => true,
             Kind::Header | Kind::Footer => false,
         }
     }
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
     pub fn new(stream: Stream, file: &'a Arc<dyn File>) -> io::Result<Self> {
         let mut reader = Self { stream, file, offset: 0, len: file.len()? };
         if reader.take(stream.magic.len())? != stream.magic {
-            return Err(invalid(format!("this is no {}", stream.name)));
+            return Err(invalid(format!("this is not a {}", stream.name)));
         }
         Ok(reader)
     }
@@ -148,11 +148,11 @@ impl<'a> Reader<'a> {
         };
         let (raw_len, stored_len, crc) = (word(1), word(5), word(9));
         if raw_len.max(stored_len) as usize > MAX_FRAME_BYTES {
-            return Err(self.damaged(at));
+            return Err(self.corrupt(at));
         }
         let stored = self.take(stored_len as usize)?;
         if checksum(head[0], [raw_len, stored_len], &stored) != crc {
-            return Err(self.damaged(at));
+            return Err(self.corrupt(at));
         }
         let kind = Kind::from_byte(head[0])?;
         let raw = match kind.is_compressed() {
@@ -160,37 +160,37 @@ impl<'a> Reader<'a> {
             false => stored,
         };
         if raw.len() != raw_len as usize {
-            return Err(self.damaged(at));
+            return Err(self.corrupt(at));
         }
         Ok((kind, raw))
     }
 
-    fn damaged(&self, at: u64) -> io::Error {
-        invalid(format!("the {} is damaged in the frame at byte {at}", self.stream.name))
+    fn corrupt(&self, at: u64) -> io::Error {
+        invalid(format!("the {} is corrupt in the frame at byte {at}", self.stream.name))
     }
 }
 
 /// Appends a lease to a part.
 pub(super) fn put_lease(id: i64, lease: Lease, part: &mut Vec<u8>) {
-    put_answer(id.cast_unsigned(), &lease.encode(), part);
+    put_response(id.cast_unsigned(), &lease.encode(), part);
 }
 
 /// Takes a lease from the front of a part.
 pub(super) fn take_lease(part: &mut &[u8]) -> io::Result<(i64, Lease)> {
-    let (id, encoded) = take_answer(part)?;
+    let (id, encoded) = take_response(part)?;
     Ok((id.cast_signed(), Lease::decode(encoded)?))
 }
 
-/// Appends a stored answer to a part.
-pub(super) fn put_answer(number: u64, encoded: &[u8], part: &mut Vec<u8>) {
+/// Appends a stored response to a part.
+pub(super) fn put_response(number: u64, encoded: &[u8], part: &mut Vec<u8>) {
     encode_varint(number, part);
     encode_varint(encoded.len() as u64, part);
     part.extend_from_slice(encoded);
 }
 
-/// Takes a stored answer from the front of a part.
-pub(super) fn take_answer<'a>(part: &mut &'a [u8]) -> io::Result<(u64, &'a [u8])> {
-    let cut = || invalid("a part of the snapshot ends inside a lease or an answer");
+/// Takes a stored response from the front of a part.
+pub(super) fn take_response<'a>(part: &mut &'a [u8]) -> io::Result<(u64, &'a [u8])> {
+    let cut = || invalid("a part of the snapshot ends inside a lease or a stored response");
     let number = decode_varint(part).map_err(|_| cut())?;
     let len = usize::try_from(decode_varint(part).map_err(|_| cut())?).map_err(|_| cut())?;
     let (encoded, rest) = part.split_at_checked(len).ok_or_else(cut)?;

@@ -8,8 +8,8 @@
 //!
 //! - [`SharedStore::state_hash`] hashes the state that is applied at this moment, in one go.
 //! - A *mark* in the log selects the state right after the marked entry, which is the same on every
-//!   replica. The worker ends a transaction there and hands out the table as it is at that point. A
-//!   [`StateHasher`] reads that table in small steps, while the node continues its work.
+//!   replica. The worker ends a transaction there and publishes a view of the database at that point. A
+//!   [`StateHasher`] reads that view in small steps, while the node continues its work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,10 +20,10 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use super::compression::StoredRow;
+use super::database::{ResponsesRange, RowsRange, View, redb_error};
 use super::idempotency::HEAD_BYTES;
 use super::row::RowId;
 use super::state::SharedStore;
-use super::table::{AnswersRange, RowsRange, View, redb_error};
 use super::tail::TailEntry;
 use super::types::{AppliedMembership, AppliedState, Lease, ReadError};
 use bellwether_base::types::{LogId, MemberId, Revision};
@@ -31,27 +31,27 @@ use bellwether_base::types::{LogId, MemberId, Revision};
 pub type StateHash = [u8; 32];
 
 /// The version of the hash. Only hashes of the same version can be compared. A program version must
-/// raise this number if it adds a table, or encodes rows or memberships in another way.
+/// raise this number if it adds a redb table, or encodes rows or memberships in another way.
 pub const STATE_HASH_FORMAT: u32 = 3;
 
 /// The most that one step of a [`StateHasher`] reads, in rows and in bytes: one or two milliseconds
 /// of work.
 const STEP_ROWS: usize = 1_000;
 const STEP_BYTES: usize = 1024 * 1024;
-/// The number of marked states that can wait to be hashed. Each keeps old pages of the table alive.
+/// The number of marked states that can wait to be hashed. Each keeps old pages of the database alive.
 /// So a marked state is skipped if another one already waits.
 const WAITING_MARKS: usize = 1;
 
 impl SharedStore {
     pub fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
-        let (mut pass, clock_ms, first_answer, tail, view, applied) = {
+        let (mut pass, clock_ms, first_response, tail, view, applied) = {
             let state = self.state.read();
             let (compacted, swept) = (state.compacted, state.view.meta.sweep().reached);
-            let pass = Pass::new(state.visible, compacted, swept, &state.applied);
-            let (clock_ms, first_answer) = (state.leases.clock_ms(), state.answers.first());
-            (pass, clock_ms, first_answer, state.tail.entries(), state.view.clone(), state.applied.last)
+            let pass = HashPass::new(state.visible, compacted, swept, &state.applied);
+            let (clock_ms, first_response) = (state.leases.clock_ms(), state.responses.first());
+            (pass, clock_ms, first_response, state.tail.entries(), state.view.clone(), state.applied.last)
         };
-        // The leases of the table, and then the changes in the tail. The leases may be too many to
+        // The leases of the database, and then the changes in the tail. The leases may be too many to
         // copy them under the lock.
         let mut leases = BTreeMap::from_iter(view.all_leases()?);
         for (id, lease) in tail.iter().flat_map(|entry| &entry.leases) {
@@ -61,12 +61,12 @@ impl SharedStore {
             }
         }
         pass.leases(clock_ms, leases);
-        for entry in view.answers_from(first_answer)? {
-            pass.answer(entry.map_err(redb_error)?.1.value());
+        for entry in view.responses_from(first_response)? {
+            pass.response(entry.map_err(redb_error)?.1.value());
         }
-        for (number, answer) in tail.iter().flat_map(|entry| &entry.answers.added) {
-            if *number >= first_answer {
-                pass.answer(answer);
+        for (number, response) in tail.iter().flat_map(|entry| &entry.responses.added) {
+            if *number >= first_response {
+                pass.response(response);
             }
         }
         let mut encoded = Vec::new();
@@ -99,7 +99,7 @@ impl SharedStore {
             let state = self.state.read();
             let upto = state.readable(at)?;
             // Treats all history before `upto` as compacted, so that only the keys remain.
-            let pass = Pass::over_keys(upto, state.view.meta.sweep().reached);
+            let pass = HashPass::over_keys(upto, state.view.meta.sweep().reached);
             // At the compacted revision itself, the reply is the same as just before the
             // compaction.
             let compacted =
@@ -123,7 +123,7 @@ impl SharedStore {
     }
 }
 
-/// The table right after an entry with a mark.
+/// The database right after an entry with a mark.
 pub struct MarkedState {
     pub at: LogId,
     /// The leader that asked for the comparison.
@@ -132,7 +132,7 @@ pub struct MarkedState {
 }
 
 impl MarkedState {
-    /// Returns `None` if the last flushed entry has no mark. `view` is the table after that entry.
+    /// Returns `None` if the last flushed entry has no mark. `view` is the database after that entry.
     pub(super) fn of(last: &TailEntry, view: &Arc<View>) -> Option<Self> {
         let (proposer, at) = (last.mark?, last.applied.last?);
         Some(Self { at, proposer, view: view.clone() })
@@ -140,29 +140,29 @@ impl MarkedState {
 
     pub fn hasher(self) -> io::Result<StateHasher> {
         let meta = &self.view.meta;
-        let mut pass = Pass::new(meta.revision, meta.compacted, meta.sweep().reached, &meta.applied());
+        let mut pass = HashPass::new(meta.revision, meta.compacted, meta.sweep().reached, &meta.applied());
         pass.leases(meta.lease_clock_ms, self.view.all_leases()?);
-        let (answers, rows) = (self.view.answers_from(0)?, self.view.all_rows()?);
-        Ok(StateHasher { pass, answers, rows, _view: self.view })
+        let (responses, rows) = (self.view.responses_from(0)?, self.view.all_rows()?);
+        Ok(StateHasher { pass, responses, rows, _view: self.view })
     }
 }
 
 /// Hashes a marked state in steps.
 pub struct StateHasher {
-    pass: Pass,
-    answers: AnswersRange,
+    pass: HashPass,
+    responses: ResponsesRange,
     rows: RowsRange,
-    /// Dropped after `answers` and `rows`, which read from it.
+    /// Dropped after `responses` and `rows`, which read from it.
     _view: Arc<View>,
 }
 
 impl StateHasher {
-    /// Hashes the next answers and rows. Returns the hash once all of them are hashed.
+    /// Hashes the next responses and rows. Returns the hash once all of them are hashed.
     pub fn step(&mut self) -> io::Result<Option<StateHash>> {
         let mut bytes = 0;
         for _ in 0..STEP_ROWS {
-            if let Some(entry) = self.answers.next() {
-                self.pass.answer(entry.map_err(redb_error)?.1.value());
+            if let Some(entry) = self.responses.next() {
+                self.pass.response(entry.map_err(redb_error)?.1.value());
                 continue;
             }
             let Some(entry) = self.rows.next_back() else {
@@ -190,7 +190,7 @@ impl Marks {
         receiver
     }
 
-    pub fn hand_out(&self, marked: MarkedState) {
+    pub fn publish(&self, marked: MarkedState) {
         let sender = self.0.lock().clone();
         // If no task compares states, or it is still busy, the state is dropped. The next mark will
         // be enough.
@@ -199,16 +199,16 @@ impl Marks {
 }
 
 /// One pass over the rows, newest first.
-struct Pass {
+struct HashPass {
     hasher: blake3::Hasher,
     compacted: Revision,
-    /// Up to this row, the table has no more compacted rows.
+    /// Up to this row, the database has no more compacted rows.
     swept: RowId,
     /// Rows that a compacted row has replaced, and that the pass has not reached yet.
     replaced: BTreeSet<RowId>,
 }
 
-impl Pass {
+impl HashPass {
     fn new(revision: Revision, compacted: Revision, swept: RowId, applied: &AppliedState) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&revision.to_le_bytes());
@@ -242,13 +242,13 @@ impl Pass {
         }
     }
 
-    /// Adds a stored answer. Members that do not know answers are not in a cluster that has some,
-    /// so the version of the hash need not change for them.
-    fn answer(&mut self, stored: &[u8]) {
+    /// Adds a stored response. The hash format did not have to change for this, because a cluster with stored
+    /// responses has no members that predate them.
+    fn response(&mut self, stored: &[u8]) {
         self.hasher.update(&stored[..stored.len().min(HEAD_BYTES)]);
     }
 
-    /// Takes a row of the table or a canonical encoding. Returns the number of bytes that it has looked at.
+    /// Hashes a row, which may be compressed. Returns the number of bytes processed.
     fn row(&mut self, id: RowId, row: &[u8]) -> io::Result<usize> {
         let (stored, stored_len) = (StoredRow::decode(row)?, row.len());
         if id.revision <= self.compacted {

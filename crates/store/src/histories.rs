@@ -1,7 +1,7 @@
 //! Holds the history of each key in a numbered slot, and finds the slot by the key's hash.
 //!
 //! A request for one key goes through the hash. A range already has the slots, because the `order` stores them
-//! with the keys. Slots are handed out in sequence, and a start loads the keys in order, so the histories of a
+//! with the keys. Slots are handed out in sequence, and startup loads the keys in order, so the histories of a
 //! range are mostly neighbours in memory.
 
 use std::hash::BuildHasher;
@@ -38,7 +38,7 @@ impl SlottedKey {
 struct Slots {
     /// All pages but the last are full.
     pages: Vec<Vec<(Key, History)>>,
-    /// The slots of keys that compaction has forgotten.
+    /// The slots of keys that compaction has removed.
     free: Vec<Slot>,
 }
 

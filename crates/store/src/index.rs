@@ -1,12 +1,11 @@
 //! The key index knows the versions of each key: the ids of their rows.
 //!
-//! The index is in memory. On open it is rebuilt from the table, or mostly from a `checkpoint` if
+//! The index is in memory. On open it is rebuilt from the database, or mostly from a `checkpoint` if
 //! one fits.
 //!
-//! Keys are found by hash (`histories`). A search in an ordered tree of 100 thousand keys misses the processor's
-//! cache a dozen times, and took a third of a follower's time. The order of the keys is stored
-//! separately (`order`), for ranges and for counts. Only keys that are created, deleted or
-//! forgotten change the order.
+//! Keys are found by hash (`histories`). A search in an ordered tree of 100 thousand keys misses the CPU cache a
+//! dozen times, and took a third of a follower's time. The order of the keys is stored separately (`order`), for
+//! ranges and for counts. Only keys that are created, deleted or removed by compaction change the order.
 //!
 //! A key with one version takes about 130 bytes, which include the key itself up to 23 bytes.
 //! Longer keys are on the heap, once. The index copies each key, because a slice of a log entry's
@@ -24,7 +23,7 @@ use super::row::{RowId, RowRef};
 use super::types::KeyRange;
 use bellwether_base::types::Revision;
 
-/// The newest version of a key, with all that is needed to make the next version without the table.
+/// The newest version of a key, with all that is needed to make the next version without the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Latest {
     pub id: RowId,
@@ -154,7 +153,7 @@ impl History {
         self.latest = next;
     }
 
-    /// Forgets an older version. Returns false if the version is not there.
+    /// Removes an older version. Returns false if the version is not there.
     fn forget(&mut self, id: RowId) -> bool {
         match &mut self.older {
             OlderVersions::One(version) if version.id() == id => self.older = OlderVersions::None,
@@ -224,19 +223,19 @@ impl SortedKeys {
 
 /// An index that is being built. The order of the keys is cheaper to make from all keys at once.
 #[derive(Default)]
-pub(super) struct Unordered {
+pub(super) struct IndexBuilder {
     histories: Histories,
     /// All keys without duplicates, in the order in which they were added.
     keys: Vec<SlottedKey>,
 }
 
-impl From<SortedKeys> for Unordered {
+impl From<SortedKeys> for IndexBuilder {
     fn from(SortedKeys { histories, keys }: SortedKeys) -> Self {
         Self { histories: histories.build(), keys }
     }
 }
 
-impl Unordered {
+impl IndexBuilder {
     fn all(&self) -> impl Iterator<Item = &History> {
         self.keys.iter().map(|key| &self.histories[key.slot])
     }
@@ -367,25 +366,25 @@ impl KeyIndex {
         Ok((before, next))
     }
 
-    /// Deletes the next keys in `range` that exist now, up to `most` of them. Returns their number,
+    /// Deletes the next keys in `range` that exist now, up to `limit` of them. Returns their number,
     /// which is 0 when no key is left. `last` is the last key that earlier calls have deleted.
-    /// `bury` gets each key with its newest version, and returns the id of the tombstone. If `bury`
+    /// `make_tombstone` gets each key with its newest version, and returns the id of the tombstone. If `make_tombstone`
     /// fails, the index is only partly changed.
     pub fn delete_next<E>(
         &mut self,
         range: &KeyRange,
         last: &mut Option<Key>,
-        most: usize,
-        mut bury: impl FnMut(Key, Latest) -> Result<RowId, E>,
+        limit: usize,
+        mut make_tombstone: impl FnMut(Key, Latest) -> Result<RowId, E>,
     ) -> Result<usize, E> {
         let (start, end) = range.bounds();
-        let keys = self.order.end_first((last.as_deref().map_or(start, Bound::Excluded), end), most);
+        let keys = self.order.delete_first((last.as_deref().map_or(start, Bound::Excluded), end), limit);
         let deleted = keys.len();
         self.versions += deleted as u64;
         *last = keys.last().map(|last| last.key.clone());
         for SlottedKey { key, slot } in keys {
             let history = &mut self.histories[slot];
-            history.push(Latest { id: bury(key, history.latest)?, create_revision: 0, version: 0 });
+            history.push(Latest { id: make_tombstone(key, history.latest)?, create_revision: 0, version: 0 });
         }
         Ok(deleted)
     }
@@ -440,7 +439,7 @@ impl KeyIndex {
         self.live_range(range).map(|(key, _)| key)
     }
 
-    /// Forgets a version that compaction has removed.
+    /// Removes a version that compaction has removed from the database.
     pub fn forget(&mut self, key: &[u8], id: RowId) {
         let Some(slot) = self.histories.slot_of(key) else { return };
         let history = &mut self.histories[slot];

@@ -8,8 +8,9 @@
 //! For example, a lease of 5 seconds is granted when the clock shows 1,000 ms, so its deadline is
 //! 6,000 ms. A renewal at 4,000 ms moves the deadline to 9,000 ms.
 //!
-//! A write with a time to live gets an *implicit* lease, which nobody needs once its keys are rewritten or deleted. Its
-//! id is derived from its key ([`implicit_lease_id`]), so every replica recognizes it without a field in the log.
+//! A write with a time to live gets an *implicit* lease, which is no longer needed once its keys are rewritten or
+//! deleted. Its id is derived from its key ([`implicit_lease_id`]), so every replica recognizes it without a field
+//! in the log.
 //!
 //! Each row says which lease its key has. On open, the keys of a lease are found from the rows.
 
@@ -20,8 +21,8 @@ use std::ops::Bound;
 use bytes::Bytes;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::database::invalid;
 use super::queues::Queues;
-use super::table::invalid;
 use super::types::Lease;
 use bellwether_base::types::Revision;
 
@@ -56,7 +57,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Loads the leases of the table. The caller attaches the keys afterwards, row by row.
+    /// Loads the leases of the database. The caller attaches the keys afterwards, row by row.
     pub fn load(clock_ms: u64, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
         let mut loaded = Self { clock_ms, ..Self::default() };
         for (id, lease) in leases {
@@ -123,7 +124,7 @@ impl Leases {
         self.of_key.get(key).copied().unwrap_or(0)
     }
 
-    /// Starts a lease, or gives an existing lease its whole time to live again.
+    /// Grants a lease, or renews an existing one for its full time to live.
     pub fn put(&mut self, id: i64, ttl_s: i64) {
         let ttl_ms = u64::try_from(ttl_s).unwrap_or(0).saturating_mul(MS_PER_SECOND);
         let lease = Lease { ttl_s, deadline_ms: self.clock_ms.saturating_add(ttl_ms) };
@@ -143,12 +144,12 @@ impl Leases {
         self.changes.push((id, None));
     }
 
-    /// Notes that a key was deleted.
+    /// Detaches a deleted key from its lease.
     pub fn detach(&mut self, key: &[u8]) {
         self.attach(key, 0, 0);
     }
 
-    /// Notes the lease of a key that was written, and that was created at this revision. 0 means no lease.
+    /// Attaches a key that was just written to `lease`. `created` is the key's create revision. 0 means no lease.
     pub fn attach(&mut self, key: &[u8], lease: i64, created: Revision) {
         if lease == 0 && self.of_key.is_empty() {
             return;
@@ -188,7 +189,7 @@ impl Leases {
 }
 
 impl Lease {
-    /// The encoding in the table, in the snapshot and in the state hash.
+    /// The encoding in the database, in the snapshot and in the state hash.
     pub(super) fn encode(self) -> Vec<u8> {
         let mut encoded = Vec::new();
         encode_varint(self.ttl_s.cast_unsigned(), &mut encoded);
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_hangs_on_one_lease_at_a_time() {
+    fn a_key_is_attached_to_one_lease_at_a_time() {
         let (mut leases, key) = (leases(), Bytes::from_static(b"k"));
         leases.attach(&key, 7, 2);
         leases.attach(&key, 8, 2);
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_end_first_come_first_and_renewal_counts_from_now() {
+    fn leases_are_ordered_by_deadline_and_renewal_counts_from_now() {
         let mut leases = leases();
         assert_eq!(leases.by_deadline(None).collect::<Vec<_>>(), [(3_000, 8), (6_000, 7)]);
         leases.advance_clock(5_000);

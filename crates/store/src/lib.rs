@@ -1,4 +1,4 @@
-//! The multi-version store: the keys and their history, as the entries of the log make them.
+//! The multi-version store: the keys and their history, built by applying log entries.
 //!
 //! This crate owns the keys with all their readable versions, the applied position, the applied
 //! membership, and the file `state.redb` that holds them. The crate knows log ids, but not consensus,
@@ -23,30 +23,31 @@
 //! 1. `apply` decides what a command means. The key `index` alone is enough for most commands.
 //! 2. The row is added to the `tail`, in memory. Readers see the row when the whole log entry is
 //!    applied.
-//! 3. The `worker` copies the tail to the `table`, with `compression` of large values, when the `schedule`
+//! 3. The `worker` copies the tail to the `database`, with `compression` of large values, when the `schedule`
 //!    says so. It never copies an entry that the log does not have on disk, because after a crash the
 //!    log brings the tail back.
-//! 4. `read` finds rows through the index, and takes them from the tail or the table.
-//! 5. A compaction first forgets rows logically: `apply` refuses older reads at once. The worker
-//!    removes the rows from the table later, step by step.
+//! 4. `read` finds rows through the index, and takes them from the tail or the database.
+//! 5. A compaction first discards rows logically: `apply` refuses older reads at once. The worker
+//!    removes the rows from the database later, step by step.
 //!
-//! On open, the index is rebuilt from the table, or from a `checkpoint` and the rows after it.
+//! On open, the index is rebuilt from the database, or from a `checkpoint` and the rows after it.
 //!
-//! Every page that leaves the table is `verified`, and a `scrub` reads those that nobody asks for. A store that
-//! has found [damage](Store::damage_found) writes nothing any more, and the next start can [`repair`] the table.
+//! Every page that is read from the database is `verified`, and a `scrub` reads the pages that no request touches.
+//! A store that has found [corruption](Store::damage_found) stops writing, and the next boot can [`repair`] the
+//! database.
 //!
-//! `times` knows when each revision was made, and `timeline` finds the revision of a time.
+//! `times` records when each revision was created, and `timeline` maps a time to a revision.
 //!
-//! A `snapshot` is the table after one flush, as a stream of bytes for another member. A `backup`
+//! A `snapshot` is the database after one flush, as a stream of bytes for another member. A `backup`
 //! has the same content in the format of etcd's tools. The state `hash` compares replicas, no
 //! matter how much each replica has flushed or removed.
 //!
-//! Five modules decide about commands. `leases` knows which keys end with which lease. `txn`
-//! chooses a transaction's branches before the transaction changes anything. `idempotency` answers
-//! repeated commands. `alarms` refuses what an operator has forbidden, and `users` refuses what the
-//! caller has no permission for.
+//! Five modules help to apply commands. `leases` tracks the keys that are attached to each lease. `txn`
+//! chooses a transaction's branches before the transaction changes anything. `idempotency` deduplicates retried
+//! commands. `alarms` refuses what an operator has forbidden, and `users` refuses what the caller has no permission
+//! for.
 //!
-//! Callers decide which entries are committed, who may read when, and when to flush or to compact.
+//! Callers decide which entries are committed, when a read may be served, and when to flush or to compact.
 //! The store accepts every committed entry, whatever its size. So callers must propose no writes while
 //! [`Store::tail_bytes`] is above a limit of theirs: the disk is then too slow.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
@@ -58,19 +59,20 @@ mod backup;
 mod check;
 mod checkpoint;
 mod compression;
-mod damage;
+mod database;
 mod follow;
-mod found;
 mod frame;
 mod hash;
 mod histories;
 mod idempotency;
 mod index;
+mod inject;
 mod leases;
 mod meta;
 mod order;
 mod part;
 mod pins;
+mod preflight;
 mod queues;
 mod range;
 mod read;
@@ -88,7 +90,6 @@ mod snapshot;
 mod sort;
 mod state;
 mod sweep;
-mod table;
 mod tail;
 mod timeline;
 mod times;
@@ -117,9 +118,9 @@ pub use backup::{
     BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, Later, Restored, RevisionTime,
 };
 pub use follow::HistoryReader;
-pub use found::{DamagedTable, FoundTable};
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use leases::implicit_lease_id;
+pub use preflight::{DamagedTable, FoundTable};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
@@ -135,15 +136,15 @@ pub use types::{
 };
 pub use users::{Access, ROOT, Users, Who};
 
-use apply::Applying;
+use apply::Applier;
 use bellwether_base::env::workers::Worker;
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
 use bellwether_base::types::{LogId, LogIndex, Revision};
+use database::Database;
 use state::{SharedStore, StoreState};
-use table::Table;
 use worker::{FLUSH_EARLY_BYTES, Job};
 
 /// An entry that takes longer is counted as slow. etcd uses the same number.
@@ -169,7 +170,7 @@ impl Drop for Inner {
 }
 
 impl Store {
-    /// Opens the table and rebuilds the index. Makes an empty table if the directory has none. Up
+    /// Opens the database and rebuilds the index. Makes an empty database if the directory has none. Up
     /// to `recent_bytes` of the rows that are read stay in memory. Needs a tokio runtime for the
     /// timer.
     pub fn open(
@@ -181,7 +182,7 @@ impl Store {
         Self::start(FoundTable::read(&*disk, workers)?, disk, workers, recent_bytes, metrics)
     }
 
-    /// Like [`Store::open`], for a table that was already read from this disk.
+    /// Like [`Store::open`], for a database that was already read from this disk.
     pub fn start(
         found: Option<FoundTable>,
         disk: Arc<dyn Disk>,
@@ -192,25 +193,25 @@ impl Store {
         disk.remove(snapshot::INCOMING_FILE)?;
         disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
         let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
-        let table = Table::open(&disk, file, recent_bytes)?;
-        let state = StoreState::open(Arc::new(table.view()?), checkpoint, workers)?;
-        let shared = Arc::new(SharedStore::new(state, disk, table.damage.clone(), metrics));
+        let database = Database::open(&disk, file, recent_bytes)?;
+        let state = StoreState::open(Arc::new(database.view()?), checkpoint, workers)?;
+        let shared = Arc::new(SharedStore::new(state, disk, database.corruption.clone(), metrics));
         if shared.state.read().view.meta.needs_sweep() {
             shared.schedule.flush_soon();
         }
-        let worker = worker::start(workers, shared.clone(), table);
+        let worker = worker::start(workers, shared.clone(), database);
         let timer = tokio::spawn(schedule::trigger(shared.clone(), worker.clone())).abort_handle();
         Ok(Self { inner: Arc::new(Inner { shared, worker, timer }) })
     }
 
     /// Applies the commands of one log entry. Readers see the changes when this function returns.
     /// After a crash, either all of the commands are applied or none. An error is final: the store
-    /// accepts no more entries. If `answering` is false, nobody needs the replies, and they lack
-    /// rows that were only read.
-    pub fn apply(&self, at: LogId, batch: &CommandBatch, answering: bool) -> io::Result<Vec<Reply>> {
+    /// accepts no more entries. If `needs_replies` is false, no client waits for the replies, so they omit the rows
+    /// that were only read.
+    pub fn apply(&self, at: LogId, batch: &CommandBatch, needs_replies: bool) -> io::Result<Vec<Reply>> {
         batch.commands.iter().for_each(|command| self.count(command));
         self.apply_entry(at, !batch.is_only_ticks(), |state| {
-            state.answering = answering;
+            state.needs_replies = needs_replies;
             state.apply_batch(batch)
         })
     }
@@ -236,13 +237,13 @@ impl Store {
         &self,
         at: LogId,
         needs_flush: bool,
-        work: impl FnOnce(&mut Applying<'_>) -> io::Result<T>,
+        work: impl FnOnce(&mut Applier<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
         let started = Instant::now();
         let shared = &self.inner.shared;
         shared.check()?;
         let (reply, tail_bytes, is_urgent) = {
-            let mut state = Applying::new(shared.state.write());
+            let mut state = Applier::new(shared.state.write());
             // An entry that fails half way does not reach `end_entry`, so none of its changes can
             // be flushed.
             let result = state.check_order(at).and_then(|()| work(&mut state));
@@ -288,7 +289,7 @@ impl Store {
         };
     }
 
-    /// The error that has ended the store, if there is one.
+    /// The fatal error that stopped the store, if there is one.
     pub fn failure(&self) -> Option<io::Error> {
         self.inner.shared.check().err()
     }
@@ -297,32 +298,32 @@ impl Store {
         self.inner.shared.state.read().applied.clone()
     }
 
-    /// The applied state that the table has on disk.
+    /// The applied state that the database has on disk.
     pub fn durable(&self) -> AppliedState {
         self.inner.shared.state.read().view.meta.applied()
     }
 
-    /// Tells the store how far the log is durable. No later entry may reach the table. `index` can
+    /// Tells the store how far the log is durable. No later entry may reach the database. `index` can
     /// go back when the log is truncated.
     pub fn log_is_durable_upto(&self, index: LogIndex) {
         self.inner.shared.set_log_durable(index);
     }
 
-    /// Writes everything that is applied, and durable in the log, to the table on disk.
+    /// Writes everything that is applied, and durable in the log, to the database on disk.
     pub async fn flush(&self) -> io::Result<()> {
         self.ask_worker(|done| Job::Flush(Some(done))).await
     }
 
-    /// Makes sure that the next start finds a checkpoint of the index. A node calls this function
+    /// Makes sure that the next boot finds a checkpoint of the index. A node calls this function
     /// last, before it closes its store.
     pub async fn checkpoint(&self) -> io::Result<()> {
         self.ask_worker(Job::Checkpoint).await
     }
 
     async fn ask_worker(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
-        let (done, answer) = oneshot::channel();
+        let (done, receiver) = oneshot::channel();
         let sent = self.inner.worker.send(job(done));
-        match answer.await {
+        match receiver.await {
             Ok(result) if sent => result,
             _ => Err(self.inner.shared.fail(worker::worker_ended())),
         }
@@ -359,7 +360,7 @@ impl Store {
         state.times.of(revision).filter(|_| revision <= state.visible)
     }
 
-    /// Looks into the times of all revisions. `read` must be quick, because writes wait for it.
+    /// Calls `read` with the times of all revisions. `read` must be quick, because writes wait for it.
     pub fn with_times<T>(&self, read: impl FnOnce(&Times) -> T) -> T {
         read(&self.inner.shared.state.read().times)
     }
@@ -402,9 +403,9 @@ impl Store {
     }
 
     /// Whether the caller has the permission, by the current users and roles.
-    pub fn authorize_access(&self, who: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+    pub fn authorize_access(&self, principal: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
         if self.auth_enabled() {
-            self.inner.shared.state.read().applied.users.authorize(who, access)
+            self.inner.shared.state.read().applied.users.authorize(principal, access)
         } else {
             Ok(())
         }
@@ -465,7 +466,7 @@ impl Store {
         Ok(self.inner.shared.replaced(rows, |state| state.compacted)?)
     }
 
-    /// Returns when all rows that compactions up to `revision` forgot are removed from the disk.
+    /// Returns when all rows that compactions up to `revision` discarded are removed from the disk.
     /// Also returns when the store has failed.
     pub async fn swept(&self, revision: Revision) {
         let goal = row::RowId::last_of(revision);
@@ -482,7 +483,7 @@ impl Store {
         }
     }
 
-    /// The size of the changes that are applied but not yet in the table, without deletions.
+    /// The size of the changes that are applied but not yet in the database, without deletions.
     pub fn tail_bytes(&self) -> u64 {
         self.inner.shared.tail_bytes.load(Ordering::Relaxed)
     }
@@ -500,7 +501,7 @@ impl Store {
         }
     }
 
-    /// The part of [`StoreStats::row_bytes`] that compression saves in this node's table.
+    /// The part of [`StoreStats::row_bytes`] that compression saves in this node's database.
     pub fn saved_bytes(&self) -> u64 {
         self.inner.shared.state.read().view.meta.saved_bytes
     }
@@ -522,22 +523,22 @@ impl Store {
         self.inner.shared.hash_of_keys(at)
     }
 
-    /// Returns the table's state at each mark that is applied from now on. Marks are skipped while
+    /// Returns the database's state at each mark that is applied from now on. Marks are skipped while
     /// the receiver is busy. Only the last caller of this function receives states.
     pub fn follow_marks(&self) -> mpsc::Receiver<MarkedState> {
         self.inner.shared.marks.follow()
     }
 
-    /// Makes the table's file as small as possible. The store also does that by itself after many
+    /// Makes the database's file as small as possible. The store also does that by itself after many
     /// removals.
     pub async fn shrink(&self) -> io::Result<()> {
         self.ask_worker(Job::Shrink).await
     }
 
-    /// Flips a bit of the key's value in this node's table, without any trace. Meant for the
-    /// laboratory. Returns `NotFound` if the key is not in the table.
+    /// Flips a bit of the key's value in this node's database, leaving all checksums valid. Meant for the
+    /// lab. Returns `NotFound` if the key is not in the database.
     pub async fn damage(&self, key: Bytes) -> io::Result<()> {
-        self.ask_worker(|done| Job::Damage(key, done)).await
+        self.ask_worker(|done| Job::InjectCorruption(key, done)).await
     }
 
     /// The store as of its last flush, for backups.

@@ -1,4 +1,4 @@
-//! The record that says which state the rows of the table belong to.
+//! The meta record: the applied index, the revision and the other state that the rows of the database correspond to.
 
 use std::io;
 
@@ -45,8 +45,8 @@ pub(super) struct Meta {
     swept_sub: u32,
     #[prost(uint64, tag = "9")]
     pub lease_clock_ms: u64,
-    /// A random number that identifies the table. Other files about its rows, such as a checkpoint,
-    /// name this number. 0 in a snapshot, and in a table that an older version wrote.
+    /// A random number that identifies the database. Other files about its rows, such as a checkpoint,
+    /// name this number. 0 in a snapshot, and in a database that an older version wrote.
     #[prost(uint64, tag = "10")]
     pub generation: u64,
     /// [`Sweep::began`]
@@ -68,10 +68,10 @@ pub(super) struct Meta {
     pub row_bytes: u64,
     #[prost(uint32, tag = "18")]
     pub newest_entry_format: u32,
-    /// Whether the table `times` is complete. Older versions do not fill it, and drop this field.
+    /// Whether the redb table `times` is complete. Older versions do not fill it, and drop this field.
     #[prost(bool, tag = "19")]
     pub has_times: bool,
-    /// In a snapshot, the times of the revisions. A table has them in `times`.
+    /// In a snapshot, the times of the revisions. A database has them in `times`.
     #[prost(sint64, repeated, tag = "20")]
     pub packed_times: Vec<i64>,
     /// Whether this state came as a snapshot, and no entry was applied since. Only then may the log lack it.
@@ -118,14 +118,14 @@ impl Meta {
         meta
     }
 
-    /// This record for the table with that generation, or for no table if `generation` is 0.
-    pub fn in_table(self, generation: u64) -> Self {
+    /// This record for the database with that generation, or for no database if `generation` is 0.
+    pub fn in_database(self, generation: u64) -> Self {
         Self { generation, ..self }
     }
 
-    /// This record for a new table, with a new generation.
-    pub fn in_new_table(self) -> Self {
-        self.in_table(rng().next_u64().max(1))
+    /// This record for a new database, with a new generation.
+    pub fn in_new_database(self) -> Self {
+        self.in_database(rng().next_u64().max(1))
     }
 
     pub fn applied(&self) -> AppliedState {
@@ -153,7 +153,7 @@ impl Meta {
         self.sweep_goal = goal;
     }
 
-    /// Whether the table may have compressed rows.
+    /// Whether the database may have compressed rows.
     pub fn compresses(&self) -> bool {
         self.format >= FORMAT_WITH_COMPRESSION
     }
@@ -164,7 +164,7 @@ impl Meta {
     }
 
     pub fn add_rows(&mut self, rows: RowBytes) {
-        assert!(rows.saved == 0 || self.compresses(), "an older version would take this table for its own");
+        assert!(rows.saved == 0 || self.compresses(), "an older version would misread compressed rows");
         self.row_bytes += rows.canonical;
         self.saved_bytes += rows.saved;
     }
@@ -179,7 +179,7 @@ impl Meta {
         self.row_bytes.saturating_sub(self.saved_bytes)
     }
 
-    /// Whether the sweep has rows left to look at.
+    /// Whether the sweep has rows left to scan.
     pub fn needs_sweep(&self) -> bool {
         self.sweep().is_behind(self.compacted)
     }

@@ -2,7 +2,7 @@
 //!
 //! The order is a counted tree with three levels: blocks of keys, chunks of blocks, and the list of
 //! chunks. Each key has a bit that says whether the key exists now. A key exists if its newest
-//! version is no tombstone. Each chunk knows how many of its keys exist.
+//! version is not a tombstone. Each chunk knows how many of its keys exist.
 //!
 //! To count the keys of a range, the tree adds up whole chunks, then whole blocks, and then the
 //! bits of two blocks. The count takes some tens of steps for a million keys, and a few hundred for
@@ -11,7 +11,7 @@
 //! A block keeps its keys in one piece of memory, which is nearly full: 36 to 47 bytes a key. A
 //! `BTreeSet` of the same keys takes a third more, and cannot count. Published counted
 //! trees count all keys, but here the deleted keys must not count, although they stay until
-//! compaction forgets them.
+//! compaction removes them.
 
 use std::ops::Bound;
 
@@ -167,7 +167,7 @@ impl KeyOrder {
         }
     }
 
-    /// Notes whether a key exists now. The key must be in the order.
+    /// Records whether a key exists now. The key must be in the order.
     pub fn set_live(&mut self, key: &[u8], live: bool) {
         let Some(place) = self.find(key) else { return };
         let chunk = &mut self.chunks[place.chunk];
@@ -179,15 +179,19 @@ impl KeyOrder {
     }
 
     /// Marks the first existing keys within the bounds as deleted, and returns them. One call takes
-    /// up to `most` keys, all from the same block. The result is empty when no key is left.
-    pub fn end_first(&mut self, (start, end): (Bound<&[u8]>, Bound<&[u8]>), most: usize) -> Vec<SlottedKey> {
+    /// up to `limit` keys, all from the same block. The result is empty when no key is left.
+    pub fn delete_first(
+        &mut self,
+        (start, end): (Bound<&[u8]>, Bound<&[u8]>),
+        limit: usize,
+    ) -> Vec<SlottedKey> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         let Some(first) = walk.next_live() else { return Vec::new() };
         let chunk = &mut self.chunks[first.chunk];
         let block = &mut chunk.blocks[first.block];
         let mut left = block.live & !below(first.slot);
-        let mut ended = Vec::with_capacity(most.min(left.count_ones() as usize));
-        while left != 0 && ended.len() < most {
+        let mut ended = Vec::with_capacity(limit.min(left.count_ones() as usize));
+        while left != 0 && ended.len() < limit {
             let slot = left.trailing_zeros() as usize;
             if !is_before(block.keys[slot].as_slice(), end) {
                 break;
@@ -200,7 +204,7 @@ impl KeyOrder {
         ended
     }
 
-    /// Forgets a key.
+    /// Removes a key.
     pub fn remove(&mut self, key: &[u8]) {
         let Some(place) = self.find(key) else { return };
         let chunk = &mut self.chunks[place.chunk];
@@ -209,7 +213,7 @@ impl KeyOrder {
         block.remove(place.slot);
         self.keys -= 1;
         self.last = place;
-        self.tidy(place);
+        self.merge_or_remove_block(place);
     }
 
     /// The number of keys within the bounds that exist now.
@@ -331,7 +335,7 @@ impl KeyOrder {
 
     /// Cleans up after a removal: removes an empty block or chunk, and merges small neighbouring
     /// blocks.
-    fn tidy(&mut self, KeyPosition { chunk, block, .. }: KeyPosition) {
+    fn merge_or_remove_block(&mut self, KeyPosition { chunk, block, .. }: KeyPosition) {
         let blocks = &mut self.chunks[chunk].blocks;
         if blocks[block].keys.is_empty() {
             blocks.remove(block);
@@ -364,7 +368,7 @@ fn last_upto<T>(sorted: &[T], holds: impl FnMut(&T) -> bool) -> usize {
     sorted.partition_point(holds).saturating_sub(1)
 }
 
-/// A position on the way through the order.
+/// A cursor over the keys, in order.
 struct Walk<'a> {
     order: &'a KeyOrder,
     /// The place of the next key. The slot may be one past the last key of a block.

@@ -32,7 +32,7 @@ fn edit() -> impl Strategy<Value = Edit> {
         3 => run.clone().prop_map(|(at, run)| Edit::Insert(at, run)),
         2 => (run.clone(), any::<bool>()).prop_map(|((at, run), live)| Edit::SetLive(at, run, live)),
         1 => run.clone().prop_map(|(at, run)| Edit::Remove(at, run)),
-        1 => (run, 1..50_usize).prop_map(|((at, run), most)| Edit::End(at, run, most)),
+        1 => (run, 1..50_usize).prop_map(|((at, run), limit)| Edit::End(at, run, limit)),
     ]
 }
 
@@ -59,12 +59,12 @@ fn take(edit: Edit, order: &mut KeyOrder, model: &mut BTreeMap<Key, bool>) {
                 model.remove(&key);
             }
         }
-        Edit::End(at, run, most) => {
+        Edit::End(at, run, limit) => {
             let (start, end) = (key(at), key(at + run));
             let mut ended = Vec::new();
             loop {
-                let some = order.end_first((Bound::Included(&start), Bound::Excluded(&end)), most);
-                assert!(some.len() <= most);
+                let some = order.delete_first((Bound::Included(&start), Bound::Excluded(&end)), limit);
+                assert!(some.len() <= limit);
                 if some.is_empty() {
                     break;
                 }

@@ -1,14 +1,14 @@
-//! Rows that are written to a new table, one part after the other.
+//! Rows that are written to a new database, one part after the other.
 
 use std::io;
 
 use super::compression::RowBytes;
+use super::database::Database;
 use super::row::RowId;
-use super::table::Table;
 
-/// The size of a full part. The table's cache is several times as large.
+/// The size of a full part. The database's cache is several times as large.
 const FULL_BYTES: usize = 1024 * 1024;
-/// The table is synced after this many bytes. Small syncs let others use the same disk in between.
+/// The database is synced after this many bytes. Small syncs let other writers use the same disk in between.
 const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Encoded rows, one directly after the other.
@@ -33,22 +33,22 @@ impl Part {
     }
 }
 
-/// A table that gets its rows part by part.
-pub(super) struct Filling<'a> {
-    table: &'a Table,
+/// Bulk-loads rows into a new database, part by part.
+pub(super) struct BulkLoader<'a> {
+    database: &'a Database,
     compresses: bool,
     added: RowBytes,
     synced_bytes: u64,
 }
 
-impl<'a> Filling<'a> {
-    pub fn of(table: &'a Table, compresses: bool) -> Self {
-        Self { table, compresses, added: RowBytes::default(), synced_bytes: 0 }
+impl<'a> BulkLoader<'a> {
+    pub fn of(database: &'a Database, compresses: bool) -> Self {
+        Self { database, compresses, added: RowBytes::default(), synced_bytes: 0 }
     }
 
-    /// Adds a part. Returns true when a [`Table::sync`] is due.
+    /// Adds a part. Returns true when a [`Database::sync`] is due.
     pub fn add(&mut self, part: &Part) -> io::Result<bool> {
-        self.added += self.table.fill(part, self.compresses)?;
+        self.added += self.database.bulk_load(part, self.compresses)?;
         let is_due = self.added.canonical - self.synced_bytes >= SYNC_BYTES;
         if is_due {
             self.synced_bytes = self.added.canonical;

@@ -1,9 +1,9 @@
 //! Pins protect the revisions that readers read. Compaction leaves the rows of a pinned revision in
-//! the table until the reader is done.
+//! the database until the reader is done.
 //!
 //! A reader pins its revision under the state's lock, while that revision can still be read. A pass
 //! of the sweep looks up the lowest pinned revision when the pass begins, and goes no further. A
-//! pass that began before the pin is no danger: the goal of that pass was already compacted, so the
+//! pass that began before the pin is harmless: the goal of that pass was already compacted, so the
 //! reader's revision is not below the goal.
 
 use std::collections::BTreeMap;

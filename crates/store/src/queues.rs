@@ -1,10 +1,12 @@
-//! The places in the queues of locks and elections, by age.
+//! An index of the waiters of each lock and election, ordered by create revision.
 //!
 //! A contender's key is `name/lease`, with its own lease in hexadecimal. It asks for the oldest key with the prefix
-//! `name/`, and for the one directly before its own. The index of keys can only answer that by sorting the whole
-//! queue, so 3,000 contenders would read nine million rows. This index answers from the ends.
+//! `name/`, and for the one directly before its own. The key index can answer these queries only by sorting the
+//! whole queue, so 3,000 contenders would read nine million rows. This index reads just the few waiters at the end
+//! of the requested range.
 //!
-//! It is only a shortcut. It is derived from the keys, and a query that it cannot answer exactly takes the usual way.
+//! The index is only a fast path. It is derived from the keys, and a query that it cannot answer exactly falls back
+//! to a normal scan.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,29 +21,29 @@ use bellwether_base::types::Revision;
 /// Clients ask for one contender. With a high limit, there is little to save.
 const MAX_LIMIT: usize = 16;
 
-/// The prefix of the queue in which a key with this lease is a place: `jobs/` for `jobs/7fa` with the lease 0x7fa.
+/// The prefix of the queue in which a key with this lease is a waiter: `jobs/` for `jobs/7fa` with the lease 0x7fa.
 pub fn queue_of(key: &[u8], lease: i64) -> Option<&[u8]> {
     if lease == 0 {
         return None;
     }
     let (prefix, last) = key.split_at(key.iter().rposition(|byte| *byte == b'/')? + 1);
     let last = std::str::from_utf8(last).ok()?;
-    let is_as_clients_write_it = !last.starts_with(['0', '+']) && !last.contains(char::is_uppercase);
-    (i64::from_str_radix(last, 16) == Ok(lease) && is_as_clients_write_it).then_some(prefix)
+    let is_canonical_hex = !last.starts_with(['0', '+']) && !last.contains(char::is_uppercase);
+    (i64::from_str_radix(last, 16) == Ok(lease) && is_canonical_hex).then_some(prefix)
 }
 
-/// The places of one queue, each with its create revision.
-type Places = BTreeSet<(Revision, Bytes)>;
+/// The waiters in one queue, each with its create revision.
+type Waiters = BTreeSet<(Revision, Bytes)>;
 
 #[derive(Default)]
 pub(super) struct Queues {
     /// No queue is empty.
-    by_prefix: BTreeMap<Bytes, Places>,
+    by_prefix: BTreeMap<Bytes, Waiters>,
     created: BTreeMap<Bytes, Revision>,
 }
 
 impl Queues {
-    /// Notes that a key, which was created at this revision, has got this lease.
+    /// Records that a key was attached to `lease`. `created` is the key's create revision.
     pub fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let key = Bytes::copy_from_slice(key);
@@ -50,27 +52,27 @@ impl Queues {
         debug_assert!(known.is_none(), "a key leaves its lease before it gets another one");
     }
 
-    /// Notes that a key no longer has this lease.
+    /// Records that a key was detached from `lease`.
     pub fn remove(&mut self, key: &[u8], lease: i64) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let (key, created) = self.created.remove_entry(key).expect("it was added with this lease");
-        let places = self.by_prefix.get_mut(prefix).expect("each place is in its queue");
-        places.remove(&(created, key));
-        if places.is_empty() {
+        let waiters = self.by_prefix.get_mut(prefix).expect("each waiter is in its queue");
+        waiters.remove(&(created, key));
+        if waiters.is_empty() {
             self.by_prefix.remove(prefix);
         }
     }
 
-    /// A few keys, in their order, among which are the rows of this query and the first row that its limit leaves
-    /// out. `live` is the number of keys in its range. `None`: all of them must be searched.
+    /// Returns a few keys, sorted, that include the query's results and the first row beyond its limit. `live` is
+    /// the number of keys in the query's range. Returns `None` if the whole range must be scanned.
     pub fn candidates(&self, query: &RangeQuery, live: usize) -> Option<Vec<&Bytes>> {
         let sort = query.sort.filter(|sort| sort.by == SortBy::CreateRevision && !sort.after_limit)?;
         let RevisionBounds { min_mod: 0, max_mod: 0, min_create, max_create } = query.bounds else {
             return None;
         };
         let KeyRange::Between(prefix, end) = &query.range else { return None };
-        // If the numbers differ, the range has other keys, too, such as the places of the lock `name/part`.
-        let places = self.by_prefix.get(prefix).filter(|places| places.len() == live)?;
+        // If the numbers differ, the range has other keys, too, such as the waiters of the lock `name/part`.
+        let waiters = self.by_prefix.get(prefix).filter(|waiters| waiters.len() == live)?;
         let is_whole_queue = KeyRange::end_of_prefix(prefix).as_ref() == Some(end);
         let above = if max_create == 0 { Revision::MAX } else { max_create.saturating_add(1) };
         if !is_whole_queue
@@ -81,7 +83,7 @@ impl Queues {
             return None;
         }
 
-        let within = places.range((min_create, Bytes::new())..(above, Bytes::new()));
+        let within = waiters.range((min_create, Bytes::new())..(above, Bytes::new()));
         let mut keys = match sort.descending {
             true => first(within.rev(), query.limit + 1),
             false => first(within, query.limit + 1),
@@ -91,29 +93,30 @@ impl Queues {
     }
 }
 
-/// The keys of the first `count` places, and of those that are as old as the last of them: one transaction can create
-/// several, and then the order of their keys decides.
-fn first<'a>(mut places: impl Iterator<Item = &'a (Revision, Bytes)>, count: usize) -> Vec<&'a Bytes> {
-    let mut taken: Vec<_> = places.by_ref().take(count).collect();
+/// The keys of the first `count` waiters, and of further waiters with the same create revision as the last one. One
+/// transaction can create several, and then the order of their keys decides.
+fn first<'a>(mut waiters: impl Iterator<Item = &'a (Revision, Bytes)>, count: usize) -> Vec<&'a Bytes> {
+    let mut taken: Vec<_> = waiters.by_ref().take(count).collect();
     let last = taken.last().map(|(created, _)| *created);
-    taken.extend(places.take_while(|(created, _)| Some(*created) == last));
+    taken.extend(waiters.take_while(|(created, _)| Some(*created) == last));
     taken.into_iter().map(|(_, key)| key).collect()
 }
 
-/// The keys that a batch may write. They decide whether a queue still has its shortcut in the middle of that batch.
-pub(super) struct Written<'a> {
+/// The keys that a batch may write. They determine whether a queue's fast path still applies in the middle of that
+/// batch.
+pub(super) struct BatchWrites<'a> {
     batch: &'a CommandBatch,
-    /// The prefix of each place with `false`, and each other key with `true`. Most batches never need them.
+    /// The prefix of each waiter with `false`, and each other key with `true`. Most batches never need them.
     names: OnceCell<BTreeSet<(&'a [u8], bool)>>,
 }
 
-impl<'a> Written<'a> {
+impl<'a> BatchWrites<'a> {
     pub fn by(batch: &'a CommandBatch) -> Self {
         Self { batch, names: OnceCell::new() }
     }
 
-    /// Whether one of them has this prefix, but is no place in that queue.
-    pub fn disturb(&self, prefix: &[u8]) -> bool {
+    /// Whether the batch may write a key that has this prefix but is not a waiter in that queue.
+    pub fn disables_fast_path(&self, prefix: &[u8]) -> bool {
         let names = self.names.get_or_init(|| {
             let mut names = BTreeSet::new();
             for command in &self.batch.commands {

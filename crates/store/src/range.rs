@@ -4,7 +4,7 @@
 //! The reader pins its revision (`pins`), so that compaction leaves the rows of that revision. Each
 //! step holds the state's lock once, for some tens of microseconds, and reads its rows without the
 //! lock. Between two steps the reader holds only the pin. So a slow reader, or one that reads a
-//! lot, delays nobody.
+//! lot, delays no other request.
 
 use std::future::Future;
 use std::io;
@@ -13,10 +13,10 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 
+use super::database::View;
 use super::pins::Pin;
 use super::scan::Scan;
 use super::state::{SharedStore, StoreState};
-use super::table::View;
 use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError};
 use bellwether_base::types::Revision;
 
@@ -67,7 +67,7 @@ impl SharedStore {
         let is_one = matches!(query.range, KeyRange::One(_));
         let mut scan = Scan::new(state, query, at);
         let pin = (!is_one).then(|| Arc::new(Pin::new(self, at)));
-        scan.look(state);
+        scan.search_index(state);
         RangeRead {
             shared: self.clone(),
             scan,
@@ -104,7 +104,8 @@ impl RangeRead {
         })
     }
 
-    /// Lets compaction end this read: for a reader that may take any time and can be told of the end.
+    /// Releases the pin, so that a compaction aborts this read instead of waiting for it. Use it for a reader that
+    /// may take arbitrarily long and can handle that error.
     pub fn give_way(&mut self) {
         self.gives_way = self.pin.take().is_some();
     }
@@ -123,7 +124,7 @@ impl RangeRead {
     pub fn step(&mut self, mut take: impl FnMut(KeyValue)) -> Result<bool, ReadError> {
         let view = match self.first_view.take() {
             Some(view) => view,
-            None => self.look()?,
+            None => self.search_index()?,
         };
         self.scan.read(&view, &mut take)?;
         if self.pin.is_none() && !self.gives_way {
@@ -133,15 +134,15 @@ impl RangeRead {
         Ok(!self.scan.has_ended())
     }
 
-    fn look(&mut self) -> Result<Arc<View>, ReadError> {
+    fn search_index(&mut self) -> Result<Arc<View>, ReadError> {
         let state = self.shared.state.read();
-        // A snapshot from another member may have replaced the table without the pinned rows.
+        // A snapshot from another member may have replaced the database without the pinned rows.
         let is_replaced = self.installs != self.shared.installs.load(Ordering::Acquire);
         if (is_replaced || self.gives_way) && self.scan.at() < state.compacted {
             return Err(ReadError::Compacted { oldest: state.compacted });
         }
-        if self.scan.wants_look() {
-            self.scan.look(&state);
+        if self.scan.needs_search() {
+            self.scan.search_index(&state);
         }
         Ok(state.view.clone())
     }
@@ -164,7 +165,7 @@ impl RangeRead {
 
     /// Takes all steps at once. Only for tests, and for queries that are known to be short.
     pub fn collect_at_once(self) -> Result<RangeResult, ReadError> {
-        let waited = || Err(ReadError::Failed("a read that waits for nobody has waited".to_owned()));
+        let waited = || Err(ReadError::Failed("an unpaced read did not complete immediately".to_owned()));
         self.collect(&Unpaced).now_or_never().unwrap_or_else(waited)
     }
 }

@@ -1,15 +1,15 @@
-//! Reads of a single key, of its history, and of the history of all keys. A read takes the lock once, to find its rows and to
-//! get the view that holds them. The table is read without the lock. The module `range` reads
+//! Reads of a single key, of its history, and of the history of all keys. A read takes the lock once, to find its
+//! rows and to get the view that holds them. The database is read without the lock. The module `range` reads
 //! ranges.
 
 use std::io;
 use std::sync::Arc;
 
 use super::compression::StoredRow;
+use super::database::{View, redb_error};
 use super::row::RowId;
-use super::scan::Found;
+use super::scan::RowLocation;
 use super::state::{SharedStore, StoreState};
-use super::table::{View, redb_error};
 use super::types::{HistoryPage, HistoryRow, KeyHistory, KeyValue, KeyVersion, PageLimit, ReadError};
 use bellwether_base::types::Revision;
 
@@ -19,8 +19,8 @@ impl SharedStore {
             let state = self.state.read();
             let at = state.readable(at)?;
             let Some(id) = state.index.find(key, Some(at)) else { return Ok(None) };
-            match Found::at(&state, id) {
-                Found::InTail(kv) => return Ok(Some(kv)),
+            match RowLocation::at(&state, id) {
+                RowLocation::InTail(kv) => return Ok(Some(kv)),
                 found => (found, state.view.clone()),
             }
         };
@@ -43,7 +43,7 @@ impl SharedStore {
             let before = before.unwrap_or(Revision::MAX).min(state.visible.saturating_add(1));
             let versions =
                 state.index.history(key).into_iter().flat_map(|history| history.newest_before(before));
-            let mut found: Vec<(KeyVersion, Option<Found>)> = Vec::new();
+            let mut found: Vec<(KeyVersion, Option<RowLocation>)> = Vec::new();
             for version in versions {
                 let (id, is_live) = (version.id(), version.is_live());
                 let revision = id.revision;
@@ -55,7 +55,7 @@ impl SharedStore {
                     break;
                 }
                 let row = KeyVersion { revision, time_ms: state.times.of(revision), kv: None };
-                found.push((row, is_live.then(|| Found::at(&state, id))));
+                found.push((row, is_live.then(|| RowLocation::at(&state, id))));
                 if revision <= state.compacted {
                     break;
                 }
@@ -84,7 +84,7 @@ impl SharedStore {
         oldest: impl FnOnce(&StoreState) -> Revision,
     ) -> Result<HistoryPage, ReadError> {
         let mut page = Page::new(limit);
-        let ((tail, tail_goes_on), view, revision) = {
+        let ((tail, tail_has_more), view, revision) = {
             let state = self.state.read();
             // The changes at the compacted revision itself are kept.
             if after.saturating_add(1) < oldest(&state) {
@@ -95,7 +95,7 @@ impl SharedStore {
             (state.tail.entries_after(after, limit.rows), view, state.visible)
         };
         if let Some(view) = view
-            && !page.fill_from_table(&view, after)?
+            && !page.fill_from_database(&view, after)?
         {
             return Ok(page.cut());
         }
@@ -104,7 +104,7 @@ impl SharedStore {
                 return Ok(page.cut());
             }
         }
-        if tail_goes_on {
+        if tail_has_more {
             return Ok(page.cut());
         }
         Ok(HistoryPage { rows: page.rows, upto: revision.max(after) })
@@ -123,10 +123,10 @@ impl SharedStore {
             let found: Vec<_> = rows.iter().map(|row| find_replaced(&state, row, oldest)).collect();
             (found, state.view.clone())
         };
-        let read = |(row, found): (&&HistoryRow, Option<Found>)| match found {
-            Some(Found::InTable(id)) => {
+        let read = |(row, found): (&&HistoryRow, Option<RowLocation>)| match found {
+            Some(RowLocation::InDatabase(id)) => {
                 let before = before_revision(&view, row.change.revision(), id)?;
-                before.map(|id| Found::InTable(id).read(&view, false)).transpose()
+                before.map(|id| RowLocation::InDatabase(id).read(&view, false)).transpose()
             }
             found => found.map(|found| found.read(&view, false)).transpose(),
         };
@@ -135,8 +135,8 @@ impl SharedStore {
 }
 
 /// The row before the change's revision, as far as the tail can tell. The rows of a transaction are
-/// either all in the tail or all in the table.
-fn find_replaced(state: &StoreState, row: &HistoryRow, oldest: Revision) -> Option<Found> {
+/// either all in the tail or all in the database.
+fn find_replaced(state: &StoreState, row: &HistoryRow, oldest: Revision) -> Option<RowLocation> {
     let revision = row.change.revision();
     let mut id = row.replaced.filter(|_| revision > oldest)?;
     while id.revision == revision
@@ -144,10 +144,10 @@ fn find_replaced(state: &StoreState, row: &HistoryRow, oldest: Revision) -> Opti
     {
         id = earlier.as_ref().previous?;
     }
-    Some(Found::at(state, id))
+    Some(RowLocation::at(state, id))
 }
 
-/// Follows the replaced rows in the table until a row is older than `revision`.
+/// Follows the replaced rows in the database until a row is older than `revision`.
 fn before_revision(view: &View, revision: Revision, id: RowId) -> io::Result<Option<RowId>> {
     let mut before = Some(id);
     while let Some(id) = before.filter(|id| id.revision == revision) {
@@ -202,8 +202,8 @@ impl Page {
         HistoryPage { rows: self.rows, upto }
     }
 
-    /// Adds rows from the table. Returns false if the page is full.
-    fn fill_from_table(&mut self, view: &Arc<View>, after: Revision) -> io::Result<bool> {
+    /// Adds rows from the database. Returns false if the page is full.
+    fn fill_from_database(&mut self, view: &Arc<View>, after: Revision) -> io::Result<bool> {
         let start = RowId::first_of(after.saturating_add(1));
         for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
             let (id, encoded) = entry.map_err(redb_error)?;

@@ -1,4 +1,4 @@
-//! A cache of rows that were recently read from the table. A row in the cache needs no search in
+//! A cache of rows that were recently read from the database. A row in the cache needs no search in
 //! redb's tree and no page from the operating system. Rows never change, so the cache is never out
 //! of date. Rows that compaction removed are not read any more, and leave the cache in time.
 
@@ -20,7 +20,7 @@ const CACHE_LINE_BYTES: usize = 64;
 /// The CPU prefetches the rest of a longer value by itself.
 const PREFETCHED_LINES: usize = 8;
 
-pub(super) struct RecentRows(Mutex<Cache<RowId, KeyValue, Size, DefaultHashBuilder>>);
+pub(super) struct RowCache(Mutex<Cache<RowId, KeyValue, Size, DefaultHashBuilder>>);
 
 #[derive(Clone)]
 struct Size;
@@ -31,9 +31,9 @@ impl Weighter<RowId, KeyValue> for Size {
     }
 }
 
-impl RecentRows {
+impl RowCache {
     /// Makes a cache of at most `bytes` bytes. The cache takes no memory until a row is read from
-    /// the table.
+    /// the database.
     pub fn new(bytes: u64) -> Self {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes)
@@ -46,7 +46,7 @@ impl RecentRows {
     }
 
     /// The largest size of the cache, in bytes.
-    pub fn room(&self) -> u64 {
+    pub fn capacity(&self) -> u64 {
         self.0.lock().capacity()
     }
 
@@ -54,7 +54,7 @@ impl RecentRows {
         self.0.lock().get(&id).cloned()
     }
 
-    /// Loads these rows into the CPU's cache, as the index does with its histories. [`RecentRows::get`]
+    /// Loads these rows into the CPU's cache, as the index does with its histories. [`RowCache::get`]
     /// waits for one row after the other, because its lock and reference counts order all memory accesses.
     pub fn prefetch(&self, ids: impl Iterator<Item = RowId>) {
         let cache = self.0.lock();
@@ -69,7 +69,7 @@ impl RecentRows {
         self.0.lock().insert(id, row);
     }
 
-    /// Removes a row that was changed on purpose.
+    /// Removes a row that was corrupted by fault injection.
     pub fn remove(&self, id: RowId) {
         self.0.lock().remove(&id);
     }
@@ -98,29 +98,29 @@ mod tests {
     fn no_more_is_kept_than_there_is_room_for() {
         const BYTES: u64 = 32 << 20;
         const VALUE_BYTES: usize = 100_000;
-        let (recent, room) = (RecentRows::new(BYTES), BYTES / VALUE_BYTES as u64);
-        for revision in 1..=2 * room {
+        let (recent, capacity) = (RowCache::new(BYTES), BYTES / VALUE_BYTES as u64);
+        for revision in 1..=2 * capacity {
             let (id, row) = row(revision, VALUE_BYTES);
             recent.add(id, row);
         }
-        let kept = (1..=2 * room).filter(|revision| recent.get(RowId::first_of(*revision)).is_some());
+        let kept = (1..=2 * capacity).filter(|revision| recent.get(RowId::first_of(*revision)).is_some());
         let kept = kept.count() as u64;
-        assert!(kept <= room && kept > room / 2, "{kept} rows where {room} have room");
-        let (id, large) = row(3 * room, BYTES as usize);
+        assert!(kept <= capacity && kept > capacity / 2, "{kept} rows where {capacity} have room");
+        let (id, large) = row(3 * capacity, BYTES as usize);
         recent.add(id, large);
         assert!(recent.get(id).is_none(), "one that would take the place of all others");
     }
 
     #[test]
     fn without_room_nothing_is_kept() {
-        let (recent, (id, row)) = (RecentRows::new(0), row(7, 3));
+        let (recent, (id, row)) = (RowCache::new(0), row(7, 3));
         recent.add(id, row);
         assert_eq!(recent.get(id), None);
     }
 
     #[test]
     fn a_row_is_what_was_added_until_it_is_removed() {
-        let recent = RecentRows::new(10_000);
+        let recent = RowCache::new(10_000);
         let (id, row) = row(7, 3);
         assert_eq!(recent.get(id), None);
         recent.add(id, row.clone());

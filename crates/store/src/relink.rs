@@ -1,26 +1,26 @@
-//! Makes the rows of a table from changes that come from elsewhere: from a backup, or from the pages of a damaged
-//! table. Some changes may be missing, so each row is linked to the last one of its key that is there.
+//! Makes the rows of a database from changes that come from elsewhere: from a backup, or from the pages of a corrupt
+//! database. Some changes may be missing, so each row's `previous` is set to the last surviving row of its key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::index::{Latest, Unordered};
+use super::index::{IndexBuilder, Latest};
 use super::row::{Row, RowId};
 use super::types::Lease;
 
-/// The lease of keys whose own one is not known. Their owner can still renew it, and otherwise they go.
+/// Stands in for a lease whose record is missing. The owner can still renew it, and otherwise its keys expire.
 pub(super) const SUBSTITUTE_LEASE: Lease = Lease { ttl_s: 60, deadline_ms: 60_000 };
 
 #[derive(Default)]
 pub(super) struct Relinker {
-    pub index: Unordered,
+    pub index: IndexBuilder,
     /// The keys that exist and have a lease.
     leased: BTreeMap<Bytes, i64>,
 }
 
 impl Relinker {
-    /// Returns the row with its link. `None` for the deletion of a key whose earlier rows are missing.
+    /// Returns the row with `previous` set. `None` for the deletion of a key whose earlier rows are missing.
     pub fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
         let (is_tombstone, Row { create_revision, version, .. }) = (row.version == 0, &row);
         let latest = Latest { id, create_revision: *create_revision, version: *version };

@@ -49,11 +49,11 @@ pub enum Reply {
         current: Option<Revision>,
         revision: Revision,
     },
-    /// Nothing changed, because the command cannot be carried out on the current state.
+    /// Nothing changed, because the command cannot be executed on the current state.
     Refused {
         why: Refusal,
     },
-    /// Nothing changed, because the command is a repetition. This is the answer to the first one.
+    /// Nothing changed, because the command is a retry. This is the reply to its first attempt.
     Replayed(Box<Reply>),
 }
 
@@ -88,7 +88,7 @@ pub struct Deleted {
 #[derive(Clone, Debug)]
 pub struct TxnDone {
     pub revision: Revision,
-    /// True if `success` was carried out, false for `failure`.
+    /// True if `success` was executed, false for `failure`.
     pub succeeded: bool,
     /// One reply for each operation of that branch.
     pub replies: Vec<TxnReply>,

@@ -1,7 +1,7 @@
 //! Rows and their encoding. A row is one change of one key.
 //!
 //! The encoding is canonical: each row has exactly one. So the same bytes serve the snapshot, the
-//! state hash and, before `compression`, the table. `docs/internals/format.md` has the layout.
+//! state hash and, before `compression`, the database. `docs/internals/format.md` has the layout.
 
 use std::io;
 
@@ -163,15 +163,15 @@ impl<'a> RowRef<'a> {
 
     pub fn decode(encoded: &'a [u8]) -> io::Result<Self> {
         let mut rest = encoded;
-        let mut number = || decode_varint(&mut rest).map_err(|_| damaged());
-        let previous = RowId { revision: number()?, sub: u32::try_from(number()?).map_err(|_| damaged())? };
+        let mut number = || decode_varint(&mut rest).map_err(|_| corrupt());
+        let previous = RowId { revision: number()?, sub: u32::try_from(number()?).map_err(|_| corrupt())? };
         let (create_revision, version, lease) = (number()?, number()?, number()?.cast_signed());
-        let key_len = usize::try_from(number()?).map_err(|_| damaged())?;
-        let (key, value) = rest.split_at_checked(key_len).ok_or_else(damaged)?;
+        let key_len = usize::try_from(number()?).map_err(|_| corrupt())?;
+        let (key, value) = rest.split_at_checked(key_len).ok_or_else(corrupt)?;
         let previous = match previous {
             RowId { revision: 0, sub: 0 } => None,
             // A compressed row begins like this.
-            RowId { revision: 0, .. } => return Err(damaged()),
+            RowId { revision: 0, .. } => return Err(corrupt()),
             previous => Some(previous),
         };
         Ok(Self { previous, key, create_revision, version, lease, value })
@@ -202,8 +202,8 @@ impl<'a> RowRef<'a> {
     }
 }
 
-fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a row of the state table cannot be decoded")
+fn corrupt() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "a row of the database cannot be decoded")
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! A scan carries out a range query: it finds the rows and puts them in order.
+//! A scan executes a range query: it finds the rows and puts them in order.
 //!
-//! A scan works in steps, so that no other work has to wait for long. [`Scan::look`] searches some
+//! A scan works in steps, so that no other work has to wait for long. [`Scan::search_index`] searches some
 //! keys of the index, under the state's lock. [`Scan::read`] reads some of the rows that were
 //! found, from a view and without the lock. All steps show the same revision, even if keys change
 //! in between: the history of a key tells which row had its value at that revision.
@@ -14,55 +14,57 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::database::View;
 use super::row::RowId;
 use super::sort::{Sorted, Sorter};
 use super::state::StoreState;
-use super::table::View;
 use super::types::{KeyRange, KeyValue, RangeQuery, RevisionBounds, SortBy};
 use bellwether_base::types::Revision;
 
 /// The number of keys that are searched under one lock of the state: about 40 µs.
-const KEYS_A_LOCK: usize = if cfg!(test) { 5 } else { 256 };
+const KEYS_PER_LOCK: usize = if cfg!(test) { 5 } else { 256 };
 /// The most that one step reads, in rows and in bytes of keys and values: about 200 µs.
 const STEP_ROWS: usize = if cfg!(test) { 3 } else { 128 };
 const STEP_BYTES: usize = 128 * 1024;
 
 /// A row that a scan has found. The row is either in the tail, or must be read from the view.
 #[derive(Clone)]
-pub(super) enum Found {
+pub(super) enum RowLocation {
     InTail(KeyValue),
-    InTable(RowId),
+    InDatabase(RowId),
 }
 
-impl Found {
+impl RowLocation {
     pub fn at(state: &StoreState, id: RowId) -> Self {
         match state.tail.get(id) {
-            Some(row) => Found::InTail(row.to_key_value(id)),
-            None => Found::InTable(id),
+            Some(row) => RowLocation::InTail(row.to_key_value(id)),
+            None => RowLocation::InDatabase(id),
         }
     }
 
     pub fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
         match self {
-            Found::InTail(kv) if keys_only => Ok(KeyValue { value: Bytes::new(), ..kv }),
-            Found::InTail(kv) => Ok(kv),
-            Found::InTable(id) if keys_only => view.row_without_value(id, |row| row.to_key_value(id)),
-            Found::InTable(id) => view.key_value(id),
+            RowLocation::InTail(kv) if keys_only => Ok(KeyValue { value: Bytes::new(), ..kv }),
+            RowLocation::InTail(kv) => Ok(kv),
+            RowLocation::InDatabase(id) if keys_only => {
+                view.row_without_value(id, |row| row.to_key_value(id))
+            }
+            RowLocation::InDatabase(id) => view.key_value(id),
         }
     }
 
-    fn id_in_table(&self) -> Option<RowId> {
+    fn id_in_database(&self) -> Option<RowId> {
         match self {
-            Found::InTail(_) => None,
-            Found::InTable(id) => Some(*id),
+            RowLocation::InTail(_) => None,
+            RowLocation::InDatabase(id) => Some(*id),
         }
     }
 
     /// Reads the row without its value. The result has the value only if that costs nothing.
     fn peek(&self, view: &View) -> io::Result<KeyValue> {
         match self {
-            Found::InTail(kv) => Ok(kv.clone()),
-            Found::InTable(id) => Found::InTable(*id).read(view, true),
+            RowLocation::InTail(kv) => Ok(kv.clone()),
+            RowLocation::InDatabase(id) => RowLocation::InDatabase(*id).read(view, true),
         }
     }
 }
@@ -87,7 +89,7 @@ pub(super) struct Scan {
     known_count: Option<usize>,
     /// The number of keys that the search has found so far.
     seen: usize,
-    found: VecDeque<Found>,
+    found: VecDeque<RowLocation>,
     /// The number of further rows that may be returned.
     room: usize,
     stage: Stage,
@@ -104,7 +106,7 @@ impl Scan {
         // The queues know only the newest state. The candidates are filtered and sorted like any other rows.
         if let Some(keys) = known_count.and_then(|live| state.leases.queues.candidates(&scan.query, live)) {
             let row = |key: &Bytes| state.index.latest(key).expect("a key with a lease exists").id;
-            scan.found = keys.into_iter().map(|key| Found::at(state, row(key))).collect();
+            scan.found = keys.into_iter().map(|key| RowLocation::at(state, row(key))).collect();
             scan.left = None;
         }
         scan
@@ -156,8 +158,8 @@ impl Scan {
         self.at
     }
 
-    /// Whether [`Scan::look`] must run before the next [`Scan::read`].
-    pub fn wants_look(&self) -> bool {
+    /// Whether [`Scan::search_index`] must run before the next [`Scan::read`].
+    pub fn needs_search(&self) -> bool {
         self.left.is_some() && self.found.is_empty()
     }
 
@@ -171,7 +173,7 @@ impl Scan {
     }
 
     /// Searches the next keys.
-    pub fn look(&mut self, state: &StoreState) {
+    pub fn search_index(&mut self, state: &StoreState) {
         let Some(range) = self.left.take() else { return };
         if state.is_exactly(self.at) {
             self.walk(state, &range, state.index.live_range(&range));
@@ -190,7 +192,7 @@ impl Scan {
             if self.wanted == 0 && self.known_count.is_some() {
                 return;
             }
-            if looked_at == KEYS_A_LOCK {
+            if looked_at == KEYS_PER_LOCK {
                 self.left = Some(range.starting_at(key));
                 return;
             }
@@ -198,7 +200,7 @@ impl Scan {
             self.seen += 1;
             if self.wanted > 0 {
                 self.wanted -= 1;
-                self.found.push_back(Found::at(state, id));
+                self.found.push_back(RowLocation::at(state, id));
             }
         }
     }
@@ -206,7 +208,7 @@ impl Scan {
     /// Reads some of the rows that were found, and gives `take` the rows that are ready.
     pub fn read(&mut self, view: &View, take: &mut dyn FnMut(KeyValue)) -> io::Result<()> {
         if self.found.len() > 1 && !self.query.keys_only {
-            view.recent.prefetch(self.found.iter().take(STEP_ROWS).filter_map(Found::id_in_table));
+            view.recent.prefetch(self.found.iter().take(STEP_ROWS).filter_map(RowLocation::id_in_database));
         }
 
         let mut bytes = 0;
@@ -233,11 +235,11 @@ impl Scan {
     }
 
     /// Returns the row if it is ready to leave now.
-    fn admit(&mut self, found: Found, view: &View) -> io::Result<Option<KeyValue>> {
+    fn admit(&mut self, found: RowLocation, view: &View) -> io::Result<Option<KeyValue>> {
         let Stage::Gathering(sorter) = &mut self.stage else { return self.admit_in_order(found, view) };
         let by_value = sorter.by() == SortBy::Value;
         let row = match &found {
-            Found::InTable(id) if by_value => Found::InTable(*id).read(view, false)?,
+            RowLocation::InDatabase(id) if by_value => RowLocation::InDatabase(*id).read(view, false)?,
             found => found.peek(view)?,
         };
         if self.query.bounds.admit(&row) {
@@ -246,7 +248,7 @@ impl Scan {
         Ok(None)
     }
 
-    fn admit_in_order(&mut self, found: Found, view: &View) -> io::Result<Option<KeyValue>> {
+    fn admit_in_order(&mut self, found: RowLocation, view: &View) -> io::Result<Option<KeyValue>> {
         let filters = self.query.bounds != RevisionBounds::default();
         if filters && !self.query.bounds.admit(&found.peek(view)?) {
             return Ok(None);

@@ -1,6 +1,6 @@
 //! Decides when the worker flushes without being asked.
 //!
-//! The log has made each write durable, so a flush only frees memory and shortens the next start. But it costs two
+//! The log has made each write durable, so a flush only frees memory and speeds up the next boot. But it costs two
 //! fsyncs, during which the log waits, and some tens of kilobytes of pages that the next flush writes again. So a
 //! short tail waits for seconds, and one that has only moved the lease clock does not start the timer at all.
 
@@ -15,11 +15,12 @@ use super::state::{SharedStore, StoreState};
 use super::worker::{Job, worker_ended};
 use bellwether_base::env::workers::Worker;
 
-/// A tail of this size, in bytes, is worth a flush. A start applies it again within milliseconds.
-const WORTH_A_FLUSH_BYTES: u64 = 256 * 1024;
+/// A tail of this size, in bytes, is worth a flush. Startup replays it within milliseconds.
+const FLUSH_SOON_BYTES: u64 = 256 * 1024;
 /// The pause before the flush of such a tail. More rows gather meanwhile.
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
-/// The longest time for which only the log has a change. If the log is damaged, a recovery finds the rest in the table.
+/// The longest time for which only the log has a change. If the log is corrupt, a recovery finds the rest in the
+/// database.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 /// The pause between two steps of a sweep or of a checkpoint. Reads and the log's fsyncs run in
 /// between.
@@ -73,7 +74,7 @@ impl StoreState {
     /// format, on which older versions must not start.
     pub fn needs_flush_soon(&self) -> bool {
         let meta = &self.view.meta;
-        self.tail.bytes() >= WORTH_A_FLUSH_BYTES
+        self.tail.bytes() >= FLUSH_SOON_BYTES
             || self.tail.has_mark()
             || self.compacted > meta.compacted
             || self.applied.format > meta.newest_entry_format

@@ -1,4 +1,5 @@
-//! Verifies the pages that nobody reads. Otherwise the damage of one replica could wait until the others have some, too.
+//! Verifies the pages that no request reads. Otherwise corruption on one replica could stay latent until the other
+//! replicas are corrupt too.
 
 use std::io;
 use std::sync::Arc;
@@ -8,19 +9,20 @@ use super::state::SharedStore;
 use super::verified::bytes_of;
 
 impl Store {
-    /// The first sign that the table cannot be trusted. From then on, nothing is flushed, and whatever needs the
-    /// table's file fails. Entries that do not need it are still applied, so that the node can hand over in order.
+    /// The first sign that the database cannot be trusted. From then on, nothing is flushed, and whatever needs the
+    /// database's file fails. Entries that do not need it are still applied, so that the node can transfer
+    /// leadership gracefully.
     pub fn damage_found(&self) -> Option<String> {
-        self.inner.shared.damage.get()
+        self.inner.shared.corruption.get()
     }
 
     /// Returns as soon as [`Store::damage_found`] has a result.
     pub async fn until_damaged(&self) -> String {
-        self.inner.shared.damage.found().await
+        self.inner.shared.corruption.wait().await
     }
 
-    /// Notes damage if changes wait for a flush, and another file was copied over the table. The flush would notice
-    /// that, too, but may be seconds away. Blocks on the disk.
+    /// Records corruption if there are unflushed changes and another file was copied over the database. The flush
+    /// would notice that, too, but may be seconds away. Blocks on the disk.
     pub fn verify_header(&self) {
         let shared = &self.inner.shared;
         let state = shared.state.read();
@@ -32,17 +34,17 @@ impl Store {
         drop(state);
 
         if let Err(error) = file.verify_header() {
-            shared.damage.note(error);
+            shared.corruption.record(error);
         }
     }
 
-    /// Begins a pass that verifies the whole file of the table.
+    /// Begins a pass that verifies the whole file of the database.
     pub fn scrub(&self) -> Scrub {
         Scrub { shared: self.inner.shared.clone(), next_page: 0 }
     }
 }
 
-/// One pass over the table's file. The caller sets the pace.
+/// One pass over the database's file. The caller sets the pace.
 pub struct Scrub {
     shared: Arc<SharedStore>,
     /// The first page of the next step.
@@ -50,13 +52,13 @@ pub struct Scrub {
 }
 
 impl Scrub {
-    /// Reads some pages from the disk. Returns their size in bytes, or `None` at the end. An error is
-    /// [damage](Store::damage_found).
+    /// Reads some pages from the disk. Returns their size in bytes, or `None` at the end. An error means
+    /// [corruption](Store::damage_found).
     pub fn step(&mut self) -> io::Result<Option<u64>> {
-        // No view is held, because it would keep redb from reusing pages. If a new table has replaced the old one,
+        // No view is held, because it would keep redb from reusing pages. If a new database has replaced the old one,
         // the pass simply continues there.
         let file = self.shared.state.read().view.file.clone();
-        let pages = file.scrub(self.next_page).map_err(|error| self.shared.damage.note(error))?;
+        let pages = file.scrub(self.next_page).map_err(|error| self.shared.corruption.record(error))?;
         Ok(pages.inspect(|pages| self.next_page = pages.end).as_ref().map(bytes_of))
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 
-use super::scan::Found;
+use super::scan::RowLocation;
 use super::types::{KeyValue, Sort, SortBy};
 
 /// A row that is being sorted.
@@ -18,7 +18,7 @@ struct Ranked {
     /// The number of rows that were added before. Rows are added in the order of their keys.
     place: usize,
     descending: bool,
-    found: Found,
+    found: RowLocation,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,7 @@ impl Sorter {
     }
 
     /// Adds a row. `row` is the content of `found`. Returns true if the limit left out a row.
-    pub fn add(&mut self, row: &KeyValue, found: Found) -> bool {
+    pub fn add(&mut self, row: &KeyValue, found: RowLocation) -> bool {
         let rank = match self.sort.by {
             SortBy::Key => Rank::Number(self.added as u64),
             SortBy::Value => Rank::Value(row.value.clone()),
@@ -102,7 +102,7 @@ impl Sorter {
 pub(super) struct Sorted(BinaryHeap<Reverse<Ranked>>);
 
 impl Sorted {
-    pub fn pop(&mut self) -> Option<Found> {
+    pub fn pop(&mut self) -> Option<RowLocation> {
         self.0.pop().map(|Reverse(ranked)| ranked.found)
     }
 

@@ -9,18 +9,18 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
-use super::backend::Damage;
+use super::backend::CorruptionFlag;
 use super::checkpoint::Checkpoint;
 use super::compression::StoredRow;
+use super::database::{View, redb_error};
 use super::hash::Marks;
-use super::idempotency::Answers;
-use super::index::{Key, KeyIndex, Latest, Unordered};
+use super::idempotency::ResponseCache;
+use super::index::{IndexBuilder, Key, KeyIndex, Latest};
 use super::leases::Leases;
 use super::meta::Meta;
 use super::pins::Pins;
 use super::row::RowId;
 use super::schedule::Schedule;
-use super::table::{View, redb_error};
 use super::tail::{Tail, TailEntry};
 use super::times::Times;
 use super::types::{AppliedState, KeyValue, ReadError};
@@ -30,17 +30,17 @@ use bellwether_base::env::workers::Workers;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Revision};
 
-/// The number of rows that one step reads from the table while the previous step fills the index.
-const VERSIONS_A_STEP: usize = 500;
+/// The number of rows that one step reads from the database while the previous step fills the index.
+const VERSIONS_PER_STEP: usize = 500;
 
 pub(super) struct StoreState {
     pub index: KeyIndex,
     pub leases: Leases,
-    /// The answers to commands with idempotency keys.
-    pub answers: Answers,
+    /// The responses to commands with idempotency keys.
+    pub responses: ResponseCache,
     pub times: Times,
     pub tail: Tail,
-    /// The table as of the last flush. The tail begins exactly where this view ends.
+    /// The database as of the last flush. The tail begins exactly where this view ends.
     pub view: Arc<View>,
     pub applied: AppliedState,
     /// The newest revision, including changes of the entry that is being applied.
@@ -50,60 +50,60 @@ pub(super) struct StoreState {
     /// entry.
     pub visible: Revision,
     pub compacted: Revision,
-    /// The value of `compacted` before the last compaction. After a start the old value is unknown,
+    /// The value of `compacted` before the last compaction. After a restart the old value is unknown,
     /// and this field equals `compacted`.
     pub compacted_before: Revision,
     /// Whether the replies of the current entry are needed. If not, apply skips the reads that only
     /// fill replies. The changes never depend on this field.
-    pub answering: bool,
+    pub needs_replies: bool,
     /// The number of rows that were read to load this state.
     pub rows_read: u64,
 }
 
 impl StoreState {
-    /// Loads the state that the table holds, with the help of the checkpoint if possible.
+    /// Loads the state that the database holds, with the help of the checkpoint if possible.
     pub fn open(
         view: Arc<View>,
         checkpoint: io::Result<Option<Checkpoint>>,
         workers: &Workers,
     ) -> io::Result<Self> {
         let followed =
-            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.follow(&view, workers)).transpose());
+            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.catch_up(&view, workers)).transpose());
         match followed {
             Ok(Some(state)) => return Ok(state),
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole table")
+                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole database")
             }
         }
         Self::load(view, workers)
     }
 
-    /// Loads the state that the table holds. Reads every row to build the index.
+    /// Loads the state that the database holds. Reads every row to build the index.
     pub fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
         let leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
-        Self::continued(view, Unordered::default(), leases, 0, workers)
+        Self::continued(view, IndexBuilder::default(), leases, 0, workers)
     }
 
-    /// Loads the state that the table holds. `index` and `leases` already have the rows up to
+    /// Loads the state that the database holds. `index` and `leases` already have the rows up to
     /// revision `upto`, so only later rows are read.
     pub fn continued(
         view: Arc<View>,
-        mut index: Unordered,
+        mut index: IndexBuilder,
         mut leases: Leases,
         upto: Revision,
         workers: &Workers,
     ) -> io::Result<Self> {
         let read = |index: &mut dyn FnMut(Vec<(Key, Latest, i64)>) -> io::Result<()>| {
-            let mut versions = Vec::with_capacity(VERSIONS_A_STEP);
+            let mut versions = Vec::with_capacity(VERSIONS_PER_STEP);
             let start = RowId::first_of(upto.saturating_add(1));
             for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
                 let (id, encoded) = entry.map_err(redb_error)?;
                 let row = StoredRow::decode(encoded.value())?.without_value();
                 let latest = Latest::of(RowId::from_key(id.value()), &row);
                 versions.push((Key::from(row.key), latest, row.lease));
-                if versions.len() == VERSIONS_A_STEP {
-                    index(std::mem::replace(&mut versions, Vec::with_capacity(VERSIONS_A_STEP)))?;
+                if versions.len() == VERSIONS_PER_STEP {
+                    index(std::mem::replace(&mut versions, Vec::with_capacity(VERSIONS_PER_STEP)))?;
                 }
             }
             index(versions)
@@ -120,7 +120,7 @@ impl StoreState {
         Ok(Self {
             index: index.in_order(),
             leases,
-            answers: Answers::load(view.answer_heads()?)?,
+            responses: ResponseCache::load(view.response_headers()?)?,
             times: Times::load(view.times()?),
             rows_read,
             tail: Tail::default(),
@@ -129,7 +129,7 @@ impl StoreState {
             visible: view.meta.revision,
             compacted: view.meta.compacted,
             compacted_before: view.meta.compacted,
-            answering: false,
+            needs_replies: false,
             view,
         })
     }
@@ -139,7 +139,7 @@ impl StoreState {
         self.revision == at
     }
 
-    /// The revision at which a reader reads that asks for `at`. Fails if that revision cannot be
+    /// Resolves the revision that a reader asks for. Fails if that revision cannot be
     /// read.
     pub fn readable(&self, at: Option<Revision>) -> Result<Revision, ReadError> {
         self.check_readable(at, self.visible)?;
@@ -164,7 +164,7 @@ impl StoreState {
     pub fn check_order(&self, at: LogId) -> io::Result<()> {
         match self.applied.last {
             Some(last) if at.index <= last.index => {
-                Err(io::Error::other(format!("entry {at} comes to apply after entry {last}")))
+                Err(io::Error::other(format!("entry {at} is applied out of order, after entry {last}")))
             }
             _ => Ok(()),
         }
@@ -182,14 +182,14 @@ impl StoreState {
             compacted: self.compacted,
             lease_clock_ms: self.leases.clock_ms(),
             leases: self.leases.take_changes(),
-            answers: self.answers.take_changes(),
+            responses: self.responses.take_changes(),
             times: self.times.take_changes(),
             ..TailEntry::default()
         });
     }
 }
 
-/// Reads a row that is either in the tail or in the table.
+/// Reads a row that is either in the tail or in the database.
 pub(super) fn read_row(tail: &Tail, view: &View, id: RowId) -> io::Result<KeyValue> {
     match tail.get(id) {
         Some(row) => Ok(row.to_key_value(id)),
@@ -202,9 +202,9 @@ pub(super) struct SharedStore {
     pub disk: Arc<dyn Disk>,
     pub metrics: Arc<Metrics>,
     /// The first fatal error of this store. After an error, nothing is applied or flushed any more:
-    /// a table that missed one write must not get the next one.
+    /// a database that missed one write must not get the next one.
     failed: OnceLock<(io::ErrorKind, String)>,
-    pub damage: Damage,
+    pub corruption: CorruptionFlag,
     /// The log's durable index plus one, or 0 if nothing is durable.
     log_durable_end: AtomicU64,
     pub schedule: Schedule,
@@ -226,14 +226,19 @@ pub(super) struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(state: StoreState, disk: Arc<dyn Disk>, damage: Damage, metrics: Arc<Metrics>) -> Self {
+    pub fn new(
+        state: StoreState,
+        disk: Arc<dyn Disk>,
+        corruption: CorruptionFlag,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         Self {
             auth_revision: AtomicU64::new(state.applied.users.auth_revision()),
             state: RwLock::new(state),
             disk,
             metrics,
             failed: OnceLock::new(),
-            damage,
+            corruption,
             log_durable_end: AtomicU64::new(0),
             schedule: Schedule::default(),
             tail_bytes: AtomicU64::new(0),
@@ -266,7 +271,7 @@ impl SharedStore {
         self.log_durable_end.store(index.saturating_add(1), Ordering::Release);
     }
 
-    /// The last log entry that the table may hold.
+    /// The last log entry that the database may hold.
     pub fn log_durable(&self) -> Option<LogIndex> {
         self.log_durable_end.load(Ordering::Acquire).checked_sub(1)
     }

@@ -1,17 +1,17 @@
-//! The sweep removes the rows from the table that compactions have forgotten.
+//! The sweep removes the rows from the database that compactions have discarded.
 //!
 //! The sweep works in passes. A pass goes through the rows in order, step by step, up to its
 //! *goal*. The goal is the compacted revision at the beginning of the pass, or the lowest revision
 //! that a reader had pinned then (`pins`). A pass removes two kinds of rows:
 //!
 //! - Rows that the pass comes to, if another row replaced them up to the goal. The index knows
-//!   that. Such rows are neighbours, so the pages of the table become empty one after the other.
+//!   that. Such rows are neighbours, so the pages of the database become empty one after the other.
 //! - Rows before the beginning of the pass, which the previous pass had to leave. The pass finds
 //!   them when it comes to the row that replaced them, because each row names the one that it
 //!   replaced. Such rows are scattered, and each costs a page. So passes are long: there is at most
 //!   one such row for each key.
 //!
-//! For example, the table has these rows:
+//! For example, the database has these rows:
 //!
 //! ```text
 //! 2.0  a = 1
@@ -24,7 +24,7 @@
 //! 2.0.
 //!
 //! Tombstones are removed too, except those at the goal's own revision, which can still be read. So
-//! the next pass begins with that revision. The position of the pass is stored in the table's
+//! the next pass begins with that revision. The position of the pass is stored in the database's
 //! record, in the same transaction as the removed rows.
 
 use std::io;
@@ -33,21 +33,21 @@ use bytes::Bytes;
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
 use super::compression::{RowBytes, StoredRow};
+use super::database::{RowsWriter, redb_error};
 use super::meta::Meta;
 use super::row::RowId;
 use super::state::SharedStore;
-use super::table::{RowsWriter, redb_error};
 use bellwether_base::types::Revision;
 
 /// The least number of rows that one step looks at: about ten milliseconds of work. Tests use short
 /// steps, so that a few rows are enough for several steps.
 const STEP_ROWS: usize = if cfg!(test) { 100 } else { 4_000 };
-/// In a large table, a step looks at one row in so many. Each commit records the free pages of the whole file, so
-/// with steps of a fixed size, a pass would take quadratic time.
-const STEP_PART: u64 = 1_000;
-/// The number of rows that are looked up, or forgotten, under one lock of the state. The lock lasts
+/// In a large database, a step scans 1/`STEP_DIVISOR` of all rows. Each commit records the free pages of the whole
+/// file, so with steps of a fixed size, a pass would take quadratic time.
+const STEP_DIVISOR: u64 = 1_000;
+/// The number of rows that are looked up in the index, or removed from it, under one lock of the state. The lock lasts
 /// about 40 µs, during which no entry is applied and no reader gets the lock.
-pub(super) const ROWS_A_LOCK: usize = 100;
+pub(super) const ROWS_PER_LOCK: usize = 100;
 
 /// The progress of the sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,11 +61,11 @@ pub(super) struct Sweep {
     pub goal: Revision,
 }
 
-/// A row that was removed from the table: the key, to find the row in the index, and the id.
+/// A row that was removed from the database: the key, to find the row in the index, and the id.
 pub(super) type Swept = (Bytes, RowId);
 
 impl Sweep {
-    /// The progress after a complete pass over a table without replaced rows.
+    /// The progress after a complete pass over a database without replaced rows.
     pub fn nothing_left(compacted: Revision) -> Self {
         Self { began: RowId::default(), reached: RowId::last_of(compacted), goal: compacted }
     }
@@ -76,7 +76,7 @@ impl Sweep {
     }
 
     /// Whether the sweep has removed the value in row `version`, which row `next` replaced.
-    pub fn has_taken(&self, version: RowId, next: RowId) -> bool {
+    pub fn has_removed(&self, version: RowId, next: RowId) -> bool {
         let was_looked_at = (self.began..=self.reached).contains(&version);
         next <= self.reached || was_looked_at && next.revision <= self.goal
     }
@@ -99,7 +99,7 @@ impl Sweep {
 }
 
 /// A row that the current step looks at.
-struct Seen {
+struct ScannedRow {
     id: RowId,
     key: Bytes,
     previous: Option<RowId>,
@@ -107,7 +107,7 @@ struct Seen {
     bytes: RowBytes,
 }
 
-/// Runs one step of the sweep, and notes the progress in `meta`. If the step begins a new pass,
+/// Runs one step of the sweep, and records the progress in `meta`. If the step begins a new pass,
 /// that pass goes up to `goal`. Returns the removed rows.
 pub(super) fn step(
     rows: &mut RowsWriter<'_>,
@@ -117,15 +117,15 @@ pub(super) fn step(
 ) -> io::Result<Vec<Swept>> {
     let sweep = meta.sweep().toward(goal);
     let (start, end) = (sweep.next_row(), RowId::last_of(sweep.goal));
-    let most = STEP_ROWS.max((rows.len().map_err(redb_error)? / STEP_PART) as usize);
-    let seen = look(rows, start, end, most)?;
-    let reached = if seen.len() < most { end } else { seen.last().map_or(end, |row| row.id) };
+    let limit = STEP_ROWS.max((rows.len().map_err(redb_error)? / STEP_DIVISOR) as usize);
+    let scanned = read_rows(rows, start, end, limit)?;
+    let reached = if scanned.len() < limit { end } else { scanned.last().map_or(end, |row| row.id) };
 
     let (mut here, mut before) = (Vec::new(), Vec::new());
-    for some in seen.chunks(ROWS_A_LOCK) {
+    for some in scanned.chunks(ROWS_PER_LOCK) {
         let state = shared.state.read();
         state.index.prefetch(some.iter().filter(|row| !row.is_tombstone).map(|row| &row.key));
-        for Seen { id, key, previous, is_tombstone, bytes } in some {
+        for ScannedRow { id, key, previous, is_tombstone, bytes } in some {
             let is_gone = match is_tombstone {
                 true => id.revision < sweep.goal,
                 false => state.index.find(key, Some(sweep.goal)) != Some(*id),
@@ -140,8 +140,8 @@ pub(super) fn step(
 
     let mut gone = here.iter().map(|(_, id)| *id).peekable();
     if gone.peek().is_some() {
-        let way = start.to_key()..=reached.to_key();
-        rows.retain_in(way, |id, _| gone.next_if_eq(&RowId::from_key(id)).is_none()).map_err(redb_error)?;
+        let range = start.to_key()..=reached.to_key();
+        rows.retain_in(range, |id, _| gone.next_if_eq(&RowId::from_key(id)).is_none()).map_err(redb_error)?;
     }
     before.sort_unstable_by_key(|(_, id)| *id);
     for (_, id) in &before {
@@ -154,15 +154,15 @@ pub(super) fn step(
     Ok(here)
 }
 
-fn look(rows: &RowsWriter<'_>, start: RowId, end: RowId, most: usize) -> io::Result<Vec<Seen>> {
-    let mut seen = Vec::new();
-    for entry in rows.range(start.to_key()..=end.to_key()).map_err(redb_error)?.take(most) {
+fn read_rows(rows: &RowsWriter<'_>, start: RowId, end: RowId, limit: usize) -> io::Result<Vec<ScannedRow>> {
+    let mut scanned = Vec::new();
+    for entry in rows.range(start.to_key()..=end.to_key()).map_err(redb_error)?.take(limit) {
         let (id, encoded) = entry.map_err(redb_error)?;
         let stored = StoredRow::decode(encoded.value())?;
         let row = stored.without_value();
         let (key, previous) = (Bytes::copy_from_slice(row.key), row.previous);
         let is_tombstone = row.is_tombstone();
-        seen.push(Seen {
+        scanned.push(ScannedRow {
             id: RowId::from_key(id.value()),
             key,
             previous,
@@ -170,5 +170,5 @@ fn look(rows: &RowsWriter<'_>, start: RowId, end: RowId, most: usize) -> io::Res
             bytes: stored.bytes(),
         });
     }
-    Ok(seen)
+    Ok(scanned)
 }

@@ -1,7 +1,7 @@
-//! The tail: changes that are applied but not yet in the table.
+//! The tail: changes that are applied but not yet in the database.
 //!
 //! The tail has one element for each log entry, with the entry's rows and the state right after the
-//! entry. So the commands of an entry are never split over two transactions of the table. The
+//! entry. So the commands of an entry are never split over two transactions of the database. The
 //! elements are shared, so that the worker and readers can use them without the lock and without a
 //! copy.
 
@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::idempotency::AnswerChanges;
+use super::idempotency::ResponseChanges;
 use super::leases::LeaseChange;
 use super::row::{RowId, RowRef, TailRow};
-use super::times::MomentChange;
+use super::times::TimeSampleChange;
 use super::types::AppliedState;
 use bellwether_base::types::{LogIndex, MemberId, Revision};
 
@@ -32,8 +32,8 @@ pub(super) struct TailEntry {
     pub lease_clock_ms: u64,
     pub rows: Vec<(RowId, TailRow)>,
     pub leases: Vec<LeaseChange>,
-    pub answers: AnswerChanges,
-    pub times: Vec<MomentChange>,
+    pub responses: ResponseChanges,
+    pub times: Vec<TimeSampleChange>,
     /// Set if the nodes compare their states right after this entry: the leader that asked for it.
     pub mark: Option<MemberId>,
     pub bytes: u64,
@@ -74,7 +74,7 @@ impl Tail {
     }
 
     /// The size for which writes may have to wait. Tombstones do not count: there is at most one for each
-    /// value, and one large delete would hold up all writes until the table has it.
+    /// value, and one large delete would hold up all writes until the database has it.
     pub fn backlog_bytes(&self) -> u64 {
         self.bytes - self.tombstone_bytes
     }
@@ -122,8 +122,10 @@ impl Tail {
     pub fn end_entry(&mut self, entry: TailEntry) {
         let rows = std::mem::take(&mut self.open);
         let lease_bytes = std::mem::size_of_val(&entry.leases[..]) as u64;
-        let answer_bytes = entry.answers.added.iter().map(|(_, answer)| answer.len() as u64).sum::<u64>();
-        let bytes = std::mem::take(&mut self.open_bytes) + ENTRY_OVERHEAD_BYTES + lease_bytes + answer_bytes;
+        let response_bytes =
+            entry.responses.added.iter().map(|(_, response)| response.len() as u64).sum::<u64>();
+        let bytes =
+            std::mem::take(&mut self.open_bytes) + ENTRY_OVERHEAD_BYTES + lease_bytes + response_bytes;
         self.rows += rows.len() as u64;
         self.bytes += bytes;
         let tombstone_bytes = std::mem::take(&mut self.open_tombstone_bytes);
@@ -141,10 +143,10 @@ impl Tail {
         rows.get(place).map(|(_, row)| row)
     }
 
-    /// The stored answer with this number.
-    pub fn answer(&self, number: u64) -> Option<&Bytes> {
-        let place = self.entries.partition_point(|entry| entry.answers.next <= number);
-        let added = &self.entries.get(place)?.answers.added;
+    /// The stored response with this number.
+    pub fn response(&self, number: u64) -> Option<&Bytes> {
+        let place = self.entries.partition_point(|entry| entry.responses.next <= number);
+        let added = &self.entries.get(place)?.responses.added;
         let place = added.binary_search_by_key(&number, |(number, _)| *number).ok()?;
         Some(&added[place].1)
     }
@@ -168,13 +170,13 @@ impl Tail {
     }
 
     /// The oldest entries, up to and including `index`. The result ends earlier with the first
-    /// entry that has a mark, or with the entry that reaches `most_bytes`.
-    pub fn entries_upto(&self, index: LogIndex, most_bytes: u64) -> Vec<Arc<TailEntry>> {
+    /// entry that has a mark, or with the entry that reaches `max_bytes`.
+    pub fn entries_upto(&self, index: LogIndex, max_bytes: u64) -> Vec<Arc<TailEntry>> {
         let (mut ended, mut bytes) = (false, 0);
         let upto = self.entries.iter().take_while(|entry| {
             let after_end = ended;
             bytes += entry.bytes;
-            ended |= entry.mark.is_some() || bytes >= most_bytes;
+            ended |= entry.mark.is_some() || bytes >= max_bytes;
             !after_end && entry.is_upto(index)
         });
         upto.cloned().collect()

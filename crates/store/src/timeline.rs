@@ -1,17 +1,17 @@
 //! Finds the revision of a time, although the clocks that recorded the times may have been wrong.
 //!
-//! Each moment has two times: the leader's wall clock, and the lease clock, which never jumps. The lease clock loses
-//! time while there is no leader, but never gains any. So their *offset*, the wall clock minus the lease clock, can only
-//! grow. A fall of the offset means that the earlier clock was that far ahead, or the later one that far behind. The
-//! node's own clock is the last witness.
+//! Each sample has two times: the leader's wall clock, and the lease clock, which never jumps. The lease clock loses
+//! time while there is no leader, but never gains any. So their *offset*, the wall clock minus the lease clock, can
+//! only grow. A fall of the offset means that the earlier clock was that far ahead, or the later one that far
+//! behind. The node's current clock serves as the final sample.
 //!
-//! So each moment has a span of possible times. For example, three writes are a minute apart, and have the times 10:00,
+//! So each sample has a span of possible times. For example, three writes are a minute apart, and have the times 10:00,
 //! 9:01 and 10:02. The second was made at 9:01 or at 10:01. At 10:00:30, it may or may not have been made.
 
-use super::times::{Moment, Times};
+use super::times::{TimeSample, Times};
 use bellwether_base::types::Revision;
 
-/// Good clocks differ by up to this much. That makes a time inexact, but not ambiguous.
+/// Correctly synchronized clocks differ by up to this much. That makes a time inexact, but not ambiguous.
 pub const CLOCKS_DIFFER_MS: u64 = 5000;
 
 /// The reason why a time has no revision.
@@ -32,17 +32,17 @@ pub struct Present {
     pub clock_ms: u64,
 }
 
-/// The earliest and the latest time at which a moment can have been.
+/// The earliest and the latest time at which a sample can have been taken.
 #[derive(Clone, Copy)]
 struct Span(i128, i128);
 
 impl Times {
     /// The first and the last revision that the store can have had at this time.
     pub fn revisions_at(&self, time_ms: u64, present: Present) -> Result<(Revision, Revision), NoRevision> {
-        let moments = self.between(present.oldest, present.newest);
-        let spans = spans(moments, present);
+        let samples = self.between(present.oldest, present.newest);
+        let spans = spans(samples, present);
 
-        // If a moment is before that time, so are all earlier ones, whatever their clocks said.
+        // If a sample is before that time, so are all earlier ones, whatever their clocks said.
         let count = |end: fn(&Span) -> i128| {
             spans.iter().rposition(|it| end(it) <= time_ms.into()).map_or(0, |at| at + 1)
         };
@@ -52,7 +52,7 @@ impl Times {
         }
 
         let revision_after = |count: usize| {
-            moments.get(count).map_or(present.newest, |next| present.oldest.max(next.revision - 1))
+            samples.get(count).map_or(present.newest, |next| present.oldest.max(next.revision - 1))
         };
         let (first, last) = (revision_after(certain), revision_after(possible));
         let tolerated_ms = CLOCKS_DIFFER_MS + Times::precision_ms(present.time_ms.saturating_sub(time_ms));
@@ -63,18 +63,18 @@ impl Times {
     }
 }
 
-fn spans(moments: &[Moment], present: Present) -> Vec<Span> {
+fn spans(samples: &[TimeSample], present: Present) -> Vec<Span> {
     let offset = |time_ms: u64, clock_ms: u64| i128::from(time_ms) - i128::from(clock_ms);
     let now = offset(present.time_ms, present.clock_ms);
     // The two clocks are not read at the same instant, and times are exact only to a second anyway.
     let beyond_noise = |ms: i128| if ms >= Times::precision_ms(0).into() { ms } else { 0 };
 
-    // A moment may be behind the highest offset before it. A moment above the present offset was ahead itself: it
-    // says nothing about later moments, and may have been as early as the offset before it allows.
+    // A sample may be behind the highest offset before it. A sample above the present offset was ahead itself: it
+    // says nothing about later samples, and may have been as early as the offset before it allows.
     let mut highest: Option<i128> = None;
-    let mut spans = Vec::with_capacity(moments.len());
-    for moment in moments {
-        let (time, own) = (i128::from(moment.time_ms), offset(moment.time_ms, moment.clock_ms));
+    let mut spans = Vec::with_capacity(samples.len());
+    for sample in samples {
+        let (time, own) = (i128::from(sample.time_ms), offset(sample.time_ms, sample.clock_ms));
         if own > now + i128::from(CLOCKS_DIFFER_MS) {
             spans.push(Span(time - (own - highest.unwrap_or(now)), time));
         } else {
@@ -85,11 +85,11 @@ fn spans(moments: &[Moment], present: Present) -> Vec<Span> {
 
     // It may be ahead of the lowest offset after it, unless the present clock agrees with it.
     let mut lowest = now;
-    for (moment, span) in moments.iter().zip(&mut spans).rev() {
-        let own = offset(moment.time_ms, moment.clock_ms);
+    for (sample, span) in samples.iter().zip(&mut spans).rev() {
+        let own = offset(sample.time_ms, sample.clock_ms);
         lowest = lowest.min(own);
         if beyond_noise((own - now).abs()) > 0 {
-            span.0 = span.0.min(i128::from(moment.time_ms) - beyond_noise(own - lowest));
+            span.0 = span.0.min(i128::from(sample.time_ms) - beyond_noise(own - lowest));
         }
     }
     spans
@@ -158,7 +158,7 @@ mod tests {
         ) {
             let [a, b, c, d, e] = errors;
             let clocks = [0, a, b, c, d, e];
-            // A clock that jumps back to the time of the write before leaves no moment.
+            // A clock that jumps back to the time of the write before leaves no sample.
             prop_assume!(clocks.windows(2).all(|pair| pair[0] != pair[1] + 10));
             let right = (1 + at_s / 10).min(7).cast_unsigned();
             match found(clocks, 0, 1, at_s) {

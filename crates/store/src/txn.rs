@@ -1,4 +1,4 @@
-//! Transactions: each is checked as a whole, and then carried out as a whole.
+//! Transactions: each is checked as a whole, and then executed as a whole.
 //!
 //! A transaction goes through three steps:
 //!
@@ -6,7 +6,7 @@
 //!    comparisons of nested transactions are included. The result is a [`Plan`]: the transaction
 //!    with its branches chosen.
 //! 2. If any operation of the plan is impossible, the whole transaction is refused.
-//! 3. The operations are carried out, and all changes get the same revision.
+//! 3. The operations are executed, and all changes get the same revision.
 //!
 //! A transaction that only reads is not replicated. [`SharedStore::read_txn`] reads at one revision, in
 //! steps.
@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering as AtomicOrdering;
 
 use bytes::Bytes;
 
-use super::apply::{Applying, KEYS_A_STEP, Making};
+use super::apply::{Applier, KEYS_PER_STEP, RevisionBuilder};
 use super::index::Latest;
 use super::pins::Pin;
 use super::range::{Pace, RangeRead};
@@ -71,7 +71,7 @@ impl<'a> Plan<'a> {
                     Ok(plan) => PlannedOperation::Txn(plan),
                     Err(refusal) => return Ok(Err(refusal)),
                 },
-                None => return Ok(Err(Refusal::Invalid("an operation says not what to do".into()))),
+                None => return Ok(Err(Refusal::Invalid("a transaction contains an empty operation".into()))),
             });
         }
         Ok(Ok(Plan { succeeded, operations }))
@@ -92,7 +92,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Whether a comparison holds if its key does not exist. All numbers of such a key count as 0.
-fn holds_for_nothing(compare: &Compare) -> bool {
+fn holds_for_missing_key(compare: &Compare) -> bool {
     match &compare.with {
         Some(With::Value(_)) => false,
         Some(
@@ -123,18 +123,18 @@ impl StoreState {
         range: &KeyRange,
     ) -> io::Result<(bool, usize, Option<KeyRange>)> {
         let (mut keys, mut last) = (0, None);
-        for key in self.index.live_keys(range).take(KEYS_A_STEP) {
+        for key in self.index.live_keys(range).take(KEYS_PER_STEP) {
             (keys, last) = (keys + 1, Some(key));
             if !self.compares(compare, key)? {
                 return Ok((false, keys, None));
             }
         }
-        let left = last.filter(|_| keys == KEYS_A_STEP).map(|key| range.after(key));
+        let left = last.filter(|_| keys == KEYS_PER_STEP).map(|key| range.after(key));
         Ok((true, keys, left))
     }
 }
 
-impl Applying<'_> {
+impl Applier<'_> {
     /// Chooses the branches on the current state.
     pub fn plan<'a>(&mut self, txn: &'a Txn) -> io::Result<Result<Plan<'a>, Refusal>> {
         Plan::new(txn, &mut |compare| self.holds(compare))
@@ -148,9 +148,9 @@ impl Applying<'_> {
                 return Ok(false);
             }
             (exists, left) = (exists || keys > 0, rest);
-            self.worked(keys);
+            self.count_and_yield(keys);
         }
-        Ok(exists || holds_for_nothing(compare))
+        Ok(exists || holds_for_missing_key(compare))
     }
 
     /// The reason why the plan is impossible, from the first operation that is.
@@ -166,15 +166,15 @@ impl Applying<'_> {
         })
     }
 
-    /// Executes a plan for which [`Applying::refusal`] found no reason.
-    pub fn execute(&mut self, plan: &Plan<'_>, making: &mut Making) -> io::Result<Reply> {
+    /// Executes a plan for which [`Applier::refusal`] found no reason.
+    pub fn execute(&mut self, plan: &Plan<'_>, builder: &mut RevisionBuilder) -> io::Result<Reply> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
             let reply = match operation {
                 PlannedOperation::Range(query) => self.read_in_txn(query)?,
-                PlannedOperation::Put(put) => self.put(put, None, making)?,
-                PlannedOperation::Delete(delete) => self.delete_range(delete, making)?,
-                PlannedOperation::Txn(nested) => self.execute(nested, making)?,
+                PlannedOperation::Put(put) => self.put(put, None, builder)?,
+                PlannedOperation::Delete(delete) => self.delete_range(delete, builder)?,
+                PlannedOperation::Txn(nested) => self.execute(nested, builder)?,
             };
             replies.push(reply);
         }
@@ -182,20 +182,20 @@ impl Applying<'_> {
     }
 
     fn read_in_txn(&mut self, query: &RangeQuery) -> io::Result<Reply> {
-        if !self.answering {
+        if !self.needs_replies {
             return Ok(Reply::Range(RangeResult::default()));
         }
         let mut scan = Scan::new(self, query.clone(), query.at.unwrap_or(self.revision));
         let mut kvs = Vec::new();
         loop {
-            if scan.wants_look() {
-                scan.look(self);
+            if scan.needs_search() {
+                scan.search_index(self);
             }
             scan.read(&self.view, &mut |kv| kvs.push(kv))?;
             if scan.has_ended() {
                 break;
             }
-            self.worked(KEYS_A_STEP);
+            self.count_and_yield(KEYS_PER_STEP);
         }
         let (count, more) = (scan.count(), scan.more());
         Ok(Reply::Range(RangeResult { kvs, count, more, revision: self.revision }))
@@ -262,7 +262,7 @@ impl<P: Pace> TxnRead<'_, P> {
     fn begin(&self, query: RangeQuery) -> Result<RangeRead, ReadError> {
         let state = self.shared.state.read();
         let at = query.at.unwrap_or(self.at);
-        // Pinned rows stay, unless a snapshot from another member has replaced the table without
+        // Pinned rows stay, unless a snapshot from another member has replaced the database without
         // them.
         let is_pinned = at == self.at && self.installs == self.shared.installs.load(AtomicOrdering::Acquire);
         if at < state.compacted && !is_pinned {
@@ -296,7 +296,7 @@ impl<P: Pace> TxnRead<'_, P> {
                 fails = fails || !compares(compare, kv).unwrap_or(false);
             })?;
             if !goes_on || fails {
-                return Ok(if exists { !fails } else { holds_for_nothing(compare) });
+                return Ok(if exists { !fails } else { holds_for_missing_key(compare) });
             }
             self.pace.next_step().await;
         }

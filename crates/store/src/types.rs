@@ -269,10 +269,10 @@ pub struct StoreStats {
     pub keys: u64,
     pub revision: Revision,
     pub compacted: Revision,
-    /// Rows that are applied but not yet in the table, and their size below.
+    /// Rows that are applied but not yet in the database, and their size in bytes.
     pub tail_rows: u64,
     pub tail_bytes: u64,
     pub disk_bytes: u64,
-    /// The size of all rows before compression, including those that are not yet in the table.
+    /// The size of all rows before compression, including those that are not yet in the database.
     pub row_bytes: u64,
 }

@@ -1,12 +1,12 @@
-//! The table's file, which verifies every page that is read from it.
+//! The database's file, which verifies every page that is read from it.
 //!
-//! redb stores a checksum for each page, but compares them only in a pass over the whole file, which a start makes
+//! redb stores a checksum for each page, but compares them only in a pass over the whole file, which runs at startup
 //! (`check`). A bit that flips later would go unnoticed. So this layer below redb keeps a CRC32C of each page in
-//! memory, from the moment at which the start has read the page or redb has written it. That covers every way out of
-//! the table, and the tree's own pages, for 1 MB of memory per GB and no change of the file's format.
+//! memory, from the time that the startup check reads the page or redb writes it. That covers every read path, and
+//! the tree's own pages, for 1 MB of memory per GB and no change of the file's format.
 //!
-//! For example, the start reads page 7, and redb confirms it. A day later a client reads a key on that page. If the
-//! page has another CRC by then, the read fails, and redb never sees the bytes.
+//! For example, the startup check reads page 7, and redb confirms it. A day later a client reads a key on that
+//! page. If the page has another CRC by then, the read fails, and redb never sees the bytes.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::table::invalid;
+use super::database::invalid;
 use bellwether_base::env::File;
 use bellwether_base::env::planted::{Bug, is_planted};
 
@@ -22,20 +22,20 @@ use bellwether_base::env::planted::{Bug, is_planted};
 const PAGE_BYTES: usize = 4096;
 /// The most pages in one step of a scrub. Disks read 256 KiB about as efficiently as any larger piece.
 const STEP_PAGES: usize = 64;
-/// The sum of a page that was never read or written.
+/// The checksum of a page that was never read or written.
 const UNKNOWN: u32 = 0;
 
 #[derive(Debug)]
-pub(super) struct Verified {
+pub(super) struct VerifiedFile {
     file: Arc<dyn File>,
-    /// The sum of each page. Page 0 has none, because it has the header.
-    sums: RwLock<Vec<u32>>,
+    /// The checksum of each page. Page 0 has none, because it has the header.
+    checksums: RwLock<Vec<u32>>,
     /// The header as redb last wrote it. The lock is held during each change of the file, so its holder sees
-    /// a file that fits the sums.
+    /// a file that matches the checksums.
     header: Mutex<Vec<u8>>,
 }
 
-fn sum_of(page: &[u8]) -> u32 {
+fn checksum_of(page: &[u8]) -> u32 {
     crc32c::crc32c(page).max(UNKNOWN + 1)
 }
 
@@ -46,26 +46,26 @@ fn whole_pages(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])
     (first..).zip(bytes.get(skipped..).unwrap_or_default().chunks_exact(PAGE_BYTES))
 }
 
-fn has_changed(page: usize) -> io::Error {
+fn checksum_mismatch(page: usize) -> io::Error {
     invalid(format!("the page at byte {} is not what was written", page * PAGE_BYTES))
 }
 
-impl Verified {
+impl VerifiedFile {
     /// Trusts the first read of each page. So the file must be new, or its first reader must be `check`.
     pub fn new(file: Arc<dyn File>) -> Self {
-        Self { file, sums: RwLock::default(), header: Mutex::default() }
+        Self { file, checksums: RwLock::default(), header: Mutex::default() }
     }
 
-    fn sum(&self, page: usize) -> u32 {
-        self.sums.read().get(page).copied().unwrap_or(UNKNOWN)
+    fn checksum(&self, page: usize) -> u32 {
+        self.checksums.read().get(page).copied().unwrap_or(UNKNOWN)
     }
 
-    fn set_sum(&self, page: usize, sum: u32) {
-        let mut sums = self.sums.write();
-        if sums.len() <= page {
-            sums.resize(page + 1, UNKNOWN);
+    fn set_checksum(&self, page: usize, checksum: u32) {
+        let mut checksums = self.checksums.write();
+        if checksums.len() <= page {
+            checksums.resize(page + 1, UNKNOWN);
         }
-        sums[page] = sum;
+        checksums[page] = checksum;
     }
 
     /// Verifies some pages from number `from` on, as the disk has them. Returns the pages that it has read, or
@@ -87,28 +87,36 @@ impl Verified {
         let header = self.header.lock();
         let mut found = vec![0; header.len()];
         self.file.read_at(0, &mut found)?;
-        if found == *header { Ok(()) } else { Err(has_changed(0)) }
+        if found == *header { Ok(()) } else { Err(checksum_mismatch(0)) }
     }
 
     fn scrub_pages(&self, from: usize) -> io::Result<Option<Range<usize>>> {
         let pages = {
-            let sums = self.sums.read();
-            let Some(start) = (from..sums.len()).find(|page| sums[*page] != UNKNOWN) else { return Ok(None) };
-            start..start + sums[start..].iter().take(STEP_PAGES).take_while(|sum| **sum != UNKNOWN).count()
+            let checksums = self.checksums.read();
+            let Some(start) = (from..checksums.len()).find(|page| checksums[*page] != UNKNOWN) else {
+                return Ok(None);
+            };
+            start
+                ..start
+                    + checksums[start..]
+                        .iter()
+                        .take(STEP_PAGES)
+                        .take_while(|checksum| **checksum != UNKNOWN)
+                        .count()
         };
 
         let (offset, mut bytes) = ((pages.start * PAGE_BYTES) as u64, vec![0; pages.len() * PAGE_BYTES]);
         self.file.forget_cached(offset, bytes.len() as u64);
         self.file.read_at(offset, &mut bytes)?;
-        // Unlike a read, this learns no sum: a page without one is being written, or is gone.
-        match whole_pages(offset, &bytes).find(|(page, bytes)| self.sum(*page) != sum_of(bytes)) {
-            Some((page, _)) if !is_planted(Bug::PagesNotVerified) => Err(has_changed(page)),
+        // Unlike a read, this records no checksum: a page without one is being written, or is gone.
+        match whole_pages(offset, &bytes).find(|(page, bytes)| self.checksum(*page) != checksum_of(bytes)) {
+            Some((page, _)) if !is_planted(Bug::PagesNotVerified) => Err(checksum_mismatch(page)),
             _ => Ok(Some(pages)),
         }
     }
 }
 
-impl File for Verified {
+impl File for VerifiedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
@@ -117,10 +125,10 @@ impl File for Verified {
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read_at(offset, out)?;
         for (page, bytes) in whole_pages(offset, out) {
-            match self.sum(page) {
-                UNKNOWN => self.set_sum(page, sum_of(bytes)),
-                known if known == sum_of(bytes) || is_planted(Bug::PagesNotVerified) => {}
-                _ => return Err(has_changed(page)),
+            match self.checksum(page) {
+                UNKNOWN => self.set_checksum(page, checksum_of(bytes)),
+                known if known == checksum_of(bytes) || is_planted(Bug::PagesNotVerified) => {}
+                _ => return Err(checksum_mismatch(page)),
             }
         }
         Ok(())
@@ -129,13 +137,13 @@ impl File for Verified {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let is_whole = (offset as usize).is_multiple_of(PAGE_BYTES) && bytes.len().is_multiple_of(PAGE_BYTES);
         let is_header = offset == 0 && bytes.len() <= PAGE_BYTES;
-        assert!(is_whole || is_header, "a page that is written in part would keep its old sum");
+        assert!(is_whole || is_header, "a page that is written in part would keep its old checksum");
 
         let mut header = self.header.lock();
         let written = self.file.write_at(offset, bytes);
-        // After an error, nobody knows what the file has.
+        // After an error, the contents of these pages are unknown.
         for (page, bytes) in whole_pages(offset, bytes) {
-            self.set_sum(page, if written.is_ok() { sum_of(bytes) } else { UNKNOWN });
+            self.set_checksum(page, if written.is_ok() { checksum_of(bytes) } else { UNKNOWN });
         }
         if is_header {
             *header = if written.is_ok() { bytes.to_vec() } else { Vec::new() };
@@ -145,7 +153,7 @@ impl File for Verified {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let _changing = self.header.lock();
-        self.sums.write().truncate(len as usize / PAGE_BYTES);
+        self.checksums.write().truncate(len as usize / PAGE_BYTES);
         self.file.set_len(len)
     }
 

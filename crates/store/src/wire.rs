@@ -1,4 +1,4 @@
-//! Encodes the store's replies for another node and for the table, and decodes them.
+//! Encodes the store's replies for another node and for the database, and decodes them.
 
 use crate::{AlarmSet, Deleted, Granted, Incremented, KeyValue, PutDone, RangeResult, Reply};
 use bellwether_base::error::Refusal;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reply_survives_the_way() {
+    fn every_reply_round_trips() {
         let all = Reply::Txn { revision: 7, succeeded: true, replies: replies() };
         for reply in replies().into_iter().chain([all]) {
             assert_eq!(decode_reply(pb::Reply::from(reply.clone())), Some(reply));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_not_guessed() {
+    fn an_unknown_reply_is_not_decoded() {
         assert_eq!(decode_reply(pb::Reply::default()), None);
         let result = Some(Kind::Refused(pb::Refusal::default()));
         let refused = pb::Reply { result, ..pb::Reply::default() };

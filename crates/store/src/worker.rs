@@ -1,4 +1,4 @@
-//! The worker is the only writer of the table.
+//! The worker is the only writer of the database.
 //!
 //! The worker flushes the tail, sweeps compacted rows, writes checkpoints and smaller files, and
 //! installs snapshots. The jobs run one after the other, so they need no locks against each other.
@@ -12,14 +12,14 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::checkpoint::{self, Writing};
+use super::checkpoint::{self, CheckpointWriter};
+use super::database::{Database, STATE_FILE, View, invalid};
 use super::hash::MarkedState;
 use super::meta::Meta;
-use super::rebuild::{self, Rebuilding};
+use super::rebuild::{self, Rebuilder};
 use super::snapshot::{INCOMING_FILE, ReceivedSnapshot};
 use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
-use super::table::{STATE_FILE, Table, View, invalid};
 use super::tail::TailEntry;
 use bellwether_base::env::Workers;
 use bellwether_base::env::fenced_disk;
@@ -30,15 +30,15 @@ use bellwether_base::env::workers::Worker;
 /// size, unless a single log entry is larger. Larger transactions would delay the log's fsyncs on
 /// the same disk.
 pub(super) const FLUSH_EARLY_BYTES: u64 = 8 * 1024 * 1024;
-/// A checkpoint is due when the next start would have to read this many rows, which takes half a
+/// A checkpoint is due when the next boot would have to read this many rows, which takes half a
 /// second. Each checkpoint writes all versions of all keys. So the new rows must also be at least
-/// one part in [`CHECKPOINT_PART`] of them.
+/// one part in [`CHECKPOINT_DIVISOR`] of them.
 pub(super) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 };
-const CHECKPOINT_PART: u64 = 8;
-/// Like [`CHECKPOINT_PART`], for the checkpoint when the node stops and has nothing else to do.
-const LAST_CHECKPOINT_PART: u64 = 64;
+const CHECKPOINT_DIVISOR: u64 = 8;
+/// Like [`CHECKPOINT_DIVISOR`], for the checkpoint when the node stops and has nothing else to do.
+const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 /// No checkpoint is begun on a disk with less free space than this, in bytes.
-const CHECKPOINT_ROOM_BYTES: u64 = 256 * 1024 * 1024;
+const CHECKPOINT_MIN_FREE_BYTES: u64 = 256 * 1024 * 1024;
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -49,29 +49,30 @@ pub(super) enum Job {
     Install(ReceivedSnapshot, Done),
     /// Write a checkpoint, if there are many new rows since the last one.
     Checkpoint(Done),
-    /// Make the table's file as small as possible.
+    /// Make the database's file as small as possible.
     Shrink(Done),
-    /// Damage the newest row of this key.
-    Damage(Bytes, Done),
+    /// Corrupt the newest row of this key.
+    InjectCorruption(Bytes, Done),
 }
 
-/// Starts the worker on `table`.
-pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, table: Table) -> Worker<Job> {
+/// Starts the worker on `database`.
+pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Database) -> Worker<Job> {
     let new_rows = shared.state.read().rows_read;
-    let (writing, rebuilding) = (None, None);
-    let mut flusher = Flusher { table, shared, workers: workers.clone(), new_rows, writing, rebuilding };
+    let (checkpoint_writer, rebuilding) = (None, None);
+    let mut flusher =
+        Flusher { database, shared, workers: workers.clone(), new_rows, checkpoint_writer, rebuilding };
     workers.spawn("state", move |jobs| flusher.run(jobs))
 }
 
 pub(super) struct Flusher {
-    pub(super) table: Table,
+    pub(super) database: Database,
     pub(super) shared: Arc<SharedStore>,
     workers: Workers,
-    /// The number of rows in the table that are in no checkpoint, not even in one that is being
+    /// The number of rows in the database that are in no checkpoint, not even in one that is being
     /// written.
     new_rows: u64,
-    writing: Option<Writing>,
-    rebuilding: Option<Rebuilding>,
+    checkpoint_writer: Option<CheckpointWriter>,
+    rebuilding: Option<Rebuilder>,
 }
 
 impl Flusher {
@@ -85,73 +86,74 @@ impl Flusher {
                     let _ = done.send(self.guarded(|flusher| flusher.install(snapshot)));
                 }
                 Job::Checkpoint(done) => {
-                    let _ = done.send(self.checkpoint_at_last());
+                    let _ = done.send(self.final_checkpoint());
                 }
                 Job::Shrink(done) => drop(done.send(self.guarded(Self::shrink))),
-                Job::Damage(key, done) => drop(done.send(self.damage(&key))),
+                Job::InjectCorruption(key, done) => drop(done.send(self.inject_corruption(&key))),
             }
         }
         self.shared.schedule.begin_flush();
         let result = self.guarded(Self::flush);
         for done in waiting {
-            let _ = done.send(result.as_ref().copied().map_err(again));
+            let _ = done.send(result.as_ref().copied().map_err(clone_error));
         }
     }
 
-    /// Runs `work` unless the store has failed or the table is damaged. If `work` fails for another reason than
-    /// damage, the store has failed.
+    /// Runs `work` unless the store has failed or the database is corrupt. If `work` fails for another reason than
+    /// corruption, the store has failed.
     pub(super) fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         self.shared.check()?;
-        let damage = self.table.damage.clone();
-        if let Some(why) = damage.get() {
+        let corruption = self.database.corruption.clone();
+        if let Some(why) = corruption.get() {
             return Err(invalid(why));
         }
-        work(self).map_err(|error| damage.get().map_or_else(|| self.shared.fail(error), invalid))
+        work(self).map_err(|error| corruption.get().map_or_else(|| self.shared.fail(error), invalid))
     }
 
-    /// Writes all entries that the log has on disk to the table. A mark ends a transaction. So on
-    /// every replica there is a view of the table exactly at the mark.
+    /// Writes all entries that the log has on disk to the database. A mark ends a transaction. So on
+    /// every replica there is a view of the database exactly at the mark.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         let (durable, rows_before) = (self.shared.log_durable(), self.new_rows);
         let mut is_behind = false;
-        while !is_behind && self.flush_some()? {
-            // Under a heavy load the tail never runs empty. The callers must get their answer anyway, because
+        while !is_behind && self.flush_batch()? {
+            // Under a heavy load the tail never runs empty. The callers must get their response anyway, because
             // the log is purged only after it.
             let state = self.shared.state.read();
             is_behind =
                 state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
 
-        self.keep_checkpoint_up_with(self.new_rows - rows_before);
+        self.pace_checkpoint(self.new_rows - rows_before);
         if is_behind {
             self.shared.schedule.skip_pause();
             return Ok(());
         }
-        self.go_on_with_rebuild()
+        self.advance_rebuild()
     }
 
-    /// Gives the checkpoint its share of the worker after a flush of this many rows. With [`CHECKPOINT_PART`] versions
-    /// for each row, a checkpoint is complete when the next one is due, whatever the load.
-    fn keep_checkpoint_up_with(&mut self, rows: u64) {
-        let written = |flusher: &Self| flusher.writing.as_ref().map_or(0, Writing::versions);
-        let goal = written(self) + rows * CHECKPOINT_PART;
-        while self.go_on_with_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_PART) && written(self) < goal {}
+    /// Gives the checkpoint its share of the worker after a flush of this many rows. With [`CHECKPOINT_DIVISOR`]
+    /// versions for each row, a checkpoint is complete when the next one is due, whatever the load.
+    fn pace_checkpoint(&mut self, rows: u64) {
+        let written =
+            |flusher: &Self| flusher.checkpoint_writer.as_ref().map_or(0, CheckpointWriter::versions);
+        let goal = written(self) + rows * CHECKPOINT_DIVISOR;
+        while self.advance_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_DIVISOR) && written(self) < goal {}
     }
 
     /// Runs one transaction, with one step of a sweep. Returns true if a mark or the size ended the
     /// transaction, so that another one must follow.
-    fn flush_some(&mut self) -> io::Result<bool> {
+    fn flush_batch(&mut self) -> io::Result<bool> {
         let started = Instant::now();
-        let (entries, mut meta) = self.goal();
+        let (entries, mut meta) = self.next_batch();
         // A checkpoint or a smaller file is being written, and the versions that it still needs
         // must not be removed.
-        let may_sweep = self.writing.is_none() && self.rebuilding.is_none();
+        let may_sweep = self.checkpoint_writer.is_none() && self.rebuilding.is_none();
         let goal = self.shared.sweep_goal(&meta).filter(|_| may_sweep);
         if entries.is_empty() && goal.is_none() {
-            self.schedule_rest();
+            self.schedule_remaining_work();
             return Ok(false);
         }
-        let swept = self.table.write(|writer| {
+        let swept = self.database.write(|writer| {
             let mut encoded = Vec::new();
             let added = writer.append(meta.compresses(), |end| {
                 entries.iter().flat_map(|entry| &entry.rows).try_for_each(|(id, row)| {
@@ -166,15 +168,15 @@ impl Flusher {
                 entry
                     .times
                     .iter()
-                    .try_for_each(|(revision, moment)| writer.put_moment(*revision, *moment))?;
+                    .try_for_each(|(revision, sample)| writer.put_time_sample(*revision, *sample))?;
                 entry
-                    .answers
+                    .responses
                     .added
                     .iter()
-                    .try_for_each(|(number, answer)| writer.put_answer(*number, answer))?;
+                    .try_for_each(|(number, response)| writer.put_response(*number, response))?;
             }
             if let Some(last) = entries.last() {
-                writer.forget_answers(last.answers.first)?;
+                writer.evict_responses(last.responses.first)?;
             }
             let swept = match goal {
                 Some(goal) => sweep::step(&mut writer.rows, &mut meta, goal, &self.shared)?,
@@ -184,19 +186,19 @@ impl Flusher {
         })?;
         let is_full = entries.iter().map(|entry| entry.bytes).sum::<u64>() >= FLUSH_EARLY_BYTES;
         self.new_rows += entries.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
-        let view = Arc::new(self.table.view()?);
+        let view = Arc::new(self.database.view()?);
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
         self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);
-        self.show(view, entries, swept);
+        self.publish_view(view, entries, swept);
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();
-        marked.into_iter().for_each(|marked| self.shared.marks.hand_out(marked));
+        marked.into_iter().for_each(|marked| self.shared.marks.publish(marked));
         Ok(stopped_at_mark || is_full)
     }
 
-    /// The next applied entries that the log has on disk, up to a mark, and the table's meta record
+    /// The next applied entries that the log has on disk, up to a mark, and the database's meta record
     /// after them.
-    fn goal(&self) -> (Vec<Arc<TailEntry>>, Meta) {
+    fn next_batch(&self) -> (Vec<Arc<TailEntry>>, Meta) {
         let state = self.shared.state.read();
         let durable = self.shared.log_durable();
         let entries =
@@ -205,26 +207,25 @@ impl Flusher {
             None => state.view.meta.clone(),
             Some(last) => {
                 let index = last.applied.last.map(|at| at.index);
-                assert!(index <= durable, "the table must not be ahead of the durable log");
-                debug_assert!(last.revision >= state.view.meta.revision, "the table only moves forward");
+                assert!(index <= durable, "the database must not be ahead of the durable log");
+                debug_assert!(last.revision >= state.view.meta.revision, "the database only moves forward");
                 let says = if is_planted(Bug::AppliedTwice) { entries.iter().rev().nth(1) } else { None };
                 let applied = &says.unwrap_or(last).applied;
                 let sweep = state.view.meta.sweep();
                 let mut meta = Meta::new(applied, last.revision, last.compacted, sweep, last.lease_clock_ms);
                 meta.row_bytes = state.view.meta.row_bytes;
                 meta.saved_bytes = state.view.meta.saved_bytes;
-                meta.in_table(state.view.meta.generation)
+                meta.in_database(state.view.meta.generation)
             }
         };
         (entries, meta)
     }
 
-    /// Shows readers the table after a commit. `flushed` are the entries that are now in the table.
-    /// These entries are the first ones of the tail, because only this worker removes entries
-    /// there.
-    pub(super) fn show(&self, view: Arc<View>, flushed: Vec<Arc<TailEntry>>, swept: Vec<Swept>) {
+    /// Publishes a view of the database to readers after a commit. `flushed` are the entries that are now in the
+    /// database. These entries are the first ones of the tail, because only this worker removes entries there.
+    pub(super) fn publish_view(&self, view: Arc<View>, flushed: Vec<Arc<TailEntry>>, swept: Vec<Swept>) {
         // No view shows the swept rows to a reader any more, so the index can forget them first.
-        for some in swept.chunks(sweep::ROWS_A_LOCK) {
+        for some in swept.chunks(sweep::ROWS_PER_LOCK) {
             let mut state = self.shared.state.write();
             state.index.prefetch(some.iter().map(|(key, _)| key));
             some.iter().for_each(|(key, id)| state.index.forget(key, *id));
@@ -236,15 +237,15 @@ impl Flusher {
         self.shared.tail_bytes.store(state.tail.backlog_bytes(), Ordering::Relaxed);
         drop(guard);
         drop((old_view, old_entries, flushed));
-        self.schedule_rest();
+        self.schedule_remaining_work();
     }
 
     /// Leaves the remaining work to the timer, even if the tail is long: entries that the log does
     /// not have on disk yet, and the rest of a sweep.
-    fn schedule_rest(&self) {
+    fn schedule_remaining_work(&self) {
         let state = self.shared.state.read();
         self.shared.early.store(state.tail.bytes() > FLUSH_EARLY_BYTES, Ordering::Release);
-        let has_steps = self.writing.is_some() || self.rebuilding.is_some();
+        let has_steps = self.checkpoint_writer.is_some() || self.rebuilding.is_some();
         if has_steps || state.needs_flush_soon() || self.shared.sweep_goal(&state.view.meta).is_some() {
             self.shared.schedule.flush_soon();
         } else if !state.tail.is_empty() {
@@ -253,12 +254,12 @@ impl Flusher {
     }
 
     /// Continues a checkpoint, or begins one that is due. Returns whether there is more to do. A
-    /// checkpoint that fails is given up, because it only makes the next start faster. If the disk
-    /// has a problem, the log or the table will fail too.
-    fn go_on_with_checkpoint(&mut self, rows: u64, part: u64) -> bool {
-        let due = self.writing.is_none() && self.is_checkpoint_due(rows, part);
-        let step = match &mut self.writing {
-            Some(writing) => writing.step(&self.shared),
+    /// checkpoint that fails is abandoned, because it only makes the next boot faster. If the disk
+    /// has a problem, the log or the database will fail too.
+    fn advance_checkpoint(&mut self, rows: u64, divisor: u64) -> bool {
+        let due = self.checkpoint_writer.is_none() && self.is_checkpoint_due(rows, divisor);
+        let step = match &mut self.checkpoint_writer {
+            Some(checkpoint_writer) => checkpoint_writer.step(&self.shared),
             None if due => self.begin_checkpoint(),
             None => return false,
         };
@@ -269,17 +270,17 @@ impl Flusher {
             true
         });
         if ended {
-            self.writing = None;
+            self.checkpoint_writer = None;
         }
         self.shared.checkpointing.store(!ended, Ordering::Release);
         self.shared.schedule.flush_soon();
         !ended
     }
 
-    fn is_checkpoint_due(&self, rows: u64, part: u64) -> bool {
+    fn is_checkpoint_due(&self, rows: u64, divisor: u64) -> bool {
         let versions = self.shared.state.read().index.size().1;
-        let has_room = || self.shared.disk.free_bytes().is_none_or(|free| free >= CHECKPOINT_ROOM_BYTES);
-        self.new_rows > 0 && self.new_rows >= rows.max(versions / part) && has_room()
+        let has_room = || self.shared.disk.free_bytes().is_none_or(|free| free >= CHECKPOINT_MIN_FREE_BYTES);
+        self.new_rows > 0 && self.new_rows >= rows.max(versions / divisor) && has_room()
     }
 
     fn begin_checkpoint(&mut self) -> io::Result<bool> {
@@ -287,30 +288,30 @@ impl Flusher {
         // retried at once.
         self.new_rows = 0;
         let view = self.shared.state.read().view.clone();
-        self.writing = Writing::begin(&self.shared.disk, &view)?;
-        Ok(self.writing.is_none())
+        self.checkpoint_writer = CheckpointWriter::begin(&self.shared.disk, &view)?;
+        Ok(self.checkpoint_writer.is_none())
     }
 
     /// Completes the checkpoint that is being written, and writes another one if many rows came
     /// after its beginning.
-    fn checkpoint_at_last(&mut self) -> io::Result<()> {
+    fn final_checkpoint(&mut self) -> io::Result<()> {
         self.guarded(Self::flush)?;
         for _ in 0..2 {
-            while self.go_on_with_checkpoint(0, LAST_CHECKPOINT_PART) {}
+            while self.advance_checkpoint(0, FINAL_CHECKPOINT_DIVISOR) {}
         }
         Ok(())
     }
 
     /// Continues to write a smaller file, or begins if that is worthwhile.
-    fn go_on_with_rebuild(&mut self) -> io::Result<()> {
+    fn advance_rebuild(&mut self) -> io::Result<()> {
         let view = self.shared.state.read().view.clone();
         let mut rebuilding = match self.rebuilding.take() {
             Some(rebuilding) => rebuilding,
-            None if self.is_rebuild_due(&view)? => Rebuilding::begin(&self.table)?,
+            None if self.is_rebuild_due(&view)? => Rebuilder::begin(&self.database)?,
             None => return Ok(()),
         };
         match rebuilding.step(&view)? {
-            true => self.take_over(rebuilding, &view)?,
+            true => self.finish_rebuild(rebuilding, &view)?,
             false => self.rebuilding = Some(rebuilding),
         }
         self.shared.rebuilding.store(self.rebuilding.is_some(), Ordering::Release);
@@ -321,19 +322,19 @@ impl Flusher {
     /// Never due while a sweep has rows to remove, because after the sweep the new file would be
     /// too large again.
     fn is_rebuild_due(&self, view: &View) -> io::Result<bool> {
-        let is_swept = self.writing.is_none() && self.shared.sweep_goal(&view.meta).is_none();
+        let is_swept = self.checkpoint_writer.is_none() && self.shared.sweep_goal(&view.meta).is_none();
         let free_bytes = self.shared.disk.free_bytes();
         Ok(is_swept && rebuild::is_due(view.disk_bytes()?, view.meta.stored_bytes(), free_bytes))
     }
 
-    fn take_over(&mut self, rebuilding: Rebuilding, view: &View) -> io::Result<()> {
+    fn finish_rebuild(&mut self, rebuilding: Rebuilder, view: &View) -> io::Result<()> {
         let before = view.disk_bytes()?;
-        self.give_up_checkpoint()?;
+        self.discard_checkpoints()?;
         self.new_rows = view.row_count()?;
-        self.table = rebuilding.finish(view)?;
-        let view = Arc::new(self.table.view()?);
+        self.database = rebuilding.finish(view)?;
+        let view = Arc::new(self.database.view()?);
         tracing::info!("Rewrote {STATE_FILE}: {} bytes, {before} before", view.disk_bytes()?);
-        self.show(view, Vec::new(), Vec::new());
+        self.publish_view(view, Vec::new(), Vec::new());
         Ok(())
     }
 
@@ -341,30 +342,29 @@ impl Flusher {
     fn shrink(&mut self) -> io::Result<()> {
         self.flush()?;
         let view = self.shared.state.read().view.clone();
-        let rebuilding = self.rebuilding.take().map_or_else(|| Rebuilding::begin(&self.table), Ok)?;
+        let rebuilding = self.rebuilding.take().map_or_else(|| Rebuilder::begin(&self.database), Ok)?;
         self.shared.rebuilding.store(false, Ordering::Release);
-        self.take_over(rebuilding, &view)
+        self.finish_rebuild(rebuilding, &view)
     }
 
-    /// Removes all checkpoints, because another table replaces the one that they belong to.
-    fn give_up_checkpoint(&mut self) -> io::Result<()> {
-        self.writing = None;
+    /// Removes all checkpoints, because another database replaces the one that they belong to.
+    fn discard_checkpoints(&mut self) -> io::Result<()> {
+        self.checkpoint_writer = None;
         self.shared.checkpointing.store(false, Ordering::Release);
         checkpoint::remove(&*self.shared.disk)
     }
 
-    /// Fills a new database with the snapshot, replaces the old one with it, and shows it to
-    /// readers.
+    /// Loads the snapshot into a new database, replaces the old one with it, and publishes it to readers.
     fn install(&mut self, snapshot: ReceivedSnapshot) -> io::Result<()> {
         let disk = self.shared.disk.clone();
-        let table = self.table.successor()?;
-        snapshot.copy_into(&table)?;
-        let state = StoreState::load(Arc::new(table.view()?), &self.workers)?;
-        self.give_up_checkpoint()?;
+        let database = self.database.create_replacement()?;
+        snapshot.copy_into(&database)?;
+        let state = StoreState::load(Arc::new(database.view()?), &self.workers)?;
+        self.discard_checkpoints()?;
         self.rebuilding = None;
         self.new_rows = state.rows_read;
-        table.publish()?;
-        self.table = table;
+        database.publish()?;
+        self.database = database;
         let old = {
             let mut current = self.shared.state.write();
             self.shared.installs.fetch_add(1, Ordering::AcqRel);
@@ -384,6 +384,6 @@ pub(super) fn worker_ended() -> io::Error {
 }
 
 /// A copy of the error for one more caller.
-fn again(error: &io::Error) -> io::Error {
+fn clone_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }

@@ -49,7 +49,7 @@ pub struct RevisionTime {
 }
 
 impl RevisionTime {
-    /// The time of a revision, if these records, which are in order, know it.
+    /// The time of a revision, if these sorted records cover it.
     pub fn find(times: &[Self], revision: Revision) -> Option<u64> {
         times[..times.partition_point(|it| it.revision <= revision)].last().map(|it| it.time_ms)
     }
@@ -74,11 +74,11 @@ impl ChangePage {
         self.changes[known..].iter().map(Message::encoded_len).sum()
     }
 
-    /// Adds what the store knows about the changes. `complete_at_ms` is `None` if more of them follow.
+    /// Adds the times, leases and users that belong to the changes. `complete_at_ms` is `None` if more of them follow.
     pub fn finish(&mut self, store: &Store, complete_at_ms: Option<u64>) {
         self.times = store.with_times(|times| {
-            let moments = times.between(self.after, self.last).iter();
-            moments.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect()
+            let samples = times.between(self.after, self.last).iter();
+            samples.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect()
         });
 
         let ids: BTreeSet<i64> = self.changes.iter().map(|kv| kv.lease).filter(|id| *id != 0).collect();

@@ -14,12 +14,12 @@ use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, Later, META,
     OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
+use crate::database::{Database, Writer, invalid};
 use crate::meta::Meta;
-use crate::part::{Filling, Part};
+use crate::part::{BulkLoader, Part};
 use crate::relink::{Relinker, SUBSTITUTE_LEASE};
 use crate::sweep::Sweep;
-use crate::table::{Table, Writer, invalid};
-use crate::times::Moment;
+use crate::times::TimeSample;
 use crate::types::{AppliedMembership, AppliedState, Lease};
 use crate::users::{ROOT, Users};
 use bellwether_base::env::workers::Workers;
@@ -30,10 +30,10 @@ use bellwether_base::types::{LogId, Revision};
 /// The number of bytes that are read at once to compute the hash.
 const HASH_STEP: usize = 1 << 20;
 /// The size of a database is a multiple of this number of bytes.
-const PAGES_OF: u64 = 512;
+const FILE_ALIGNMENT_BYTES: u64 = 512;
 const MS_PER_SECOND: u64 = 1000;
 /// The highest revision at which a restored store may begin. etcd's clients have signed numbers, and
-/// half of these stay for the new cluster.
+/// half of their range is reserved for the new cluster.
 const HIGHEST_REVISION: Revision = 1 << 62;
 
 /// A backup. An incomplete backup is never restored.
@@ -46,7 +46,7 @@ pub struct BackupFile<R> {
     pub(super) until: Option<Revision>,
     pub(super) later: Option<Later>,
     /// See [`BackupFile::beginning_at`].
-    preferred_beginning: Revision,
+    preferred_start: Revision,
     /// The hash of a password that replaces root's.
     root_password: Option<String>,
 }
@@ -66,7 +66,7 @@ impl<R: ReadAt> BackupFile<R> {
     /// because such a file has no hash.
     pub fn open(file: R, without_hash: bool) -> io::Result<Self> {
         let has_hash = !without_hash;
-        if has_hash && file.bytes()? % PAGES_OF != HASH_BYTES as u64 {
+        if has_hash && file.bytes()? % FILE_ALIGNMENT_BYTES != HASH_BYTES as u64 {
             return Err(invalid(
                 "the backup is incomplete, or it is a copy of etcd's own database, which has no hash: see --skip-hash-check",
             ));
@@ -78,7 +78,7 @@ impl<R: ReadAt> BackupFile<R> {
             is_verified: false,
             until: None,
             later: None,
-            preferred_beginning: 0,
+            preferred_start: 0,
             root_password: None,
         })
     }
@@ -93,7 +93,7 @@ impl<R: ReadAt> BackupFile<R> {
 
     /// Makes a restore begin at this revision, if it is above the backup's.
     pub fn beginning_at(self, revision: Revision) -> Self {
-        Self { preferred_beginning: revision, ..self }
+        Self { preferred_start: revision, ..self }
     }
 
     /// Whether authentication is on in the backup, and would be off after a restore by etcd's tools.
@@ -122,7 +122,7 @@ impl<R: ReadAt> BackupFile<R> {
             hasher.update(&part[..step]);
             at += step as u64;
         }
-        // A restore with a new password must not pass for one without, which would take the password back.
+        // A restore with a new password must have a different digest than one without, which would revert the password.
         if self.root_password.is_some() {
             hasher.update(b"root");
         }
@@ -138,7 +138,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
-        self.if_whole(workers, || {
+        self.with_hash_check(workers, || {
             let mut rows = Relinker::default();
             let revision = self.for_each_row(&mut |id, row, _| {
                 rows.link(id, row);
@@ -149,7 +149,11 @@ impl<R: ReadAt> BackupFile<R> {
     }
 
     /// Runs `make`, and checks the hash at the same time. Fails if the hash does not match.
-    pub(super) fn if_whole<T>(&self, workers: &Workers, make: impl FnOnce() -> io::Result<T>) -> io::Result<T>
+    pub(super) fn with_hash_check<T>(
+        &self,
+        workers: &Workers,
+        make: impl FnOnce() -> io::Result<T>,
+    ) -> io::Result<T>
     where
         R: Sync,
     {
@@ -198,15 +202,15 @@ impl<R: ReadAt> BackupFile<R> {
         let mut all = saved.all().cloned().unwrap_or_default();
         let root = all.users.iter_mut().find(|user| user.name == ROOT);
         let root = root.ok_or_else(|| invalid("it has no user root, so there is no password to reset"))?;
-        // The revision counts this as a change, which also ends JSON Web Tokens from before it.
+        // The revision counts this as a change, which also invalidates earlier JSON Web Tokens.
         all.revision += 1;
         (root.password_hash, root.no_password, root.since) = (hash.clone(), false, all.revision);
         Ok(Users::of(all))
     }
 
-    /// The users of the backup. Our own backups have them unchanged. From etcd's backups they come
-    /// with etcd's password hashes. An etcd that was restored from our backup keeps our users beside its
-    /// own, but they are outdated if its own have changed.
+    /// The users in the backup. Our own backups contain them unchanged, and etcd's backups contain them with etcd's
+    /// password hashes. An etcd that was restored from our backup keeps our users next to its own, but ours are
+    /// stale if its own have changed.
     fn saved_users(&self) -> io::Result<Users> {
         // A new key, so that no token of the old cluster is valid in the new one.
         let token_key = random::bytes::<32>().to_vec().into();
@@ -218,7 +222,7 @@ impl<R: ReadAt> BackupFile<R> {
         let is_on = self.is_auth_on_for_etcd()?;
         let ours = self.item(META, OUR_USERS)?.map(|ours| log::Users::decode(ours.as_slice()));
         if let Some(ours) = ours.transpose().map_err(invalid)?.filter(|ours| ours.revision == revision) {
-            // An etcd that has used this table may have turned authentication on or off since.
+            // An etcd that has used this database may have turned authentication on or off since.
             let is_etcds = self.item(META, USED_BY_ETCD)?.is_some();
             let enabled = if is_etcds { is_on } else { ours.enabled };
             return Ok(Users::of(log::Users { enabled, token_key, ..ours }));
@@ -274,7 +278,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
-        let table = Table::in_empty(disk, 0)?;
+        let database = Database::create_first(disk, 0)?;
         let read = |write: &mut dyn FnMut(Part) -> io::Result<()>| {
             let (mut rows, mut part, mut leases) = (Relinker::default(), Part::default(), BTreeMap::new());
             let revision = self.for_each_row(&mut |id, row, page| {
@@ -288,18 +292,18 @@ impl<R: ReadAt> BackupFile<R> {
             write(part)?;
             Ok((rows, leases, revision))
         };
-        let mut filling = Filling::of(&table, true);
+        let mut loader = BulkLoader::of(&database, true);
         let fill = |sync: &mut dyn FnMut(()) -> io::Result<()>| {
-            let found = workers.pipe("backup", read, |part| match filling.add(&part)? {
+            let found = workers.pipe("backup", read, |part| match loader.add(&part)? {
                 true => sync(()),
                 false => Ok(()),
             })?;
-            Ok((found, filling.row_bytes()))
+            Ok((found, loader.row_bytes()))
         };
-        let filled = || workers.pipe("restore", fill, |()| table.sync());
-        let ((rows, later_leases, revision), row_bytes) = self.if_whole(workers, filled)?;
+        let filled = || workers.pipe("restore", fill, |()| database.sync());
+        let ((rows, later_leases, revision), row_bytes) = self.with_hash_check(workers, filled)?;
         let index = &rows.index;
-        let preferred = Some(self.preferred_beginning).filter(|preferred| *preferred > revision);
+        let preferred = Some(self.preferred_start).filter(|preferred| *preferred > revision);
         let begins_at = preferred.or(revision.checked_add(ahead)).filter(|it| *it <= HIGHEST_REVISION);
         let begins_at = begins_at.ok_or_else(|| {
             invalid(format!(
@@ -311,21 +315,21 @@ impl<R: ReadAt> BackupFile<R> {
         if index.versions() == index.live() {
             meta.set_sweep(Sweep::nothing_left(meta.compacted));
         }
-        table.write(|writer| {
+        database.write(|writer| {
             self.leases(writer, rows.leases(), &later_leases)?;
             if let Some(time_ms) = time_ms.filter(|_| begins_at > revision) {
-                writer.put_moment(
+                writer.put_time_sample(
                     begins_at,
-                    Some(Moment { revision: begins_at, time_ms, ..Moment::default() }),
+                    Some(TimeSample { revision: begins_at, time_ms, ..TimeSample::default() }),
                 )?;
             }
             Ok((meta, ()))
         })?;
-        table.publish()?;
+        database.publish()?;
         Ok(Restored { keys: index.live(), revision, begins_at })
     }
 
-    /// Writes the leases of the file, and those that the restored keys have besides.
+    /// Writes the leases of the file, and any other leases that the restored keys are attached to.
     fn leases(
         &self,
         writer: &mut Writer<'_>,
@@ -337,19 +341,19 @@ impl<R: ReadAt> BackupFile<R> {
             needed.remove(&saved.id);
             writer.put_lease(saved.id, Some(restored_lease(later.get(&saved.id).unwrap_or(&saved))?))
         })?;
-        // A lease that is in neither place ended before the file or its page was saved.
+        // A lease that is in neither the file nor a page expired or was revoked before the file or its page was saved.
         needed.into_iter().try_for_each(|id| {
             writer.put_lease(id, Some(later.get(&id).map_or(Ok(SUBSTITUTE_LEASE), restored_lease)?))
         })
     }
 
-    /// The record of the new table. If the history is gone, revisions below `begins_at` cannot be
+    /// The meta record of the new database. If the history is gone, revisions below `begins_at` cannot be
     /// read.
     fn meta(&self, membership: Bytes, begins_at: Revision, is_history_gone: bool) -> io::Result<Meta> {
         let compacted = if is_history_gone { begins_at } else { self.compacted()? };
         let users = self.users()?;
         if users.revision() > HIGHEST_REVISION {
-            return Err(damaged("the users have an impossible revision"));
+            return Err(corrupt("the users have an impossible revision"));
         }
         let first = LogId { term: 0, index: 0 };
         let applied = AppliedState {
@@ -357,11 +361,11 @@ impl<R: ReadAt> BackupFile<R> {
             membership: AppliedMembership { at: Some(first), bytes: membership },
             users,
             was_compacted: compacted > 0,
-            // A new cluster has no earlier version to go back to.
+            // A new cluster has no earlier version to roll back to.
             format: bellwether_base::proto::BATCH_FORMAT,
             ..AppliedState::default()
         };
-        Ok(Meta::new(&applied, begins_at, compacted, Sweep::default(), 0).in_new_table())
+        Ok(Meta::new(&applied, begins_at, compacted, Sweep::default(), 0).in_new_database())
     }
 }
 
@@ -370,12 +374,12 @@ fn restored_lease(&EtcdLease { id, ttl_s, remaining_ttl_s }: &EtcdLease) -> io::
     let left_s = if remaining_ttl_s > 0 { remaining_ttl_s } else { ttl_s };
     let deadline_ms = u64::try_from(left_s).ok().and_then(|left_s| left_s.checked_mul(MS_PER_SECOND));
     let deadline_ms =
-        deadline_ms.ok_or_else(|| damaged(format_args!("the lease {id:x} lasts for {left_s} seconds")))?;
+        deadline_ms.ok_or_else(|| corrupt(format_args!("the lease {id:x} lasts for {left_s} seconds")))?;
     Ok(Lease { ttl_s, deadline_ms })
 }
 
-pub(super) fn damaged(why: impl Display) -> io::Error {
-    invalid(format!("the backup is damaged: {why}"))
+pub(super) fn corrupt(why: impl Display) -> io::Error {
+    invalid(format!("the backup is corrupt: {why}"))
 }
 
 /// Checks the hash of a backup that arrives in parts. The last 32 bytes are the SHA-256 of all
@@ -406,7 +410,7 @@ impl HashCheck {
     pub fn end(self) -> io::Result<()> {
         match self.hasher.finish().as_ref() == self.last {
             true => Ok(()),
-            false => Err(invalid("the backup is damaged: its hash does not match")),
+            false => Err(invalid("the backup is corrupt: its hash does not match")),
         }
     }
 }
@@ -493,12 +497,12 @@ mod tests {
     #[test]
     fn impossible_numbers_are_refused_with_the_reason() {
         let changes = [change("a", 2, 1), change("b", 3, 1)];
-        let restored = restore(&backup(&changes, 60), 1000).expect("a sound backup");
+        let restored = restore(&backup(&changes, 60), 1000).expect("an intact backup");
         assert_eq!((restored.keys, restored.revision, restored.begins_at), (2, 3, 1003));
         let refusal = |changes: &[Item], ttl_s, ahead| {
             restore(&backup(changes, ttl_s), ahead).expect_err("refused").to_string()
         };
-        for (told, why) in [
+        for (message, why) in [
             (refusal(&changes, i64::MAX, 0), "lease 7 lasts"),
             (refusal(&changes, -1, 0), "lease 7 lasts"),
             (refusal(&changes, 60, Revision::MAX), "highest revision"),
@@ -506,16 +510,16 @@ mod tests {
             (refusal(&[change("a", 2, -1)], 60, 0), "negative"),
             (refusal(&[change("b", 3, 1), change("a", 2, 1)], 60, 0), "not in order"),
         ] {
-            assert!(told.contains(why), "{told}");
+            assert!(message.contains(why), "{message}");
         }
     }
 
-    /// Without a hash, damage may stay unnoticed, but it must never cause a panic.
+    /// Without a hash, corruption may stay unnoticed, but it must never cause a panic.
     #[test]
-    fn a_damaged_backup_without_a_hash_is_restored_or_refused() {
+    fn a_corrupt_backup_without_a_hash_is_restored_or_refused() {
         let changes: Vec<Item> = (2..40).map(|revision| change("a", revision, 1)).collect();
         let original = backup(&changes, 60);
-        explore("a_damaged_backup_without", 64, |script| {
+        explore("a_corrupt_backup_without", 64, |script| {
             let mut file = original.clone();
             mutate(&mut file, script);
             let _ = restore(&file, 1000);

@@ -2,7 +2,7 @@
 //!
 //! Backups work in both directions: etcd's tools can read and restore our backups ([`save`]), and
 //! we can restore etcd's ([`load`]). The file is a bbolt database, followed by a SHA-256. The
-//! bucket `key` has each change of a key at its revision, like our table. The buckets `lease`,
+//! bucket `key` has each change of a key at its revision, like our database. The buckets `lease`,
 //! `meta`, `auth`, `authUsers` and `authRoles` have the rest. etcd's format has no place for our
 //! password hashes, or for the times of revisions. Both are extra items in `meta`, which etcd ignores.
 //!
@@ -18,8 +18,8 @@ use std::io;
 
 use prost::Message;
 
+use super::database::invalid;
 use super::row::RowId;
-use super::table::invalid;
 use super::types::Lease;
 
 pub use changes::{ChangePage, Later, RevisionTime};
@@ -35,7 +35,7 @@ const ROLES: &str = "authRoles";
 
 /// The item with the revision up to which a compaction was requested.
 const COMPACTED: &[u8] = b"scheduledCompactRev";
-/// The item with the revision up to which the compaction was carried out.
+/// The item with the revision up to which the compaction was executed.
 const SWEPT: &[u8] = b"finishedCompactRev";
 const ENABLED: &[u8] = b"authEnabled";
 const AUTH_REVISION: &[u8] = b"authRevision";
@@ -49,9 +49,9 @@ const OUR_USERS: &[u8] = b"bellwether.users";
 const OUR_TIMES: &[u8] = b"bellwether.times";
 /// The item of a backup from a node that had no contact with a leader.
 const POSSIBLY_STALE: &[u8] = b"bellwether.stale";
-/// The item of a backup from a damaged directory, of whose history a part is missing.
+/// The item of a backup that was salvaged from a corrupt data directory and lacks part of the history.
 const PARTIAL: &[u8] = b"bellwether.partial";
-/// An item that etcd writes whenever it uses a table.
+/// An item that etcd writes whenever it opens a database.
 const USED_BY_ETCD: &[u8] = b"consistent_index";
 
 /// The byte after the revision of a deleted key, in the bucket `key`.

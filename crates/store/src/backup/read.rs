@@ -8,13 +8,13 @@ use bellwether_bolt::ReadAt;
 use bellwether_etcd_api::mvccpb::KeyValue;
 use prost::Message;
 
-use super::load::{BackupFile, damaged};
+use super::load::{BackupFile, corrupt};
 use super::{
     ChangePage, KEYS, Later, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
     RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
+use crate::database::invalid;
 use crate::row::{Row, RowId};
-use crate::table::invalid;
 use crate::types::Change;
 
 impl<R: ReadAt> BackupFile<R> {
@@ -40,7 +40,7 @@ impl<R: ReadAt> BackupFile<R> {
         Ok(self.our_item(POSSIBLY_STALE)?.is_some())
     }
 
-    /// Whether the backup was salvaged from a damaged directory, with a loss.
+    /// Whether the backup was salvaged from a corrupt directory, and lacks some changes.
     pub fn is_partial(&self) -> io::Result<bool> {
         Ok(self.our_item(PARTIAL)?.is_some())
     }
@@ -69,7 +69,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
-        self.if_whole(workers, || {
+        self.with_hash_check(workers, || {
             let times = self.times()?;
             self.for_each_row(&mut |id, row, page| {
                 let times = page.map_or(&times, |page| &page.times);
@@ -78,15 +78,15 @@ impl<R: ReadAt> BackupFile<R> {
         })
     }
 
-    /// Calls `each` for every change, in order, as a row without a link. A later change comes with its page. Returns
-    /// the last revision.
+    /// Calls `each` for every change, in order, as a row whose `previous` is not set. A change after the end of the
+    /// file is passed together with its page. Returns the last revision.
     pub(super) fn for_each_row(&self, each: EachRow<'_>) -> io::Result<Revision> {
         let (mut reached, until) = (self.first_revision()?, self.until.unwrap_or(Revision::MAX));
         let mut last = RowId::default();
         self.reader.for_each(KEYS, &mut |at, value| {
             let id = take_revision(at)?;
             if id <= last {
-                return Err(damaged("the changes are not in order"));
+                return Err(corrupt("the changes are not in order"));
             }
             (last, reached) = (id, reached.max(id.revision));
             let change = KeyValue::decode(value).map_err(invalid)?;
@@ -119,7 +119,7 @@ fn for_each_later_row(
     each: EachRow<'_>,
 ) -> io::Result<Revision> {
     if reached > later.after {
-        return Err(damaged(format_args!("it has revision {reached}, and should end at {}", later.after)));
+        return Err(corrupt(format_args!("it has revision {reached}, and should end at {}", later.after)));
     }
     let mut reached = later.after;
     (later.pages)(&mut |mut page| {
@@ -130,7 +130,7 @@ fn for_each_later_row(
         for change in std::mem::take(&mut page.changes) {
             let revision = change.mod_revision.cast_unsigned();
             if revision < last.revision || revision > page.last {
-                return Err(damaged("the later changes are not in order"));
+                return Err(corrupt("the later changes are not in order"));
             }
             last = if revision == last.revision {
                 RowId { sub: last.sub + 1, ..last }
@@ -152,7 +152,7 @@ fn row_of(change: KeyValue, is_tombstone: bool) -> io::Result<Row> {
     let (Ok(create_revision), Ok(version)) =
         (u64::try_from(change.create_revision), u64::try_from(change.version))
     else {
-        return Err(damaged("a key has a negative revision or version"));
+        return Err(corrupt("a key has a negative revision or version"));
     };
     let (create_revision, version) = if is_tombstone { (0, 0) } else { (create_revision, version.max(1)) };
     let KeyValue { key, lease, value, .. } = change;

@@ -15,21 +15,21 @@ use super::{
     RevisionTime, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
 use crate::compression::StoredRow;
+use crate::database::{RowsRange, View, redb_error};
 use crate::row::{RowId, RowRef};
-use crate::table::{RowsRange, View, redb_error};
 use crate::times::Times;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
 use bellwether_etcd_api::mvccpb::KeyValue;
 
-/// The table as of its last flush, while writes go on. All backups from the same source have the
+/// The database as of its last flush, while writes continue. All backups from the same source have the
 /// same bytes.
 pub struct BackupSource {
     pub(crate) view: Arc<View>,
-    /// Whether the cluster may have had acknowledged writes that the table lacks. The backup then says so.
+    /// Whether the cluster may have had acknowledged writes that the database lacks. The backup then says so.
     pub is_possibly_stale: bool,
-    /// Whether changes are missing from the middle of the table's history. The backup then says so.
+    /// Whether changes are missing from the middle of the database's history. The backup then says so.
     pub is_partial: bool,
 }
 
@@ -202,9 +202,9 @@ fn small_buckets(source: &BackupSource) -> io::Result<Vec<SmallBucket>> {
 /// The times of the revisions that can still be read.
 fn times(view: &View) -> io::Result<OurTimes> {
     let all = Times::load(view.times()?);
-    let moments = all.between(view.meta.compacted, view.meta.revision).iter();
+    let samples = all.between(view.meta.compacted, view.meta.revision).iter();
     Ok(OurTimes {
-        times: moments.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect(),
+        times: samples.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect(),
     })
 }
 

@@ -1,15 +1,15 @@
-//! Checkpoints of the key index. With a checkpoint, a start need not read every row of the table.
+//! Checkpoints of the key index. With a checkpoint, a boot need not read every row of the database.
 //!
-//! The index can always be computed from the table's rows. So a checkpoint has no information of
+//! The index can always be computed from the database's rows. So a checkpoint has no information of
 //! its own, and can be deleted at any time. For example, a checkpoint has the rows up to revision
-//! 1,000, and the table has grown to revision 1,200. Then a start reads the checkpoint and the rows
+//! 1,000, and the database has grown to revision 1,200. Then a boot reads the checkpoint and the rows
 //! of the last 200 revisions.
 //!
-//! Rows are only added at the end of the table, and removed by sweeps. So a checkpoint names the
-//! generation of its table, the last revision of its rows, and the progress of the sweep. On open,
+//! Rows are only added at the end of the database, and removed by sweeps. So a checkpoint names the
+//! generation of its database, the last revision of its rows, and the progress of the sweep. On open,
 //! [`read()`] loads the checkpoint, removes the versions that were swept since, and the later rows
-//! are added. If the checkpoint does not belong to the table, or the result has another number of
-//! rows than the table, every row is read.
+//! are added. If the checkpoint does not belong to the database, or the result has another number of
+//! rows than the database, every row is read.
 //!
 //! [`mod@write`] writes a checkpoint in small steps between flushes, so that no work waits for it.
 //! Only sweeps wait, because the index must not lose versions meanwhile. New versions are left out,
@@ -25,23 +25,23 @@ mod write;
 use prost::Message;
 
 pub(super) use read::{Checkpoint, read};
-pub(super) use write::Writing;
+pub(super) use write::CheckpointWriter;
 
 use super::row::RowId;
 use bellwether_base::env::Disk;
 
 pub(super) const CHECKPOINT_FILE: &str = "state.index";
 /// A checkpoint that is being written. The file is renamed to [`CHECKPOINT_FILE`] once it is
-/// complete and on disk. If a start finds this file, a crash left it.
+/// complete and on disk. If it exists at startup, it is left over from a crash.
 pub(super) const NEW_CHECKPOINT_FILE: &str = "state.index.new";
 const FORMAT: u32 = 1;
 
-/// Names the table, and the rows of it that the checkpoint has.
+/// Identifies the database, and the rows that the checkpoint covers.
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(uint32, tag = "1")]
     format: u32,
-    /// The generation of the table.
+    /// The generation of the database.
     #[prost(uint64, tag = "2")]
     generation: u64,
     /// The checkpoint has the rows up to and including this revision.
@@ -50,7 +50,7 @@ struct Header {
     /// The last row that the sweep had reached.
     #[prost(message, optional, tag = "4")]
     swept: Option<StoredRowId>,
-    /// The last row of the checkpoint, and below the CRC32C of its encoding.
+    /// The last row of the checkpoint. `last_crc` is the CRC32C of its encoding.
     #[prost(message, optional, tag = "5")]
     last: Option<StoredRowId>,
     #[prost(uint32, tag = "6")]
@@ -85,7 +85,7 @@ struct Footer {
     versions: u64,
 }
 
-/// Removes all checkpoint files, before another table replaces the current one.
+/// Removes all checkpoint files, before another database replaces the current one.
 pub(super) fn remove(disk: &dyn Disk) -> std::io::Result<()> {
     disk.remove(NEW_CHECKPOINT_FILE)?;
     disk.remove(CHECKPOINT_FILE)

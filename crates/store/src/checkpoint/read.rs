@@ -1,4 +1,4 @@
-//! Loads a checkpoint, and brings it up to date with the table.
+//! Loads a checkpoint, and brings it up to date with the database.
 
 use std::io;
 use std::sync::Arc;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, record};
+use crate::database::{View, invalid};
 use crate::frame::{self, Kind};
-use crate::index::{History, Key, Older, SortedKeys, Unordered};
+use crate::index::{History, IndexBuilder, Key, Older, SortedKeys};
 use crate::leases::Leases;
 use crate::row::RowId;
 use crate::state::StoreState;
 use crate::sweep::Sweep;
-use crate::table::{View, invalid};
 use bellwether_base::env::Disk;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::types::Revision;
 
-/// A complete and undamaged checkpoint, which may still not belong to the table.
+/// A complete and intact checkpoint, which may still not belong to the database.
 pub struct Checkpoint {
     header: Header,
-    keys: Unordered,
+    keys: IndexBuilder,
     /// The keys that have a lease.
     leases: Vec<(Key, i64, u64)>,
 }
@@ -43,12 +43,12 @@ pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
         match kind {
             Kind::Keys => parts.add(&raw, header.revision)?,
             Kind::Footer => break Footer::decode(raw.as_slice()).map_err(invalid)?,
-            _ => return Err(invalid("the checkpoint has a frame of something else")),
+            _ => return Err(invalid("the checkpoint has a frame of an unexpected kind")),
         }
     };
     let counted = Footer { keys: parts.keys.len() as u64, versions: parts.versions };
     if footer != counted || !frames.at_end() {
-        return Err(invalid("the checkpoint does not fit its footer"));
+        return Err(invalid("the checkpoint does not match its footer"));
     }
     Ok(Some(Checkpoint { header, keys: parts.keys.into(), leases: parts.leases }))
 }
@@ -81,34 +81,33 @@ impl Parts {
 }
 
 impl Checkpoint {
-    /// Makes the state of the table from this checkpoint and the later rows. Fails if the
-    /// checkpoint does not belong to the table, or if the result does not match the table.
-    pub fn follow(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
-        self.check_place(view)?;
+    /// Makes the state of the database from this checkpoint and the later rows. Fails if the
+    /// checkpoint does not belong to the database, or if the result does not match the database.
+    pub fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
+        self.check_applicable(view)?;
         self.sweep(view)?;
         let mut leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
         for (key, lease, created) in &self.leases {
             leases.attach(key, *lease, *created);
         }
         let state = StoreState::continued(view.clone(), self.keys, leases, self.header.revision, workers)?;
-        // Each version is a row of the table. So nearly every error on the way leads to different
-        // numbers.
+        // Each version is a row of the database. So nearly any mistake above makes the two counts differ.
         let (versions, rows) = (state.index.size().1, view.row_count()?);
         match versions == rows {
             true => Ok(state),
-            false => Err(invalid(format!("it leads to {versions} rows, and the table has {rows}"))),
+            false => Err(invalid(format!("it yields {versions} rows, but the database has {rows}"))),
         }
     }
 
-    /// Checks that the checkpoint belongs to this table, and that all later changes of the table
+    /// Checks that the checkpoint belongs to this database, and that all later changes of the database
     /// can be found.
-    fn check_place(&self, view: &View) -> io::Result<()> {
+    fn check_applicable(&self, view: &View) -> io::Result<()> {
         let (generation, revision) = (self.header.generation, self.header.revision);
         if generation == 0 || generation != view.meta.generation {
-            return Err(invalid("it belongs to another table"));
+            return Err(invalid("it belongs to another database"));
         }
         if revision > view.meta.revision {
-            return Err(invalid("it is ahead of the table"));
+            return Err(invalid("it is ahead of the database"));
         }
         let (swept, now) = (self.swept(), view.meta.sweep().reached);
         // A sweep beyond the checkpoint may have removed rows that are not in the checkpoint.
@@ -118,7 +117,7 @@ impl Checkpoint {
         let last = self.header.last.map(RowId::from).unwrap_or_default();
         let crc = view.row_crc(last)?;
         if crc != Some(self.header.last_crc) {
-            return Err(invalid("its last row is not the table's"));
+            return Err(invalid("its last row differs from the database's"));
         }
         Ok(())
     }
@@ -127,26 +126,26 @@ impl Checkpoint {
         self.header.swept.map(RowId::from).unwrap_or_default()
     }
 
-    /// Removes the versions that sweeps have removed from the table since the checkpoint.
+    /// Removes the versions that sweeps have removed from the database since the checkpoint.
     fn sweep(&mut self, view: &View) -> io::Result<()> {
         if view.meta.sweep().reached == self.swept() {
             return Ok(());
         }
-        let swept = Sweeps { view, sweep: view.meta.sweep(), upto: self.header.revision };
-        self.keys.retain(|history| swept.leave(history))
+        let swept = SweptVersions { view, sweep: view.meta.sweep(), upto: self.header.revision };
+        self.keys.retain(|history| swept.prune(history))
     }
 }
 
 /// Decides which versions the sweeps have removed. The rows up to revision `upto` are known.
-struct Sweeps<'a> {
+struct SweptVersions<'a> {
     view: &'a View,
     sweep: Sweep,
     upto: Revision,
 }
 
-impl Sweeps<'_> {
+impl SweptVersions<'_> {
     /// Removes the swept versions of a key. Returns false if no version is left.
-    fn leave(&self, history: &mut History) -> io::Result<bool> {
+    fn prune(&self, history: &mut History) -> io::Result<bool> {
         let latest = history.latest();
         let older: Vec<Older> = history.older().collect();
         // Most keys have no version that the sweep can have reached.
@@ -157,7 +156,7 @@ impl Sweeps<'_> {
         for (place, version) in older.iter().enumerate() {
             let next = older.get(place + 1).map_or(latest.id, Older::id);
             let gone = match version.is_live() {
-                true => self.sweep.has_taken(version.id(), next),
+                true => self.sweep.has_removed(version.id(), next),
                 false => self.is_tombstone_gone(version.id())?,
             };
             if !gone {
@@ -173,7 +172,7 @@ impl Sweeps<'_> {
     }
 
     /// At the revision that the sweep has reached, tombstones may still exist. If so, only the
-    /// table knows.
+    /// database knows.
     fn is_tombstone_gone(&self, id: RowId) -> io::Result<bool> {
         match id.revision == self.sweep.reached.revision {
             true => self.is_missing(id),
@@ -181,10 +180,10 @@ impl Sweeps<'_> {
         }
     }
 
-    /// A later row may have replaced this one, but later rows are not known here. Only the table
+    /// A later row may have replaced this one, but later rows are not known here. Only the database
     /// knows.
     fn is_latest_gone(&self, id: RowId) -> io::Result<bool> {
-        match self.sweep.has_taken(id, RowId::first_of(self.upto.saturating_add(1))) {
+        match self.sweep.has_removed(id, RowId::first_of(self.upto.saturating_add(1))) {
             true => self.is_missing(id),
             false => Ok(false),
         }

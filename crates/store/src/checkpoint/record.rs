@@ -4,9 +4,9 @@ use std::io;
 
 use prost::encoding::{decode_varint, encode_varint};
 
+use crate::database::invalid;
 use crate::index::{History, Key, Latest, Older};
 use crate::row::RowId;
-use crate::table::invalid;
 
 /// Appends a key, its lease (0 for none) and its versions: the older ones, oldest first, and then
 /// the newest.
@@ -31,7 +31,7 @@ pub(super) fn put(key: &[u8], lease: i64, older: &[Older], latest: Latest, part:
 }
 
 /// The number of versions for which memory is reserved before they are read.
-const MOST_AT_ONCE: u64 = 1024;
+const MAX_PREALLOCATED_VERSIONS: u64 = 1024;
 
 /// Takes a key, its lease and its versions from the front of a part.
 pub(super) fn take(part: &mut &[u8]) -> io::Result<(Key, i64, History)> {
@@ -41,10 +41,9 @@ pub(super) fn take(part: &mut &[u8]) -> io::Result<(Key, i64, History)> {
     *part = rest;
     let mut number = || decode_varint(part).map_err(|_| cut());
     let (lease, count) = (number()?.cast_signed(), number()?);
-    // Some extra room is for versions that came after the checkpoint. Without it, nearly every
-    // history would have to move for them. A damaged count could ask for too much memory, so at
-    // first the room is limited.
-    let room = count.min(MOST_AT_ONCE) as usize;
+    // Reserve extra capacity for versions after the checkpoint, or nearly every history would be reallocated for
+    // them. The initial capacity is limited, because a corrupt count could ask for too much memory.
+    let room = count.min(MAX_PREALLOCATED_VERSIONS) as usize;
     let mut older = Vec::with_capacity(room + room / 4);
     let mut revision = 0_u64;
     for _ in 0..count {

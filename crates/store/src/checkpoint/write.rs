@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, NEW_CHECKPOINT_FILE, record};
+use crate::database::View;
 use crate::frame::{self, Kind};
 use crate::index::{History, Latest, Older};
 use crate::state::{SharedStore, StoreState};
-use crate::table::View;
 use bellwether_base::env::{Disk, File};
 use bellwether_base::types::Revision;
 
@@ -19,11 +19,11 @@ use bellwether_base::types::Revision;
 const PART_BYTES: usize = 256 * 1024;
 /// The number of keys, and of versions, that are read under one lock of the state. The lock lasts a
 /// fraction of a millisecond, during which no entry is applied.
-const KEYS_A_LOCK: usize = 500;
-const VERSIONS_A_LOCK: usize = 5_000;
+const KEYS_PER_LOCK: usize = 500;
+const VERSIONS_PER_LOCK: usize = 5_000;
 
 /// A checkpoint that is being written.
-pub struct Writing {
+pub struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     written: u64,
@@ -35,7 +35,7 @@ pub struct Writing {
 }
 
 /// A key as it was at the checkpoint's revision.
-struct Found {
+struct KeySnapshot {
     key: Bytes,
     older: Vec<Older>,
     newest: Newest,
@@ -45,18 +45,18 @@ enum Newest {
     /// The newest version, with the key's lease.
     Known(Latest, i64),
     /// The key has a newer version by now, so the details of this version must be read from the
-    /// table.
-    InTable(Older),
+    /// database.
+    InDatabase(Older),
 }
 
 #[derive(Default)]
-struct LookedAt {
-    found: Vec<Found>,
+struct KeyBatch {
+    found: Vec<KeySnapshot>,
     /// The last key that was read, or `None` if no key is left.
     last: Option<Bytes>,
 }
 
-impl Writing {
+impl CheckpointWriter {
     /// Begins a checkpoint of the rows in the view. Returns `None` if the view has no rows.
     pub fn begin(disk: &Arc<dyn Disk>, view: &View) -> io::Result<Option<Self>> {
         let Some((last, last_crc)) = view.last_row()? else { return Ok(None) };
@@ -72,11 +72,11 @@ impl Writing {
             last_crc,
         };
         let (written, cursor, footer) = (0, None, Footer::default());
-        let mut writing = Self { disk: disk.clone(), file, written, upto, cursor, footer };
+        let mut checkpoint_writer = Self { disk: disk.clone(), file, written, upto, cursor, footer };
         let mut start = BytesMut::from(&frame::CHECKPOINT.magic[..]);
         frame::write(Kind::Header, &header.encode_to_vec(), &mut start)?;
-        writing.write(&start)?;
-        Ok(Some(writing))
+        checkpoint_writer.write(&start)?;
+        Ok(Some(checkpoint_writer))
     }
 
     /// The versions that are written so far.
@@ -88,14 +88,14 @@ impl Writing {
     pub fn step(&mut self, shared: &SharedStore) -> io::Result<bool> {
         let mut part = Vec::new();
         while part.len() < PART_BYTES {
-            let (looked_at, view) = {
+            let (batch, view) = {
                 let state = shared.state.read();
-                (self.look_at_some(&state), state.view.clone())
+                (self.read_keys(&state), state.view.clone())
             };
-            for found in looked_at.found {
+            for found in batch.found {
                 self.put(found, &view, &mut part)?;
             }
-            match looked_at.last {
+            match batch.last {
                 Some(key) => self.cursor = Some(key),
                 None => {
                     self.write_part(&part)?;
@@ -109,44 +109,44 @@ impl Writing {
     }
 
     /// Reads the next keys, as they were at the checkpoint's revision.
-    fn look_at_some(&self, state: &StoreState) -> LookedAt {
-        let mut looked_at = LookedAt::default();
+    fn read_keys(&self, state: &StoreState) -> KeyBatch {
+        let mut batch = KeyBatch::default();
         let (mut versions, mut last) = (0, None);
-        for (key, history) in state.index.after(self.cursor.as_deref()).take(KEYS_A_LOCK) {
+        for (key, history) in state.index.after(self.cursor.as_deref()).take(KEYS_PER_LOCK) {
             last = Some(key);
             if let Some(found) = self.find(state, key, history) {
                 versions += found.older.len();
-                looked_at.found.push(found);
+                batch.found.push(found);
             }
-            if versions >= VERSIONS_A_LOCK {
+            if versions >= VERSIONS_PER_LOCK {
                 break;
             }
         }
-        looked_at.last = last.map(Bytes::copy_from_slice);
-        looked_at
+        batch.last = last.map(Bytes::copy_from_slice);
+        batch
     }
 
     /// Returns `None` if all versions of the key are newer than the checkpoint.
-    fn find(&self, state: &StoreState, key: &[u8], history: &History) -> Option<Found> {
+    fn find(&self, state: &StoreState, key: &[u8], history: &History) -> Option<KeySnapshot> {
         let latest = history.latest();
         let mut older: Vec<Older> =
             history.older().take_while(|version| version.id().revision <= self.upto).collect();
         let newest = match latest.id.revision <= self.upto {
             true => Newest::Known(latest, state.leases.of_key(key)),
-            false => Newest::InTable(older.pop()?),
+            false => Newest::InDatabase(older.pop()?),
         };
-        Some(Found { key: Bytes::copy_from_slice(key), older, newest })
+        Some(KeySnapshot { key: Bytes::copy_from_slice(key), older, newest })
     }
 
-    fn put(&mut self, found: Found, view: &View, part: &mut Vec<u8>) -> io::Result<()> {
-        let Found { key, older, newest } = found;
+    fn put(&mut self, found: KeySnapshot, view: &View, part: &mut Vec<u8>) -> io::Result<()> {
+        let KeySnapshot { key, older, newest } = found;
         let (latest, lease) = match newest {
             Newest::Known(latest, lease) => (latest, lease),
-            Newest::InTable(version) if version.is_live() => {
+            Newest::InDatabase(version) if version.is_live() => {
                 let id = version.id();
                 view.row_without_value(id, |row| (Latest::of(id, &row), row.lease))?
             }
-            Newest::InTable(version) => (Latest { id: version.id(), create_revision: 0, version: 0 }, 0),
+            Newest::InDatabase(version) => (Latest { id: version.id(), create_revision: 0, version: 0 }, 0),
         };
         self.footer.keys += 1;
         self.footer.versions += 1 + older.len() as u64;

@@ -1,18 +1,18 @@
-//! Walks the trees in redb's file, and goes on after a damaged page, which redb itself cannot do. The layout is that
+//! Walks the trees in redb's file, and continues after a corrupt page, which redb itself cannot do. The layout is that
 //! of the one version of redb that we build with.
 //!
-//! Each page's checksum is in the page above it. So a sound page is proven to be part of the last commit, and a
-//! damaged one is known by the keys between which it lies.
+//! Each page's checksum is in its parent page. So an intact page is proven to be part of the last commit, and a
+//! corrupt one is located by the keys on either side of it.
 
 use std::io;
 
 use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
-use crate::table::invalid;
+use crate::database::invalid;
 
 const PAGE_BYTES: u64 = 4096;
-/// The header names this and the size of a page, too, but without a checksum.
+/// The file header also stores this number and the page size, but no checksum protects them there.
 const REGION_PAGES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 320;
 const SLOT_BYTES: usize = 128;
@@ -20,7 +20,7 @@ const CHECKSUM_BYTES: usize = 16;
 const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 /// A flipped bit is found by trying each one. This many bytes may be hashed for that, which takes some seconds.
-const MENDING_BYTES: usize = 32 << 30;
+const BIT_SEARCH_BUDGET_BYTES: usize = 32 << 30;
 
 /// A page, and the checksum that it must have.
 #[derive(Clone, Copy)]
@@ -37,12 +37,12 @@ pub struct Tree {
     value_bytes: Option<usize>,
 }
 
-pub enum Found<'a> {
+pub enum Visit<'a> {
     Item {
         key: &'a [u8],
         value: &'a [u8],
     },
-    /// A damaged page, with the values that it seems to have. Nothing proves them.
+    /// A corrupt page, with the values that it seems to have. These values are unverified.
     Lost {
         values: Vec<&'a [u8]>,
     },
@@ -52,9 +52,9 @@ pub struct Pages<'a> {
     file: &'a dyn File,
     /// The tree that has the roots of the others, by their names.
     catalog: Tree,
-    mending_bytes: usize,
+    budget_bytes: usize,
     /// The pages in which a single bit was wrong.
-    pub mended: u64,
+    pub repaired: u64,
 }
 
 /// A little-endian number, or 0 outside of the bytes.
@@ -63,7 +63,8 @@ fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
     digits.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
 }
 
-/// A root: whether there is one, and at another place its page and checksum.
+/// Decodes an optional root: the byte at `flag_at` says whether it exists, and its page number and checksum are at
+/// `at`.
 fn root(bytes: &[u8], flag_at: usize, at: usize) -> Option<Link> {
     let link = Link { number: number(bytes, at, 8) as u64, checksum: number(bytes, at + 8, CHECKSUM_BYTES) };
     (number(bytes, flag_at, 1) != 0).then_some(link)
@@ -74,11 +75,14 @@ impl<'a> Pages<'a> {
         let mut header = [0; HEADER_BYTES];
         file.read_at(0, &mut header)?;
         let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
-        let mut pages = Self { file, catalog: Tree::default(), mending_bytes: MENDING_BYTES, mended: 0 };
+        let mut pages =
+            Self { file, catalog: Tree::default(), budget_bytes: BIT_SEARCH_BUDGET_BYTES, repaired: 0 };
 
         let end = SLOT_BYTES - CHECKSUM_BYTES;
-        if !pages.mend(slot, |slot| XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)) {
-            return Err(invalid("its header is damaged"));
+        if !pages.verify_or_repair(slot, |slot| {
+            XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)
+        }) {
+            return Err(invalid("its header is corrupt"));
         }
         pages.catalog.root = root(slot, 1, 8);
         Ok(pages)
@@ -88,8 +92,8 @@ impl<'a> Pages<'a> {
     pub fn tree(&mut self, name: &str) -> io::Result<Tree> {
         let mut tree = Tree::default();
         self.walk(self.catalog, &mut |found| {
-            let Found::Item { key, value } = found else {
-                return Err(invalid("its list of tables is damaged"));
+            let Visit::Item { key, value } = found else {
+                return Err(invalid("its list of tables is corrupt"));
             };
             if key == name.as_bytes() {
                 let width = |at| (number(value, at, 1) != 0).then(|| number(value, at + 1, 4) as usize);
@@ -100,27 +104,27 @@ impl<'a> Pages<'a> {
         Ok(tree)
     }
 
-    /// Reports the items and the damaged pages of a tree, in the order of its keys.
-    pub fn walk(&mut self, tree: Tree, each: &mut dyn FnMut(Found<'_>) -> io::Result<()>) -> io::Result<()> {
+    /// Reports the items and the corrupt pages of a tree, in the order of its keys.
+    pub fn walk(&mut self, tree: Tree, each: &mut dyn FnMut(Visit<'_>) -> io::Result<()>) -> io::Result<()> {
         let mut todo = Vec::from_iter(tree.root);
         while let Some(link) = todo.pop() {
             let mut bytes = self.read(link.number);
-            let is_sound =
-                self.mend(&mut bytes, |bytes| Page { bytes, tree }.checksum() == Some(link.checksum));
+            let is_intact = self
+                .verify_or_repair(&mut bytes, |bytes| Page { bytes, tree }.checksum() == Some(link.checksum));
             let page = Page { bytes: &bytes, tree };
-            match (is_sound, bytes.first()) {
+            match (is_intact, bytes.first()) {
                 (true, Some(&BRANCH)) => todo.extend(page.children().rev()),
-                (true, _) => page.items().try_for_each(|(key, value)| each(Found::Item { key, value }))?,
+                (true, _) => page.items().try_for_each(|(key, value)| each(Visit::Item { key, value }))?,
                 (false, Some(&LEAF)) => {
-                    each(Found::Lost { values: page.items().map(|item| item.1).collect() })?
+                    each(Visit::Lost { values: page.items().map(|item| item.1).collect() })?
                 }
-                (false, _) => each(Found::Lost { values: Vec::new() })?,
+                (false, _) => each(Visit::Lost { values: Vec::new() })?,
             }
         }
         Ok(())
     }
 
-    /// A page that cannot be read is empty, and so counts as damaged.
+    /// A page that cannot be read is empty, and so counts as corrupt.
     fn read(&self, number: u64) -> Vec<u8> {
         const TWENTY_BITS: u64 = (1 << 20) - 1;
         let (order, region) = (number >> 59, number >> 20 & TWENTY_BITS);
@@ -130,17 +134,18 @@ impl<'a> Pages<'a> {
         if read.is_ok() { bytes } else { Vec::new() }
     }
 
-    /// Whether the bytes are sound, if need be after flipping one bit. With a checksum of 128 bits, that is no guess.
-    fn mend(&mut self, bytes: &mut [u8], is_sound: impl Fn(&[u8]) -> bool) -> bool {
-        if is_sound(bytes) {
+    /// Returns whether the bytes are intact, after correcting a single flipped bit if necessary. A 128-bit checksum
+    /// practically rules out a false match.
+    fn verify_or_repair(&mut self, bytes: &mut [u8], is_intact: impl Fn(&[u8]) -> bool) -> bool {
+        if is_intact(bytes) {
             return true;
         }
-        let Some(left) = self.mending_bytes.checked_sub(8 * bytes.len() * bytes.len()) else { return false };
-        self.mending_bytes = left;
+        let Some(left) = self.budget_bytes.checked_sub(8 * bytes.len() * bytes.len()) else { return false };
+        self.budget_bytes = left;
         for bit in 0..8 * bytes.len() {
             bytes[bit / 8] ^= 1 << (bit % 8);
-            if is_sound(bytes) {
-                self.mended += 1;
+            if is_intact(bytes) {
+                self.repaired += 1;
                 return true;
             }
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -149,7 +154,7 @@ impl<'a> Pages<'a> {
     }
 }
 
-/// The bytes of a page, which may be anything.
+/// The bytes of a page, which may be corrupt.
 #[derive(Clone, Copy)]
 struct Page<'a> {
     bytes: &'a [u8],

@@ -7,9 +7,9 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use crate::compression::StoredRow;
+use crate::database::{ResponsesRange, RowsRange, View, redb_error};
 use crate::frame::{self, Footer, Kind};
 use crate::row::RowId;
-use crate::table::{AnswersRange, RowsRange, View, redb_error};
 use crate::times;
 use crate::types::{AppliedState, Lease};
 use bellwether_base::env::planted::{Bug, is_planted};
@@ -18,28 +18,28 @@ use bellwether_base::env::planted::{Bug, is_planted};
 /// enough for a single message.
 const PART_BYTES: usize = 256 * 1024;
 
-/// A consistent image of the store, which is sent while writes go on. The image is the table as of
+/// A consistent image of the store, which is sent while writes continue. The image is the database as of
 /// its last flush. One read transaction keeps that state for as long as this value exists.
 pub struct SnapshotImage {
     applied: AppliedState,
     stage: Stage,
     leases: std::vec::IntoIter<(i64, Lease)>,
     lease_count: u64,
-    answers: AnswersRange,
-    answer_count: u64,
+    responses: ResponsesRange,
+    response_count: u64,
     rows: RowsRange,
     row_count: u64,
     /// The bytes of the rows so far, and those of the chunks that hold them.
     row_bytes: u64,
     chunk_bytes: u64,
     hasher: blake3::Hasher,
-    /// Dropped after `answers` and `rows`, which read from it.
+    /// Dropped after `responses` and `rows`, which read from it.
     view: Arc<View>,
 }
 
 enum Stage {
     Header,
-    /// The leases and the answers, if there are any, and then the rows.
+    /// The leases and the responses, if there are any, and then the rows.
     Parts,
     Done,
 }
@@ -51,8 +51,8 @@ impl SnapshotImage {
             stage: Stage::Header,
             leases: view.all_leases()?.into_iter(),
             lease_count: 0,
-            answers: view.answers_from(0)?,
-            answer_count: 0,
+            responses: view.responses_from(0)?,
+            response_count: 0,
             rows: view.all_rows()?,
             row_count: 0,
             row_bytes: 0,
@@ -72,8 +72,8 @@ impl SnapshotImage {
         let mut chunk = BytesMut::new();
         match self.stage {
             Stage::Header => {
-                // The receiver makes its own table, with its own generation.
-                let mut meta = self.view.meta.clone().in_table(0);
+                // The receiver makes its own database, with its own generation.
+                let mut meta = self.view.meta.clone().in_database(0);
                 // In the header, because older versions do not accept other frames.
                 meta.packed_times = times::pack(&self.view.times()?);
                 let raw = meta.encode_to_vec();
@@ -110,9 +110,9 @@ impl SnapshotImage {
         if !leases.is_empty() {
             return Ok(Some((Kind::Leases, leases)));
         }
-        let answers = self.next_answers()?;
-        if !answers.is_empty() {
-            return Ok(Some((Kind::Answers, answers)));
+        let responses = self.next_responses()?;
+        if !responses.is_empty() {
+            return Ok(Some((Kind::Responses, responses)));
         }
         let rows = self.next_rows()?;
         Ok((!rows.is_empty()).then_some((Kind::Rows, rows)))
@@ -128,13 +128,13 @@ impl SnapshotImage {
         raw
     }
 
-    fn next_answers(&mut self) -> io::Result<Vec<u8>> {
+    fn next_responses(&mut self) -> io::Result<Vec<u8>> {
         let mut raw = Vec::new();
         while raw.len() < PART_BYTES {
-            let Some(entry) = self.answers.next() else { break };
+            let Some(entry) = self.responses.next() else { break };
             let (number, stored) = entry.map_err(redb_error)?;
-            frame::put_answer(number.value(), stored.value(), &mut raw);
-            self.answer_count += 1;
+            frame::put_response(number.value(), stored.value(), &mut raw);
+            self.response_count += 1;
         }
         Ok(raw)
     }
@@ -158,6 +158,6 @@ impl SnapshotImage {
 
     fn footer(&self) -> Footer {
         let hash = Bytes::copy_from_slice(self.hasher.finalize().as_bytes());
-        Footer { rows: self.row_count, hash, leases: self.lease_count, answers: self.answer_count }
+        Footer { rows: self.row_count, hash, leases: self.lease_count, answers: self.response_count }
     }
 }

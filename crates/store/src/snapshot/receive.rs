@@ -6,12 +6,12 @@ use std::sync::Arc;
 use prost::Message;
 
 use crate::compression;
+use crate::database::{Database, invalid};
 use crate::frame::{self, Footer, Kind};
-use crate::idempotency::AnswerHead;
+use crate::idempotency::ResponseHeader;
 use crate::meta::Meta;
-use crate::part::{Filling, Part};
+use crate::part::{BulkLoader, Part};
 use crate::row::{RowId, RowRef};
-use crate::table::{Table, invalid};
 use crate::times;
 use crate::types::{AppliedState, Lease};
 use bellwether_base::env::{Disk, File};
@@ -19,8 +19,8 @@ use bellwether_base::env::{Disk, File};
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
 pub(crate) const INCOMING_FILE: &str = "snapshot.incoming";
 
-/// The number of answers that are copied into a table at once.
-const ANSWERS_AT_ONCE: usize = 1000;
+/// The number of responses that are copied into a database at once.
+const RESPONSES_PER_BATCH: usize = 1000;
 
 /// A snapshot that is being received: written to disk, checked, and then installed.
 pub struct SnapshotWriter {
@@ -45,7 +45,7 @@ impl SnapshotWriter {
     pub fn finish(self) -> io::Result<ReceivedSnapshot> {
         let meta = for_each(&self.file, |item| match item {
             Item::Row(_, encoded) => RowRef::decode(encoded).map(drop),
-            Item::Answer(_, stored) => AnswerHead::decode(stored).map(drop),
+            Item::Response(_, stored) => ResponseHeader::decode(stored).map(drop),
             Item::Lease(..) => Ok(()),
         })?;
         times::unpack(&meta.packed_times)?;
@@ -62,38 +62,38 @@ pub struct ReceivedSnapshot {
 }
 
 impl ReceivedSnapshot {
-    /// Copies the snapshot into a new table, and checks it again on the way.
-    pub(crate) fn copy_into(&self, table: &Table) -> io::Result<()> {
-        let mut filling = Filling::of(table, compression::is_allowed(self.applied.format));
-        let (mut part, mut leases, mut answers) = (Part::default(), Vec::new(), Vec::new());
+    /// Copies the snapshot into a new database, and checks it again on the way.
+    pub(crate) fn copy_into(&self, database: &Database) -> io::Result<()> {
+        let mut loader = BulkLoader::of(database, compression::is_allowed(self.applied.format));
+        let (mut part, mut leases, mut responses) = (Part::default(), Vec::new(), Vec::new());
         let mut meta = for_each(&self.file, |item| {
             match item {
                 Item::Lease(id, lease) => leases.push((id, lease)),
-                Item::Answer(number, stored) => {
-                    answers.push((number, stored.to_vec()));
-                    if answers.len() >= ANSWERS_AT_ONCE {
-                        table.fill_answers(&std::mem::take(&mut answers))?;
+                Item::Response(number, stored) => {
+                    responses.push((number, stored.to_vec()));
+                    if responses.len() >= RESPONSES_PER_BATCH {
+                        database.bulk_load_responses(&std::mem::take(&mut responses))?;
                     }
                 }
                 Item::Row(id, encoded) => {
                     let full = part.add(id, |part| part.extend_from_slice(encoded));
-                    if full.map_or(Ok(false), |full| filling.add(&full))? {
-                        table.sync()?;
+                    if full.map_or(Ok(false), |full| loader.add(&full))? {
+                        database.sync()?;
                     }
                 }
             }
             Ok(())
         })?;
-        filling.add(&part)?;
-        meta.set_rows(filling.row_bytes());
+        loader.add(&part)?;
+        meta.set_rows(loader.row_bytes());
         let times = times::unpack(&std::mem::take(&mut meta.packed_times))?;
         meta.has_times = true;
-        table.write(|writer| {
+        database.write(|writer| {
             leases.into_iter().try_for_each(|(id, lease)| writer.put_lease(id, Some(lease)))?;
-            answers.iter().try_for_each(|(number, stored)| writer.put_answer(*number, stored))?;
-            times.into_iter().try_for_each(|moment| writer.put_moment(moment.revision, Some(moment)))?;
+            responses.iter().try_for_each(|(number, stored)| writer.put_response(*number, stored))?;
+            times.into_iter().try_for_each(|sample| writer.put_time_sample(sample.revision, Some(sample)))?;
             meta.is_received = true;
-            Ok((meta.in_new_table(), ()))
+            Ok((meta.in_new_database(), ()))
         })
     }
 }
@@ -101,12 +101,12 @@ impl ReceivedSnapshot {
 enum Item<'a> {
     Row(RowId, &'a [u8]),
     Lease(i64, Lease),
-    /// The number of a stored answer, and the answer.
-    Answer(u64, &'a [u8]),
+    /// The number of a stored response, and the response.
+    Response(u64, &'a [u8]),
 }
 
-/// Reads a whole stream, and calls `each` for every lease, answer and row. The stream must have a
-/// header, parts with leases, with answers and with rows in order, and a matching footer. Anything else
+/// Reads a whole stream, and calls `each` for every lease, response and row. The stream must have a
+/// header, parts with leases, with responses and with rows in order, and a matching footer. Anything else
 /// is an error.
 fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<()>) -> io::Result<Meta> {
     let mut frames = frame::Reader::new(frame::SNAPSHOT, file)?;
@@ -118,8 +118,8 @@ fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<(
     let meta = Meta::read(&raw)?;
     hasher.update(&raw);
     let mut last = RowId::default();
-    let (mut rows, mut leases, mut answers) = (0, 0, 0);
-    let mut next_answer = None;
+    let (mut rows, mut leases, mut responses) = (0, 0, 0);
+    let mut next_response = None;
     let footer = loop {
         let (kind, raw) = frames.next()?;
         let mut part = raw.as_slice();
@@ -127,21 +127,21 @@ fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<(
             Kind::Header => return Err(invalid("the snapshot has a second header")),
             Kind::Keys => return Err(invalid("the snapshot has a frame of a checkpoint")),
             Kind::Footer => break Footer::decode(raw.as_slice()).map_err(invalid)?,
-            Kind::Rows | Kind::Leases | Kind::Answers => hasher.update(&raw),
+            Kind::Rows | Kind::Leases | Kind::Responses => hasher.update(&raw),
         };
         while kind == Kind::Leases && !part.is_empty() {
             let (id, lease) = frame::take_lease(&mut part)?;
             each(Item::Lease(id, lease))?;
             leases += 1;
         }
-        while kind == Kind::Answers && !part.is_empty() {
-            let (number, stored) = frame::take_answer(&mut part)?;
-            if next_answer.is_some_and(|next| next != number) {
-                return Err(invalid(format!("answer {number} of the snapshot is out of place")));
+        while kind == Kind::Responses && !part.is_empty() {
+            let (number, stored) = frame::take_response(&mut part)?;
+            if next_response.is_some_and(|next| next != number) {
+                return Err(invalid(format!("stored response {number} of the snapshot is out of order")));
             }
-            next_answer = number.checked_add(1);
-            each(Item::Answer(number, stored))?;
-            answers += 1;
+            next_response = number.checked_add(1);
+            each(Item::Response(number, stored))?;
+            responses += 1;
         }
         while !part.is_empty() {
             let (id, encoded) = frame::take_row(&mut part)?;
@@ -155,9 +155,9 @@ fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<(
             (last, rows) = (id, rows + 1);
         }
     };
-    let counted = footer.rows == rows && footer.leases == leases && footer.answers == answers;
+    let counted = footer.rows == rows && footer.leases == leases && footer.answers == responses;
     if !counted || footer.hash[..] != hasher.finalize().as_bytes()[..] || !frames.at_end() {
-        return Err(invalid("the snapshot does not fit its footer"));
+        return Err(invalid("the snapshot does not match its footer"));
     }
     Ok(meta)
 }

@@ -1,4 +1,4 @@
-//! Tests of backups, of their restore, and of damaged backups.
+//! Tests of backups, of their restore, and of corrupt backups.
 
 use super::*;
 use bellwether_base::env::workers::Workers;
@@ -19,12 +19,12 @@ fn backed_up(store: &Store) -> Vec<u8> {
 
 /// A store restored from the backup. Its history begins `ahead` revisions after the end of the
 /// backup.
-fn restored(file: &[u8], ahead: Revision) -> Bench {
+fn restored(file: &[u8], ahead: Revision) -> Fixture {
     let disk = FakeDisk::new();
     let backup = BackupFile::open(file, false).expect("whole");
     let target: Arc<dyn Disk> = Arc::new(disk.boot());
     backup.restore(&target, &Workers::Threads, Bytes::from_static(b"members"), ahead).expect("restores");
-    Bench::on(disk)
+    Fixture::on(disk)
 }
 
 fn grant(id: i64, ttl_s: i64) -> Command {
@@ -37,33 +37,33 @@ fn put_with(key: &'static str, lease: i64) -> Command {
 
 #[tokio::test]
 async fn a_restored_store_has_the_keys_their_history_and_the_leases() {
-    let mut bench = Bench::new();
-    bench.apply(vec![grant(7, 100), put_with("leased", 7)]);
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![grant(7, 100), put_with("leased", 7)]);
     for n in 0..500u32 {
-        bench.apply(vec![
+        fixture.apply(vec![
             put(format!("key {}", n % 40), vec![n as u8; 3000]),
             delete(format!("key {}", n % 7), ""),
         ]);
     }
-    bench.apply(vec![compact(300)]);
-    bench.flush_all().await;
-    let file = backed_up(&bench.store);
+    fixture.apply(vec![compact(300)]);
+    fixture.flush_all().await;
+    let file = backed_up(&fixture.store);
     let same = restored(&file, 0);
-    assert_eq!(same.store.revisions(), bench.store.revisions());
+    assert_eq!(same.store.revisions(), fixture.store.revisions());
     for at in [None, Some(300), Some(400)] {
         let read = |store: &Store| store.range(&everything(at)).expect("reads").kvs;
-        assert_eq!(read(&same.store), read(&bench.store), "at {at:?}");
+        assert_eq!(read(&same.store), read(&fixture.store), "at {at:?}");
     }
     assert_eq!(same.store.lease_keys(7, None, 9), ["leased"]);
     let hash = |store: &Store| store.hash_of_keys(None).expect("hashes").hash;
-    assert_eq!(hash(&same.store), hash(&bench.store));
+    assert_eq!(hash(&same.store), hash(&fixture.store));
 
     let mut later = restored(&file, 1000);
-    let begins_at = bench.store.revision() + 1000;
+    let begins_at = fixture.store.revision() + 1000;
     assert_eq!(later.store.revisions(), (begins_at, begins_at), "nothing before can be read");
     assert_eq!(
         later.store.range(&everything(None)).expect("reads").kvs,
-        bench.store.range(&everything(None)).expect("reads").kvs
+        fixture.store.range(&everything(None)).expect("reads").kvs
     );
     let latest = restored(&backed_up(&later.store), 1000);
     assert_eq!(latest.store.revision(), begins_at + 1000, "raised again, though nothing was written");
@@ -74,10 +74,10 @@ async fn a_restored_store_has_the_keys_their_history_and_the_leases() {
 
 #[tokio::test]
 async fn a_flipped_bit_anywhere_and_any_cut_is_refused() {
-    let mut bench = Bench::new();
-    bench.apply_one(put("a", "1"));
-    bench.flush_all().await;
-    let mut file = backed_up(&bench.store);
+    let mut fixture = Fixture::new();
+    fixture.apply_one(put("a", "1"));
+    fixture.flush_all().await;
+    let mut file = backed_up(&fixture.store);
     // These workers need no thread for each of the many backups.
     let workers = Workers::Tasks { delay: || Duration::ZERO };
     let look = |file: &[u8]| BackupFile::open(file, false)?.look(&workers);

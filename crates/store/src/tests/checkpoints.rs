@@ -1,8 +1,8 @@
-//! Tests of the checkpoints of the index. A start with a checkpoint must find the same index as a
-//! start that reads every row, no matter how the table has changed since. A checkpoint that does
+//! Tests of the checkpoints of the index. A boot with a checkpoint must find the same index as a
+//! start that reads every row, no matter how the database has changed since. A checkpoint that does
 //! not fit must not be used.
 
-use super::checkpoint::{CHECKPOINT_FILE, Writing};
+use super::checkpoint::{CHECKPOINT_FILE, CheckpointWriter};
 use super::compaction::sweep_to_the_end;
 use super::index::{Latest, Older};
 use super::*;
@@ -22,8 +22,8 @@ fn leased(state: &StoreState) -> Vec<(i64, Lease, Vec<Bytes>)> {
     state.leases.iter().map(|(id, lease)| (id, lease, state.leases.keys(id).cloned().collect())).collect()
 }
 
-/// Checks that a store that was just opened has the same index as its table, row by row. Returns
-/// the number of rows that the start had to read.
+/// Checks that a store that was just opened has the same index as its database, row by row. Returns
+/// the number of rows that the boot had to read.
 pub fn same_as_all_rows(store: &Store) -> u64 {
     let state = store.inner.shared.state.read();
     let read = StoreState::load(state.view.clone(), &Workers::Threads).expect("loads");
@@ -40,94 +40,94 @@ fn rows(store: &Store) -> u64 {
 }
 
 /// A store with a checkpoint, and with keys that have several versions. One of the keys is deleted.
-pub async fn with_checkpoint() -> Bench {
-    let mut bench = Bench::new();
+pub async fn with_checkpoint() -> Fixture {
+    let mut fixture = Fixture::new();
     for n in 0..40u32 {
-        bench.apply(vec![put(format!("key {}", n % 12), "value"), put(format!("once {n}"), "value")]);
+        fixture.apply(vec![put(format!("key {}", n % 12), "value"), put(format!("once {n}"), "value")]);
     }
-    bench.apply_one(delete("key 3", ""));
-    bench.flush_all().await;
-    bench.store.checkpoint().await.expect("a checkpoint");
-    bench
+    fixture.apply_one(delete("key 3", ""));
+    fixture.flush_all().await;
+    fixture.store.checkpoint().await.expect("a checkpoint");
+    fixture
 }
 
 #[tokio::test]
-async fn a_start_reads_only_the_rows_after_the_checkpoint() {
-    let mut bench = with_checkpoint().await;
-    bench.apply(vec![put("key 3", "again"), put("key 4", "more")]);
-    bench.flush_all().await;
-    let bench = bench.kill();
-    assert_eq!(same_as_all_rows(&bench.store), 2);
+async fn startup_reads_only_the_rows_after_the_checkpoint() {
+    let mut fixture = with_checkpoint().await;
+    fixture.apply(vec![put("key 3", "again"), put("key 4", "more")]);
+    fixture.flush_all().await;
+    let fixture = fixture.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), 2);
     // A power cut leads to the same result, because a complete checkpoint is on disk.
-    assert_eq!(same_as_all_rows(&bench.crash().store), 2);
+    assert_eq!(same_as_all_rows(&fixture.crash().store), 2);
 }
 
 /// The flush ends with a full transaction and leaves entries behind, as every flush does under a heavy load.
 #[tokio::test]
 async fn a_store_that_never_catches_up_writes_checkpoints_too() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let rows = worker::CHECKPOINT_ROWS;
     let value = "v".repeat((FLUSH_EARLY_BYTES / rows) as usize);
-    bench.apply((0..rows).map(|n| put(format!("key {n}"), value.clone())).collect());
-    bench.apply_one(put("not durable yet", "value"));
+    fixture.apply((0..rows).map(|n| put(format!("key {n}"), value.clone())).collect());
+    fixture.apply_one(put("not durable yet", "value"));
 
-    bench.store.log_is_durable_upto(bench.next - 2);
-    bench.store.flush().await.expect("a flush");
-    assert!(bench.disk.boot().list("").expect("a list").contains(&CHECKPOINT_FILE.to_owned()));
-    assert_eq!(same_as_all_rows(&bench.crash().store), 0);
+    fixture.store.log_is_durable_upto(fixture.next - 2);
+    fixture.store.flush().await.expect("a flush");
+    assert!(fixture.disk.boot().list("").expect("a list").contains(&CHECKPOINT_FILE.to_owned()));
+    assert_eq!(same_as_all_rows(&fixture.crash().store), 0);
 }
 
-/// The counter-test: without a checkpoint, a start reads all rows.
+/// The counter-test: without a checkpoint, a boot reads all rows.
 #[tokio::test]
-async fn without_a_checkpoint_a_start_reads_every_row() {
-    let bench = with_checkpoint().await;
-    bench.disk.boot().remove(CHECKPOINT_FILE).expect("removed");
-    let bench = bench.kill();
-    assert_eq!(same_as_all_rows(&bench.store), rows(&bench.store));
+async fn without_a_checkpoint_startup_reads_every_row() {
+    let fixture = with_checkpoint().await;
+    fixture.disk.boot().remove(CHECKPOINT_FILE).expect("removed");
+    let fixture = fixture.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store));
 }
 
 #[tokio::test]
 async fn what_was_swept_since_is_forgotten() {
-    let mut bench = with_checkpoint().await;
-    let at = bench.store.revision();
+    let mut fixture = with_checkpoint().await;
+    let at = fixture.store.revision();
     for upto in [at - 30, at - 7, at] {
-        bench.apply(vec![put("key 5", "more"), compact(upto)]);
-        bench.flush_all().await;
-        sweep_to_the_end(&bench).await;
-        bench = bench.kill();
-        assert!(same_as_all_rows(&bench.store) < 4, "the checkpoint was of use");
+        fixture.apply(vec![put("key 5", "more"), compact(upto)]);
+        fixture.flush_all().await;
+        sweep_to_the_end(&fixture).await;
+        fixture = fixture.kill();
+        assert!(same_as_all_rows(&fixture.store) < 4, "the checkpoint was of use");
     }
 }
 
 /// Like the test above, but in the middle of a pass. Some rows were replaced before the checkpoint,
 /// some after it, and some never.
 #[tokio::test]
-async fn what_a_pass_has_taken_so_far_is_forgotten() {
-    let mut bench = Bench::new();
+async fn rows_swept_by_an_unfinished_pass_leave_the_index() {
+    let mut fixture = Fixture::new();
     for n in 0..600u32 {
         let key = if n % 5 == 0 { format!("once {n}") } else { format!("key {}", n % 70) };
-        bench.apply_one(if n % 11 == 0 { delete(key, "") } else { put(key, "value") });
+        fixture.apply_one(if n % 11 == 0 { delete(key, "") } else { put(key, "value") });
     }
-    bench.flush_all().await;
-    bench.store.checkpoint().await.expect("a checkpoint");
-    let at = bench.store.revision();
+    fixture.flush_all().await;
+    fixture.store.checkpoint().await.expect("a checkpoint");
+    let at = fixture.store.revision();
     for n in 0..50u32 {
-        bench.apply_one(put(format!("key {n}"), "after"));
+        fixture.apply_one(put(format!("key {n}"), "after"));
     }
-    bench.flush_all().await;
+    fixture.flush_all().await;
     let (mut steps, mut removed) = (0, 0);
     for goal in [at - 250, at + 20] {
-        bench.apply_one(compact(goal));
-        let is_behind = |bench: &Bench| bench.store.inner.shared.state.read().view.meta.needs_sweep();
-        bench.flush_all().await;
-        while is_behind(&bench) {
-            let before = rows(&bench.store);
-            bench.store.flush().await.expect("flushes");
-            (steps, removed) = (steps + 1, removed + before - rows(&bench.store));
-            bench = bench.kill();
-            let read = same_as_all_rows(&bench.store);
+        fixture.apply_one(compact(goal));
+        let is_behind = |fixture: &Fixture| fixture.store.inner.shared.state.read().view.meta.needs_sweep();
+        fixture.flush_all().await;
+        while is_behind(&fixture) {
+            let before = rows(&fixture.store);
+            fixture.store.flush().await.expect("flushes");
+            (steps, removed) = (steps + 1, removed + before - rows(&fixture.store));
+            fixture = fixture.kill();
+            let read = same_as_all_rows(&fixture.store);
             let useful =
-                bench.store.inner.shared.state.read().view.meta.sweep().reached <= row::RowId::last_of(at);
+                fixture.store.inner.shared.state.read().view.meta.sweep().reached <= row::RowId::last_of(at);
             assert!(!useful || read < 60, "{read} rows were read after step {steps}");
         }
     }
@@ -138,14 +138,14 @@ async fn what_a_pass_has_taken_so_far_is_forgotten() {
 /// deleted.
 #[tokio::test]
 async fn a_sweep_beyond_the_checkpoint_makes_it_useless() {
-    let mut bench = with_checkpoint().await;
-    bench.apply_one(delete("key 5", ""));
-    bench.apply(vec![put("key 6", "more"), compact(bench.store.revision() + 1)]);
-    bench.flush_all().await;
-    sweep_to_the_end(&bench).await;
-    let bench = bench.kill();
-    assert_eq!(same_as_all_rows(&bench.store), rows(&bench.store));
-    assert_eq!(bench.store.get(b"key 5", None), Ok(None));
+    let mut fixture = with_checkpoint().await;
+    fixture.apply_one(delete("key 5", ""));
+    fixture.apply(vec![put("key 6", "more"), compact(fixture.store.revision() + 1)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(&fixture).await;
+    let fixture = fixture.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store));
+    assert_eq!(fixture.store.get(b"key 5", None), Ok(None));
 }
 
 #[tokio::test]
@@ -160,17 +160,17 @@ async fn a_checkpoint_of_another_table_is_left_alone() {
 
 #[tokio::test]
 async fn a_checkpoint_ahead_of_the_table_is_left_alone() {
-    let mut bench = with_checkpoint().await;
-    let table = bench.disk.contents(table::STATE_FILE).expect("a table");
-    bench.apply(vec![put("key 1", "later")]);
-    bench.flush_all().await;
-    bench.store.checkpoint().await.expect("a checkpoint");
-    bench.disk.kill();
-    // The table is restored from a backup, but the checkpoint is not.
-    let file = bench.disk.boot().open(table::STATE_FILE, true).expect("opens");
-    file.set_len(0).and_then(|()| file.write_synced(0, &table)).expect("writes");
-    let bench = Bench::on(bench.disk);
-    assert_eq!(same_as_all_rows(&bench.store), rows(&bench.store));
+    let mut fixture = with_checkpoint().await;
+    let database = fixture.disk.contents(database::STATE_FILE).expect("a database");
+    fixture.apply(vec![put("key 1", "later")]);
+    fixture.flush_all().await;
+    fixture.store.checkpoint().await.expect("a checkpoint");
+    fixture.disk.kill();
+    // The database is restored from a backup, but the checkpoint is not.
+    let file = fixture.disk.boot().open(database::STATE_FILE, true).expect("opens");
+    file.set_len(0).and_then(|()| file.write_synced(0, &database)).expect("writes");
+    let fixture = Fixture::on(fixture.disk);
+    assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store));
 }
 
 #[tokio::test]
@@ -186,63 +186,64 @@ async fn a_snapshot_takes_the_checkpoint_with_it() {
 
 #[tokio::test]
 async fn a_damaged_checkpoint_is_left_alone() {
-    let bench = with_checkpoint().await.kill();
-    assert_eq!(same_as_all_rows(&bench.store), 0, "whole, it is of use");
-    let len = bench.disk.contents(CHECKPOINT_FILE).expect("a checkpoint").len() as u64;
-    let mut bench = bench;
+    let fixture = with_checkpoint().await.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), 0, "whole, it is of use");
+    let len = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint").len() as u64;
+    let mut fixture = fixture;
     for offset in (0..len).step_by(11) {
-        bench.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
-        bench = bench.kill();
-        assert_eq!(same_as_all_rows(&bench.store), rows(&bench.store), "a bit flipped at {offset}");
-        bench.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
+        fixture.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
+        fixture = fixture.kill();
+        assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store), "a bit flipped at {offset}");
+        fixture.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
     }
-    let whole = bench.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
-    let file = |bench: &Bench| bench.disk.boot().open(CHECKPOINT_FILE, false).expect("opens");
+    let whole = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
+    let file = |fixture: &Fixture| fixture.disk.boot().open(CHECKPOINT_FILE, false).expect("opens");
     for cut in (0..len).step_by(7) {
-        file(&bench).set_len(cut).expect("cuts");
-        bench = bench.kill();
-        assert_eq!(same_as_all_rows(&bench.store), rows(&bench.store), "cut at {cut}");
+        file(&fixture).set_len(cut).expect("cuts");
+        fixture = fixture.kill();
+        assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store), "cut at {cut}");
     }
-    file(&bench).write_synced(0, &whole).expect("writes");
-    assert_eq!(same_as_all_rows(&bench.kill().store), 0, "whole again, it is of use again");
+    file(&fixture).write_synced(0, &whole).expect("writes");
+    assert_eq!(same_as_all_rows(&fixture.kill().store), 0, "whole again, it is of use again");
 }
 
 /// The steps of the checkpoint alternate with writes and flushes.
 #[tokio::test]
 async fn a_checkpoint_is_of_one_moment_while_writes_go_on() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let key = |n: u32| format!("{n:05} {}", "long ".repeat(20));
-    bench.apply_one(Command {
+    fixture.apply_one(Command {
         op: Some(Op::LeaseGrant(LeaseGrant { id: 1, ttl_s: 900 })),
         ..Command::default()
     });
     for first in (0..9_000).step_by(1_000) {
-        bench.apply((first..first + 1_000).map(|n| put(key(n * 2), "1")).collect());
+        fixture.apply((first..first + 1_000).map(|n| put(key(n * 2), "1")).collect());
     }
-    bench.apply((0..4_500).map(|n| delete(key(n * 4), "")).collect());
-    bench.flush_all().await;
-    let shared = bench.store.inner.shared.clone();
+    fixture.apply((0..4_500).map(|n| delete(key(n * 4), "")).collect());
+    fixture.flush_all().await;
+    let shared = fixture.store.inner.shared.clone();
     let view = shared.state.read().view.clone();
-    let mut writing = Writing::begin(&shared.disk, &view).expect("begins").expect("there are rows");
+    let mut checkpoint_writer =
+        CheckpointWriter::begin(&shared.disk, &view).expect("begins").expect("there are rows");
     let mut steps = 0;
-    while !writing.step(&shared).expect("a step") {
+    while !checkpoint_writer.step(&shared).expect("a step") {
         // The writes change keys, delete keys, create deleted keys again, and add new ones. Some
         // are flushed, and they lie before and after the position of the checkpoint.
         let some = |by: u32| (0..9_000).filter(move |n| n % 10 == by);
-        bench.apply(some(steps).map(|n| leased_put(key(n * 2))).collect());
-        bench.apply(some(steps + 1).map(|n| delete(key(n * 2), "")).collect());
-        bench.apply(some(steps + 2).map(|n| put(key(n * 2 + 1), "3")).collect());
+        fixture.apply(some(steps).map(|n| leased_put(key(n * 2))).collect());
+        fixture.apply(some(steps + 1).map(|n| delete(key(n * 2), "")).collect());
+        fixture.apply(some(steps + 2).map(|n| put(key(n * 2 + 1), "3")).collect());
         if steps % 2 == 0 {
-            bench.flush_all().await;
+            fixture.flush_all().await;
         }
         steps += 1;
     }
     assert!(steps >= 3, "{steps} steps");
-    bench.flush_all().await;
-    let later = rows(&bench.store) - view.row_count().expect("counts");
-    drop((view, writing));
-    let bench = bench.kill();
-    assert_eq!(same_as_all_rows(&bench.store), later);
+    fixture.flush_all().await;
+    let later = rows(&fixture.store) - view.row_count().expect("counts");
+    drop((view, checkpoint_writer));
+    let fixture = fixture.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), later);
 }
 
 fn leased_put(key: String) -> Command {
@@ -251,17 +252,17 @@ fn leased_put(key: String) -> Command {
 }
 
 /// The failure of a checkpoint does not stop the node. If the disk has a problem, the log and the
-/// table report it.
+/// database report it.
 #[tokio::test]
 async fn a_checkpoint_that_cannot_be_written_is_given_up() {
-    let mut bench = with_checkpoint().await;
-    bench.apply(vec![put("key 1", "later")]);
-    bench.flush_all().await;
-    bench.disk.fail_syncs(true);
-    bench.store.checkpoint().await.expect("no error of the store");
-    bench.disk.fail_syncs(false);
-    bench.apply(vec![put("key 1", "later still")]);
-    bench.flush_all().await;
-    let bench = bench.kill();
-    assert_eq!(same_as_all_rows(&bench.store), 2, "the one before is still there");
+    let mut fixture = with_checkpoint().await;
+    fixture.apply(vec![put("key 1", "later")]);
+    fixture.flush_all().await;
+    fixture.disk.fail_syncs(true);
+    fixture.store.checkpoint().await.expect("no error of the store");
+    fixture.disk.fail_syncs(false);
+    fixture.apply(vec![put("key 1", "later still")]);
+    fixture.flush_all().await;
+    let fixture = fixture.kill();
+    assert_eq!(same_as_all_rows(&fixture.store), 2, "the one before is still there");
 }

@@ -3,87 +3,87 @@
 use super::*;
 
 /// Takes all steps of a sweep at once. Otherwise the timer would spread them out.
-pub async fn sweep_to_the_end(bench: &Bench) {
-    while bench.store.inner.shared.state.read().view.meta.needs_sweep() {
-        bench.store.flush().await.expect("flushes");
+pub async fn sweep_to_the_end(fixture: &Fixture) {
+    while fixture.store.inner.shared.state.read().view.meta.needs_sweep() {
+        fixture.store.flush().await.expect("flushes");
     }
 }
 
-fn rows_in_table(store: &Store) -> usize {
+fn rows_in_database(store: &Store) -> usize {
     store.inner.shared.state.read().view.all_rows().expect("reads").count()
 }
 
 #[tokio::test(start_paused = true)]
 async fn superseded_rows_and_tombstones_go_and_the_rest_stays() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("kept", "1"), put("kept", "2"), put("gone", "1"), delete("gone", "")]);
-    let at = bench.store.revision();
-    bench.apply(vec![put("kept", "3"), compact(at)]);
-    bench.flush_all().await;
-    sweep_to_the_end(&bench).await;
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("kept", "1"), put("kept", "2"), put("gone", "1"), delete("gone", "")]);
+    let at = fixture.store.revision();
+    fixture.apply(vec![put("kept", "3"), compact(at)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(&fixture).await;
     // Three rows are left: "kept" as it was at the compaction, "kept" as it is now, and the
     // tombstone of "gone", which is the last change at the compacted revision.
-    assert_eq!(rows_in_table(&bench.store), 3);
+    assert_eq!(rows_in_database(&fixture.store), 3);
     let limit = PageLimit { rows: 1, bytes: usize::MAX };
-    let page = bench.store.history(at - 1, limit).expect("the compacted revision is kept");
+    let page = fixture.store.history(at - 1, limit).expect("the compacted revision is kept");
     assert_eq!(page.rows[0].change, Change::Delete { key: "gone".into(), revision: at });
-    assert!(bench.store.history(at - 2, limit).is_err());
-    assert_eq!(bench.store.get(b"gone", None), Ok(None));
-    let kept = bench.store.get(b"kept", Some(at)).expect("readable").expect("there");
+    assert!(fixture.store.history(at - 2, limit).is_err());
+    assert_eq!(fixture.store.get(b"gone", None), Ok(None));
+    let kept = fixture.store.get(b"kept", Some(at)).expect("readable").expect("there");
     assert_eq!((&kept.value[..], kept.version), (&b"2"[..], 2));
     // The next compaction removes the two older rows.
-    bench.apply(vec![compact(at + 1)]);
-    bench.flush_all().await;
-    sweep_to_the_end(&bench).await;
-    assert_eq!(rows_in_table(&bench.store), 1);
+    fixture.apply(vec![compact(at + 1)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(&fixture).await;
+    assert_eq!(rows_in_database(&fixture.store), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_long_sweep_takes_many_steps_and_goes_on_after_a_crash() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for _ in 0..50 {
-        bench.apply((0..200).map(|n| put(format!("key {n}"), "value")).collect());
+        fixture.apply((0..200).map(|n| put(format!("key {n}"), "value")).collect());
     }
-    bench.apply(vec![compact(bench.store.revision())]);
-    bench.flush_all().await;
-    let hash = bench.store.state_hash().expect("hashes");
-    let after_one_step = rows_in_table(&bench.store);
+    fixture.apply(vec![compact(fixture.store.revision())]);
+    fixture.flush_all().await;
+    let hash = fixture.store.state_hash().expect("hashes");
+    let after_one_step = rows_in_database(&fixture.store);
     assert!((201..10_000).contains(&after_one_step), "{after_one_step} rows after one step");
 
-    let bench = bench.crash();
-    assert_eq!(bench.store.state_hash().expect("hashes"), hash);
+    let fixture = fixture.crash();
+    assert_eq!(fixture.store.state_hash().expect("hashes"), hash);
     // On open, the timer continues the sweep.
-    eventually(|| rows_in_table(&bench.store) == 200).await;
-    assert_eq!(bench.store.state_hash().expect("hashes"), hash);
+    eventually(|| rows_in_database(&fixture.store) == 200).await;
+    assert_eq!(fixture.store.state_hash().expect("hashes"), hash);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_future_and_the_past_are_refused() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1"), put("a", "2")]);
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1"), put("a", "2")]);
     let refused = |reply| matches!(reply, Reply::Refused { .. });
-    assert!(refused(bench.apply_one(compact(4))));
-    assert_eq!(bench.apply_one(compact(3)), Reply::Compacted { revision: 3 });
-    assert!(refused(bench.apply_one(compact(3))));
-    assert!(refused(bench.apply_one(compact(2))));
-    assert!(refused(bench.apply_one(when(Is::Exists(true), compact(3)))));
-    assert!(bench.store.get(b"a", Some(3)).is_ok(), "the compacted revision itself is readable");
-    assert_eq!(bench.store.get(b"a", Some(2)), Err(ReadError::Compacted { oldest: 3 }));
+    assert!(refused(fixture.apply_one(compact(4))));
+    assert_eq!(fixture.apply_one(compact(3)), Reply::Compacted { revision: 3 });
+    assert!(refused(fixture.apply_one(compact(3))));
+    assert!(refused(fixture.apply_one(compact(2))));
+    assert!(refused(fixture.apply_one(when(Is::Exists(true), compact(3)))));
+    assert!(fixture.store.get(b"a", Some(3)).is_ok(), "the compacted revision itself is readable");
+    assert_eq!(fixture.store.get(b"a", Some(2)), Err(ReadError::Compacted { oldest: 3 }));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_follows_history_reads_what_is_compacted_meanwhile() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
-    let mut reader = bench.store.follow();
+async fn a_history_reader_is_not_affected_by_later_compactions() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
+    let mut reader = fixture.store.follow();
     // One compaction is in the same entry as the changes, and one comes later.
-    bench.apply(vec![put("a", "2"), put("a", "3"), delete("a", ""), put("b", "1"), compact(5)]);
-    bench.apply(vec![put("a", "4"), compact(7)]);
+    fixture.apply(vec![put("a", "2"), put("a", "3"), delete("a", ""), put("b", "1"), compact(5)]);
+    fixture.apply(vec![put("a", "4"), compact(7)]);
     for _ in 0..5 {
-        bench.flush_all().await;
+        fixture.flush_all().await;
     }
     let all = PageLimit { rows: 100, bytes: usize::MAX };
-    assert!(bench.store.history(reader.revision(), all).is_err(), "others cannot read it any more");
+    assert!(fixture.store.history(reader.revision(), all).is_err(), "others cannot read it any more");
     let page = reader.read(all).expect("readable");
     let rows: Vec<&HistoryRow> = page.rows.iter().collect();
     let revisions: Vec<Revision> = rows.iter().map(|row| row.change.revision()).collect();
@@ -93,6 +93,6 @@ async fn who_follows_history_reads_what_is_compacted_meanwhile() {
     assert_eq!(replaced, [Some("1".into()), Some("2".into()), Some("3".into()), None, None]);
     // Once the reader has moved on, the sweep removes the other rows.
     reader.move_to(page.upto);
-    sweep_to_the_end(&bench).await;
-    assert_eq!(rows_in_table(&bench.store), 2);
+    sweep_to_the_end(&fixture).await;
+    assert_eq!(rows_in_database(&fixture.store), 2);
 }

@@ -1,4 +1,4 @@
-//! Compressed rows: when a table gets them, and that nothing outside of it can tell.
+//! Compressed rows: when a database gets them, and that nothing outside of it can tell.
 
 use super::backups::try_backup;
 use super::snapshots::copy;
@@ -15,7 +15,7 @@ fn puts() -> Vec<Command> {
     (0..KEYS).map(|number| put(format!("key {number:04}"), value(number))).collect()
 }
 
-fn table_format(store: &Store) -> u32 {
+fn database_format(store: &Store) -> u32 {
     store.inner.shared.state.read().view.meta.format
 }
 
@@ -24,35 +24,35 @@ fn assert_has_all_values(store: &Store) {
     assert!(found.iter().map(|kv| kv.value.to_vec()).eq((0..KEYS).map(value)));
 }
 
-/// A table that has got its values before the upgrade was finished.
-async fn upgraded() -> Bench {
-    let mut bench = Bench::new();
-    bench.apply_uncompressed(puts());
-    bench.flush_all().await;
-    assert_eq!((table_format(&bench.store), bench.store.saved_bytes()), (2, 0));
+/// A database whose values were written before the upgrade was finished.
+async fn upgraded() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.apply_uncompressed(puts());
+    fixture.flush_all().await;
+    assert_eq!((database_format(&fixture.store), fixture.store.saved_bytes()), (2, 0));
 
-    bench.apply_one(Op::LeaseTick(LeaseTick {}).into());
-    bench.flush_all().await;
-    assert_eq!((table_format(&bench.store), bench.store.saved_bytes()), (3, 0));
-    bench
+    fixture.apply_one(Op::LeaseTick(LeaseTick {}).into());
+    fixture.flush_all().await;
+    assert_eq!((database_format(&fixture.store), fixture.store.saved_bytes()), (3, 0));
+    fixture
 }
 
 #[tokio::test]
-async fn no_table_is_compressed_while_a_rollback_is_possible() {
-    let (mut bench, follower) = (Bench::new(), Bench::new());
-    bench.apply_uncompressed(puts());
-    bench.flush_all().await;
-    bench.store.shrink().await.expect("shrinks");
-    copy(&bench.store, &follower.store).await;
+async fn no_database_is_compressed_while_a_rollback_is_possible() {
+    let (mut fixture, follower) = (Fixture::new(), Fixture::new());
+    fixture.apply_uncompressed(puts());
+    fixture.flush_all().await;
+    fixture.store.shrink().await.expect("shrinks");
+    copy(&fixture.store, &follower.store).await;
 
-    for store in [&bench.store, &follower.store] {
-        assert_eq!((table_format(store), store.saved_bytes()), (2, 0));
+    for store in [&fixture.store, &follower.store] {
+        assert_eq!((database_format(store), store.saved_bytes()), (2, 0));
     }
 }
 
 #[tokio::test]
 async fn hashes_backups_and_the_quota_do_not_depend_on_which_rows_are_compressed() {
-    let (plain, shrunk, follower) = (upgraded().await, upgraded().await, Bench::new());
+    let (plain, shrunk, follower) = (upgraded().await, upgraded().await, Fixture::new());
     shrunk.store.shrink().await.expect("shrinks");
     copy(&plain.store, &follower.store).await;
 
@@ -70,18 +70,18 @@ async fn hashes_backups_and_the_quota_do_not_depend_on_which_rows_are_compressed
 
 #[tokio::test]
 async fn the_sweep_counts_compressed_and_plain_rows_as_they_were_added() {
-    let mut bench = upgraded().await;
-    let row_bytes = bench.store.stats().row_bytes;
-    bench.apply(puts());
-    bench.flush_all().await;
-    assert!(bench.store.saved_bytes() > row_bytes * 9 / 10);
-    assert_has_all_values(&bench.store);
+    let mut fixture = upgraded().await;
+    let row_bytes = fixture.store.stats().row_bytes;
+    fixture.apply(puts());
+    fixture.flush_all().await;
+    assert!(fixture.store.saved_bytes() > row_bytes * 9 / 10);
+    assert_has_all_values(&fixture.store);
 
-    bench.apply(vec![delete("key", "kez"), put("last", "")]);
-    let revision = bench.store.revision();
-    bench.apply_one(compact(revision));
-    bench.flush_all().await;
-    bench.store.swept(revision).await;
-    assert_eq!(bench.store.saved_bytes(), 0);
-    assert!(bench.store.stats().row_bytes < 20, "{:?}", bench.store.stats());
+    fixture.apply(vec![delete("key", "kez"), put("last", "")]);
+    let revision = fixture.store.revision();
+    fixture.apply_one(compact(revision));
+    fixture.flush_all().await;
+    fixture.store.swept(revision).await;
+    assert_eq!(fixture.store.saved_bytes(), 0);
+    assert!(fixture.store.stats().row_bytes < 20, "{:?}", fixture.store.stats());
 }

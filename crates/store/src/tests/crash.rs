@@ -20,11 +20,11 @@ fn entries() -> Vec<Vec<Command>> {
 
 /// The state hash after each entry, from a store that never fails.
 fn hashes() -> Vec<[u8; 32]> {
-    let mut bench = Bench::new();
-    let mut hashes = vec![bench.store.state_hash().expect("hashes").1];
+    let mut fixture = Fixture::new();
+    let mut hashes = vec![fixture.store.state_hash().expect("hashes").1];
     for entry in entries() {
-        bench.apply(entry);
-        hashes.push(bench.store.state_hash().expect("hashes").1);
+        fixture.apply(entry);
+        hashes.push(fixture.store.state_hash().expect("hashes").1);
     }
     hashes
 }
@@ -110,102 +110,102 @@ async fn without_syncs_flushed_entries_are_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_beyond_the_log_s_durable_index_reaches_the_table() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
-    bench.apply(vec![put("b", "2")]);
-    bench.store.flush().await.expect("flushes");
-    assert_eq!(bench.store.durable().last, None, "the log said nothing yet");
-    bench.store.log_is_durable_upto(0);
-    bench.store.flush().await.expect("flushes");
-    assert_eq!(bench.store.durable().last.map(|last| last.index), Some(0));
-    assert!(bench.store.get(b"b", None).expect("readable").is_some(), "visible all the same");
-    let bench = bench.crash();
-    assert_eq!(bench.store.get(b"b", None), Ok(None));
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
+    fixture.apply(vec![put("b", "2")]);
+    fixture.store.flush().await.expect("flushes");
+    assert_eq!(fixture.store.durable().last, None, "the log said nothing yet");
+    fixture.store.log_is_durable_upto(0);
+    fixture.store.flush().await.expect("flushes");
+    assert_eq!(fixture.store.durable().last.map(|last| last.index), Some(0));
+    assert!(fixture.store.get(b"b", None).expect("readable").is_some(), "visible all the same");
+    let fixture = fixture.crash();
+    assert_eq!(fixture.store.get(b"b", None), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_timer_flushes_by_itself() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
     // The log is not durable yet, so this flush has nothing to do. The timer must flush later.
-    bench.store.flush().await.expect("flushes");
-    assert_eq!(bench.store.stats().tail_rows, 1);
-    bench.store.log_is_durable_upto(0);
-    eventually(|| bench.store.stats().tail_rows == 0).await;
-    assert_eq!(bench.store.stats().tail_bytes, 0);
-    assert!(bench.store.stats().disk_bytes > 0);
+    fixture.store.flush().await.expect("flushes");
+    assert_eq!(fixture.store.stats().tail_rows, 1);
+    fixture.store.log_is_durable_upto(0);
+    eventually(|| fixture.store.stats().tail_rows == 0).await;
+    assert_eq!(fixture.store.stats().tail_bytes, 0);
+    assert!(fixture.store.stats().disk_bytes > 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_failed_flush_is_final() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
-    bench.store.log_is_durable_upto(0);
-    bench.disk.fail_next_sync();
-    assert!(bench.store.flush().await.is_err());
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
+    fixture.store.log_is_durable_upto(0);
+    fixture.disk.fail_next_sync();
+    assert!(fixture.store.flush().await.is_err());
     let batch = batch(1, vec![put("b", "2")]);
-    assert!(bench.store.apply(LogId { term: 1, index: 1 }, &batch, true).is_err());
+    assert!(fixture.store.apply(LogId { term: 1, index: 1 }, &batch, true).is_err());
     // The disk works again, but the error is final until a restart.
-    assert!(bench.store.flush().await.is_err());
-    assert_eq!(bench.store.durable().last, None);
-    let bench = bench.crash();
-    assert_eq!(bench.store.applied().last, None);
+    assert!(fixture.store.flush().await.is_err());
+    assert_eq!(fixture.store.durable().last, None);
+    let fixture = fixture.crash();
+    assert_eq!(fixture.store.applied().last, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_fails_the_flush_and_loses_nothing_before_it() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
-    bench.flush_all().await;
-    let before = bench.store.state_hash().expect("hashes");
-    bench.disk.set_capacity(Some(bench.store.stats().disk_bytes));
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
+    fixture.flush_all().await;
+    let before = fixture.store.state_hash().expect("hashes");
+    fixture.disk.set_capacity(Some(fixture.store.stats().disk_bytes));
     for n in 0..40u8 {
-        bench.apply(vec![put(format!("key {n}"), vec![n; 100_000])]);
+        fixture.apply(vec![put(format!("key {n}"), vec![n; 100_000])]);
     }
-    bench.store.log_is_durable_upto(bench.next);
-    let error = bench.store.flush().await.expect_err("no room");
+    fixture.store.log_is_durable_upto(fixture.next);
+    let error = fixture.store.flush().await.expect_err("no room");
     assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
-    assert!(bench.store.flush().await.is_err(), "final");
-    let disk = bench.disk.clone();
-    let bench = bench.crash();
-    assert_eq!(bench.store.state_hash().expect("opens on a full disk"), before);
+    assert!(fixture.store.flush().await.is_err(), "final");
+    let disk = fixture.disk.clone();
+    let fixture = fixture.crash();
+    assert_eq!(fixture.store.state_hash().expect("opens on a full disk"), before);
     disk.set_capacity(None);
-    let mut bench = bench.kill();
-    bench.apply(vec![put("b", "2")]);
-    bench.flush_all().await;
+    let mut fixture = fixture.kill();
+    fixture.apply(vec![put("b", "2")]);
+    fixture.flush_all().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn entries_come_in_order() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("a", "1")]);
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1")]);
     let batch = batch(1, vec![put("a", "2")]);
-    assert!(bench.store.apply(LogId { term: 1, index: 0 }, &batch, true).is_err(), "applied twice");
+    assert!(fixture.store.apply(LogId { term: 1, index: 0 }, &batch, true).is_err(), "applied twice");
 }
 
 /// The bit is in the value of a row, so only the checksum of the page can reveal the change.
 #[tokio::test(start_paused = true)]
 async fn a_flipped_bit_in_any_value_is_refused() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let value = |n: u32| format!("the value of key {n:04}, ").repeat(30);
     for n in 0..200 {
-        bench.apply_uncompressed(vec![put(format!("key {n}"), value(n))]);
+        fixture.apply_uncompressed(vec![put(format!("key {n}"), value(n))]);
     }
-    bench.flush_all().await;
-    let Bench { disk, store, .. } = bench;
+    fixture.flush_all().await;
+    let Fixture { disk, store, .. } = fixture;
     drop(store);
     disk.kill();
     for n in (0..200).step_by(9) {
-        let table = disk.contents(table::STATE_FILE).expect("a table");
+        let database = disk.contents(database::STATE_FILE).expect("a database");
         let value = value(n);
         // The value may also be in pages that are no longer in use. Its last place is in a current
         // page.
-        let place = table.windows(value.len()).rposition(|bytes| bytes == value.as_bytes());
+        let place = database.windows(value.len()).rposition(|bytes| bytes == value.as_bytes());
         let place = place.expect("the value as it is") as u64;
-        disk.flip(table::STATE_FILE, place + 7, 0x10).expect("flips");
+        disk.flip(database::STATE_FILE, place + 7, 0x10).expect("flips");
         let refused = open(&disk).err().expect("it opened").to_string();
         assert!(refused.starts_with("DATA_DIR/state.redb is damaged"), "{refused}");
-        disk.flip(table::STATE_FILE, place + 7, 0x10).expect("flips back");
+        disk.flip(database::STATE_FILE, place + 7, 0x10).expect("flips back");
     }
     let store = open(&disk).expect("opens, whole again");
     let found = store.get(b"key 199", None).expect("reads").expect("a key");

@@ -4,53 +4,53 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_returns_although_the_tail_never_runs_empty() {
-    const MOST_ENTRIES: u64 = 400;
+    const MAX_ENTRIES: u64 = 400;
     let disk = FakeDisk::new();
     let store = Store::open(Arc::new(disk.boot()), &Workers::Threads, 0, Arc::default()).expect("opens");
-    let mut bench = Bench { disk, store: store.clone(), next: 0 };
+    let mut fixture = Fixture { disk, store: store.clone(), next: 0 };
     let put = Put { key: "large".into(), value: vec![7; 1 << 20].into(), ..Put::default() };
     let mut top_up = || {
-        while bench.store.tail_bytes() < 3 * FLUSH_EARLY_BYTES && bench.next < MOST_ENTRIES {
-            bench.apply_one(Op::Put(put.clone()).into());
-            bench.store.log_is_durable_upto(bench.next - 1);
+        while fixture.store.tail_bytes() < 3 * FLUSH_EARLY_BYTES && fixture.next < MAX_ENTRIES {
+            fixture.apply_one(Op::Put(put.clone()).into());
+            fixture.store.log_is_durable_upto(fixture.next - 1);
         }
-        bench.next
+        fixture.next
     };
 
     let applied = top_up();
     let mut flush = std::pin::pin!(store.flush());
     while tokio::time::timeout(Duration::from_millis(1), &mut flush).await.is_err() {
-        assert!(top_up() < MOST_ENTRIES, "the flush waits for the end of the load");
+        assert!(top_up() < MAX_ENTRIES, "the flush waits for the end of the load");
     }
     assert!(store.durable().last.is_some_and(|last| last.index >= applied - 1));
 }
 
 #[tokio::test]
 async fn deletions_do_not_count_as_a_slow_disk() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let put = |number: u32| Op::Put(Put { key: format!("key-{number}").into(), ..Put::default() }).into();
-    bench.apply((0..1000).map(put).collect());
-    let with_values = bench.store.tail_bytes();
-    bench.flush_all().await;
+    fixture.apply((0..1000).map(put).collect());
+    let with_values = fixture.store.tail_bytes();
+    fixture.flush_all().await;
 
-    bench.apply_one(
+    fixture.apply_one(
         Op::Delete(Delete { key: "key-".into(), range_end: "key.".into(), prev_kv: false }).into(),
     );
-    assert_eq!(bench.store.stats().tail_rows, 1000);
-    assert!(bench.store.tail_bytes() < with_values / 100);
+    assert_eq!(fixture.store.stats().tail_rows, 1000);
+    assert!(fixture.store.tail_bytes() < with_values / 100);
 }
 
 /// The time from this entry until the timer has flushed it, or `None` if that takes more than a minute.
 async fn time_until_flushed(command: Command) -> Option<Duration> {
-    let mut bench = Bench::new();
-    bench.store.log_is_durable_upto(LogIndex::MAX - 1);
-    bench.apply_one(put("first", ""));
-    bench.store.flush().await.expect("flushes");
+    let mut fixture = Fixture::new();
+    fixture.store.log_is_durable_upto(LogIndex::MAX - 1);
+    fixture.apply_one(put("first", ""));
+    fixture.store.flush().await.expect("flushes");
     tokio::time::sleep(Duration::from_secs(60)).await;
 
-    let (began, writes) = (Instant::now(), bench.disk.stats().writes);
-    bench.apply_one(command);
-    while bench.disk.stats().writes == writes {
+    let (began, writes) = (Instant::now(), fixture.disk.stats().writes);
+    fixture.apply_one(command);
+    while fixture.disk.stats().writes == writes {
         if began.elapsed() > Duration::from_secs(60) {
             return None;
         }
@@ -60,7 +60,7 @@ async fn time_until_flushed(command: Command) -> Option<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flush_comes_as_soon_as_it_is_of_use() {
+async fn the_flush_delay_depends_on_the_entry() {
     let seconds = |time: Option<Duration>| time.map(|time| time.as_secs());
     for urgent in [put("large", vec![0; 1 << 20]), mark(1), compact(2)] {
         assert_eq!(seconds(time_until_flushed(urgent).await), Some(0));
@@ -71,14 +71,14 @@ async fn a_flush_comes_as_soon_as_it_is_of_use() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tick_takes_no_quota_and_is_flushed_if_it_finishes_an_upgrade() {
-    let mut bench = Bench::new();
-    bench.apply_uncompressed(vec![put("old", "")]);
-    bench.flush_all().await;
+    let mut fixture = Fixture::new();
+    fixture.apply_uncompressed(vec![put("old", "")]);
+    fixture.flush_all().await;
     tokio::time::sleep(Duration::from_secs(60)).await;
 
-    let row_bytes = bench.store.stats().row_bytes;
-    bench.apply_one(Op::LeaseTick(LeaseTick {}).into());
-    assert_eq!(bench.store.stats().row_bytes, row_bytes);
+    let row_bytes = fixture.store.stats().row_bytes;
+    fixture.apply_one(Op::LeaseTick(LeaseTick {}).into());
+    assert_eq!(fixture.store.stats().row_bytes, row_bytes);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(bench.store.durable().format, BATCH_FORMAT);
+    assert_eq!(fixture.store.durable().format, BATCH_FORMAT);
 }

@@ -31,16 +31,16 @@ fn explore_snapshots(
 ) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
-        let mut bench = Bench::new();
+        let mut fixture = Fixture::new();
         for n in 0..20u8 {
-            bench.apply(vec![
+            fixture.apply(vec![
                 put(format!("key {}", n % 13), vec![n; 300]),
                 delete(format!("key {}", n % 7), ""),
                 keyed(n, 1, increment("n", 1)),
             ]);
         }
-        bench.flush_all().await;
-        let (original, receiver) = (dump(&bench.store), Bench::new());
+        fixture.flush_all().await;
+        let (original, receiver) = (dump(&fixture.store), Fixture::new());
         offer(&receiver.store, &original).expect("what was sent is taken");
         explore(target, max_bytes, |input| {
             let sent = image(&original, input);
@@ -48,26 +48,26 @@ fn explore_snapshots(
             // checksums notice such a change. The content of the rows and of the header is also
             // protected by the hash in the footer.
             let taken = offer(&receiver.store, &sent).ok().map(|taken| taken.applied);
-            let same = if resealed { taken == Some(bench.store.durable()) } else { sent == original };
-            assert!(taken.is_none() || same, "a damaged snapshot was taken");
+            let same = if resealed { taken == Some(fixture.store.durable()) } else { sent == original };
+            assert!(taken.is_none() || same, "a corrupt snapshot was accepted");
         });
     });
 }
 
 #[test]
-fn a_snapshot_of_damage_is_refused() {
-    explore_snapshots("a_snapshot_of_damage", 64, false, |original, script| {
+fn a_corrupt_snapshot_is_refused() {
+    explore_snapshots("a_corrupt_snapshot", 64, false, |original, script| {
         let mut bytes = original.to_vec();
         mutate(&mut bytes, script);
         bytes
     });
 }
 
-/// With valid checksums, the damage reaches zstd, protobuf and the rows. The hash of everything is
+/// With valid checksums, the corruption reaches zstd, protobuf and the rows. The hash of everything is
 /// in the footer.
 #[test]
 fn a_snapshot_of_damage_with_valid_checksums_is_refused() {
-    explore_snapshots("a_snapshot_of_damage_with_valid", 64, true, |original, script| {
+    explore_snapshots("a_corrupt_snapshot_with_valid", 64, true, |original, script| {
         let mut bytes = original.to_vec();
         mutate(&mut bytes, script);
         reseal(&mut bytes);
@@ -82,23 +82,23 @@ fn a_snapshot_of_random_bytes_is_refused() {
     });
 }
 
-/// With valid checksums, a damaged checkpoint may be accepted, but it must never cause a panic.
+/// With valid checksums, a corrupt checkpoint may be accepted, but it must never cause a panic.
 #[test]
 fn a_checkpoint_of_damage_is_read_or_refused() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
-        let bench = checkpoints::with_checkpoint().await;
-        let original = bench.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
-        let (disk, view) = (bench.disk.boot(), bench.store.inner.shared.state.read().view.clone());
+        let fixture = checkpoints::with_checkpoint().await;
+        let original = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
+        let (disk, view) = (fixture.disk.boot(), fixture.store.inner.shared.state.read().view.clone());
         let file = disk.open(CHECKPOINT_FILE, false).expect("opens");
-        explore("a_checkpoint_of_damage", 64, |script| {
+        explore("a_corrupt_checkpoint", 64, |script| {
             let mut bytes = original.clone();
             mutate(&mut bytes, script);
             reseal(&mut bytes);
             file.set_len(0).and_then(|()| file.write_at(0, &bytes)).expect("writes");
             let state = StoreState::open(view.clone(), checkpoint::read(&disk), &Workers::Threads)
-                .expect("the table is sound");
-            assert_eq!(state.applied, bench.store.durable());
+                .expect("the database is intact");
+            assert_eq!(state.applied, fixture.store.durable());
         });
     });
 }

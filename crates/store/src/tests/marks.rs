@@ -16,26 +16,26 @@ pub fn hash(marked: MarkedState) -> StateHash {
 
 /// A replica with a fixed history and a mark in the middle. The replica flushes after each entry,
 /// or only once at the end.
-async fn history(each: bool) -> (Bench, MarkedState) {
-    let mut bench = Bench::new();
-    let mut marks = bench.store.follow_marks();
+async fn history(each: bool) -> (Fixture, MarkedState) {
+    let mut fixture = Fixture::new();
+    let mut marks = fixture.store.follow_marks();
     for n in 0..20 {
-        bench.apply(vec![put(format!("key {}", n % 7), format!("value {n}")), delete("key 3", "")]);
+        fixture.apply(vec![put(format!("key {}", n % 7), format!("value {n}")), delete("key 3", "")]);
         if n == 9 {
-            let reply = bench.apply_one(mark(7));
-            assert_eq!(reply, Reply::Marked { revision: bench.store.revision() });
+            let reply = fixture.apply_one(mark(7));
+            assert_eq!(reply, Reply::Marked { revision: fixture.store.revision() });
         }
         if each {
-            bench.flush_all().await;
+            fixture.flush_all().await;
         }
     }
     // This compaction removes rows that belong to the state at the mark.
-    bench.apply_one(compact(bench.store.revision()));
-    bench.flush_all().await;
-    compaction::sweep_to_the_end(&bench).await;
+    fixture.apply_one(compact(fixture.store.revision()));
+    fixture.flush_all().await;
+    compaction::sweep_to_the_end(&fixture).await;
     let marked = marks.try_recv().expect("a marked state");
     assert!(marks.try_recv().is_err(), "there was one mark");
-    (bench, marked)
+    (fixture, marked)
 }
 
 #[tokio::test]
@@ -51,62 +51,62 @@ async fn replicas_hash_alike_at_a_mark_however_far_they_have_flushed_and_compact
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_table_is_noticed_at_the_next_mark() {
-    let (mut sound, _) = history(false).await;
-    let (mut damaged, _) = history(false).await;
+async fn a_flipped_bit_in_the_database_is_noticed_at_the_next_mark() {
+    let (mut intact, _) = history(false).await;
+    let (mut corrupt, _) = history(false).await;
     let mut at_next_mark = Vec::new();
-    for (bench, damage) in [(&mut sound, false), (&mut damaged, true)] {
-        let mut marks = bench.store.follow_marks();
-        bench.apply(vec![put("a", "good")]);
-        bench.flush_all().await;
-        // The read brings the row into the cache, where damage to the table does not reach it.
-        bench.store.get(b"a", None).expect("readable");
-        if damage {
-            bench.store.damage("a".into()).await.expect("damages");
-            let read = bench.store.get(b"a", None).expect("readable").expect("there");
+    for (fixture, injects) in [(&mut intact, false), (&mut corrupt, true)] {
+        let mut marks = fixture.store.follow_marks();
+        fixture.apply(vec![put("a", "good")]);
+        fixture.flush_all().await;
+        // The read brings the row into the cache, where corruption of the database does not reach it.
+        fixture.store.get(b"a", None).expect("readable");
+        if injects {
+            fixture.store.damage("a".into()).await.expect("corrupts");
+            let read = fixture.store.get(b"a", None).expect("readable").expect("there");
             assert_eq!(&read.value[..], b"gond", "it is served without a complaint");
         }
-        bench.apply_one(mark(7));
-        bench.flush_all().await;
+        fixture.apply_one(mark(7));
+        fixture.flush_all().await;
         at_next_mark.push(hash(marks.try_recv().expect("a marked state")));
     }
     assert_ne!(at_next_mark[0], at_next_mark[1]);
 }
 
 #[tokio::test]
-async fn what_is_not_there_cannot_be_damaged() {
-    let mut bench = Bench::new();
-    bench.apply(vec![put("empty", "")]);
-    bench.flush_all().await;
+async fn a_missing_or_empty_value_cannot_be_corrupted() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("empty", "")]);
+    fixture.flush_all().await;
     for key in ["empty", "missing"] {
-        let refused = bench.store.damage(key.into()).await.expect_err("nothing to flip");
+        let refused = fixture.store.damage(key.into()).await.expect_err("nothing to flip");
         assert_eq!(refused.kind(), io::ErrorKind::NotFound, "{key}: {refused}");
     }
 }
 
 #[tokio::test]
-async fn marks_wait_for_nobody() {
-    let mut bench = Bench::new();
-    let mut marks = bench.store.follow_marks();
+async fn marks_never_block_the_store() {
+    let mut fixture = Fixture::new();
+    let mut marks = fixture.store.follow_marks();
     for _ in 0..5 {
-        bench.apply(vec![put("a", "1")]);
-        bench.apply_one(mark(7));
+        fixture.apply(vec![put("a", "1")]);
+        fixture.apply_one(mark(7));
     }
-    bench.flush_all().await;
-    assert_eq!(bench.store.durable(), bench.store.applied());
+    fixture.flush_all().await;
+    assert_eq!(fixture.store.durable(), fixture.store.applied());
     // The first marked state waits. The later ones were skipped, because one was already waiting.
     assert_eq!(marks.try_recv().expect("a marked state").at.index, 1);
     assert!(marks.try_recv().is_err());
     // The store does not wait for a receiver that is gone either.
     drop(marks);
-    bench.apply_one(mark(7));
-    bench.flush_all().await;
-    assert_eq!(bench.store.durable(), bench.store.applied());
+    fixture.apply_one(mark(7));
+    fixture.flush_all().await;
+    assert_eq!(fixture.store.durable(), fixture.store.applied());
 }
 
 #[tokio::test]
 async fn a_mark_takes_no_precondition() {
-    let mut bench = Bench::new();
-    let reply = bench.apply_one(when(Is::Exists(true), mark(7)));
+    let mut fixture = Fixture::new();
+    let reply = fixture.apply_one(when(Is::Exists(true), mark(7)));
     assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");
 }

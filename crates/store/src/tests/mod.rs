@@ -4,8 +4,8 @@ mod backups;
 mod checkpoints;
 mod compaction;
 mod compression;
+mod corruption;
 mod crash;
-mod damage;
 mod flushes;
 mod fuzz;
 mod idempotency;
@@ -39,13 +39,13 @@ use bellwether_base::proto::log::{
 
 /// A store on a disk in memory, with a stand-in for the log. The stand-in knows the next index, and
 /// can tell the store that everything is durable.
-struct Bench {
+struct Fixture {
     disk: FakeDisk,
     store: Store,
     next: LogIndex,
 }
 
-impl Bench {
+impl Fixture {
     fn new() -> Self {
         Self::on(FakeDisk::new())
     }
@@ -61,7 +61,7 @@ impl Bench {
         self.store.apply(at, &batch(at.index, commands), true).expect("applies")
     }
 
-    /// Like [`Bench::apply`], in a cluster that can still go back to a version without compression.
+    /// Like [`Fixture::apply`], in a cluster that can still go back to a version without compression.
     fn apply_uncompressed(&mut self, commands: Vec<Command>) {
         let at = self.next_id();
         self.store
@@ -88,7 +88,7 @@ impl Bench {
         self.crash_with(1)
     }
 
-    /// Like [`Bench::crash`]. The seed decides which unsynced data the disk keeps.
+    /// Like [`Fixture::crash`]. The seed decides which unsynced data the disk keeps.
     fn crash_with(self, seed: u64) -> Self {
         self.disk.crash(&mut SmallRng::seed_from_u64(seed));
         Self::on(self.disk)
@@ -148,7 +148,7 @@ fn increment(key: impl Into<Bytes>, by: i64) -> Command {
     Command::from(Op::Increment(Increment { key: key.into(), by }))
 }
 
-/// The command with an idempotency key. `what` stands for the command: a repetition has the same.
+/// The command with an idempotency key. `what` stands for the hash of the command, which a retry shares.
 fn keyed(key: u8, what: u8, command: Command) -> Command {
     let idempotency = Idempotency { key: vec![key; 16].into(), command: vec![what; 16].into() };
     Command { idempotency: Some(Box::new(idempotency)), ..command }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::idempotency::{MOST_ANSWER_BYTES, MOST_ANSWERS, REMEMBERED_MS};
+use crate::idempotency::{MAX_RESPONSE_BYTES, MAX_RESPONSES, RESPONSE_TTL_MS};
 use crate::types::Change;
 use bellwether_base::proto::peer;
 use prost::Message;
 
-/// The answer to a command with an idempotency key.
+/// The response to a command with an idempotency key.
 #[derive(Clone)]
-struct Answered {
+struct StoredResponse {
     idempotency: Idempotency,
     clock_ms: u64,
     reply: Reply,
@@ -27,7 +27,7 @@ pub struct Model {
     /// The leader's time of the current entry, and of the entry that made each revision.
     pub time_ms: u64,
     times: BTreeMap<Revision, u64>,
-    answers: Vec<Answered>,
+    responses: Vec<StoredResponse>,
 }
 
 fn rows(rows: usize) -> PageLimit {
@@ -67,22 +67,22 @@ impl Model {
 
     fn apply_once(&mut self, idempotency: &Idempotency, command: &Command) -> Reply {
         let clock_ms = self.lease_clock_ms;
-        let is_known = |answered: &&Answered| {
-            answered.idempotency.key == idempotency.key && clock_ms - answered.clock_ms < REMEMBERED_MS
+        let is_known = |stored: &&StoredResponse| {
+            stored.idempotency.key == idempotency.key && clock_ms - stored.clock_ms < RESPONSE_TTL_MS
         };
-        match self.answers.iter().rev().take(MOST_ANSWERS).find(is_known) {
+        match self.responses.iter().rev().take(MAX_RESPONSES).find(is_known) {
             Some(first) if first.idempotency == *idempotency => {
                 return Reply::Replayed(Box::new(first.reply.clone()));
             }
             Some(_) => return Reply::Refused { why: Refusal::IdempotencyKeyReused },
             None => {}
         }
-        let answer = self.execute(command);
-        let is_long = peer::Reply::from(answer.clone()).encoded_len() > MOST_ANSWER_BYTES;
+        let response = self.execute(command);
+        let is_long = peer::Reply::from(response.clone()).encoded_len() > MAX_RESPONSE_BYTES;
         let too_long = Reply::Refused { why: Refusal::AnswerTooLong { revision: self.revision() } };
-        let reply = if is_long { too_long } else { answer.clone() };
-        self.answers.push(Answered { idempotency: idempotency.clone(), clock_ms, reply });
-        answer
+        let reply = if is_long { too_long } else { response.clone() };
+        self.responses.push(StoredResponse { idempotency: idempotency.clone(), clock_ms, reply });
+        response
     }
 
     fn execute(&mut self, command: &Command) -> Reply {
@@ -278,7 +278,7 @@ impl Model {
         page
     }
 
-    /// Checks that the store gives the same answers as the model to all kinds of questions.
+    /// Checks that the store gives the same results as the model for all kinds of queries.
     pub fn check(&self, store: &Store) {
         let leases = store.leases_by_deadline(None, usize::MAX);
         assert_eq!(leases.len(), self.leases.len());
@@ -314,8 +314,11 @@ impl Model {
         self.check_parts(store);
         self.check_key_histories(store);
         for (revision, time_ms) in self.times.range(2..) {
-            let told = store.time_of(*revision).expect("a known time");
-            assert!(told.abs_diff(*time_ms) < 1000, "revision {revision}: {told} instead of {time_ms}");
+            let reported = store.time_of(*revision).expect("a known time");
+            assert!(
+                reported.abs_diff(*time_ms) < 1000,
+                "revision {revision}: {reported} instead of {time_ms}"
+            );
         }
         assert_eq!(store.time_of(self.revision() + 1), None);
     }

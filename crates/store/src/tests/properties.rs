@@ -70,7 +70,7 @@ fn put_op() -> impl Strategy<Value = Put> {
             key,
             value: match value[0] {
                 ..50 => value[1].to_string().into(),
-                // The table compresses these.
+                // The database compresses these.
                 50..120 => value.repeat(100).into(),
                 _ => Bytes::copy_from_slice(&value),
             },
@@ -141,8 +141,8 @@ fn event() -> impl Strategy<Value = Event> {
 
 /// The store under test, a second store that is never flushed, and the model.
 struct World {
-    bench: Bench,
-    twin: Bench,
+    fixture: Fixture,
+    twin: Fixture,
     model: Model,
     log: Vec<Event>,
     marks: mpsc::Receiver<MarkedState>,
@@ -152,73 +152,73 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let bench = Bench::new();
-        let marks = bench.store.follow_marks();
-        let (twin, model, log, marked) = (Bench::new(), Model::default(), Vec::new(), BTreeMap::new());
-        Self { bench, twin, model, log, marks, marked }
+        let fixture = Fixture::new();
+        let marks = fixture.store.follow_marks();
+        let (twin, model, log, marked) = (Fixture::new(), Model::default(), Vec::new(), BTreeMap::new());
+        Self { fixture, twin, model, log, marks, marked }
     }
 
     async fn take(&mut self, event: &Event) {
         match event {
             Event::Entry(commands) => {
-                self.model.lease_clock_ms = lease_clock_ms(self.bench.next);
-                self.model.time_ms = time_ms(self.bench.next);
+                self.model.lease_clock_ms = lease_clock_ms(self.fixture.next);
+                self.model.time_ms = time_ms(self.fixture.next);
                 let expected: Vec<_> = commands.iter().map(|command| self.model.apply(command)).collect();
-                let replies = self.bench.apply(commands.clone());
+                let replies = self.fixture.apply(commands.clone());
                 assert_eq!(replies, expected);
                 self.twin.apply(commands.clone());
                 self.log.push(event.clone());
             }
             Event::Membership(_) | Event::Blank => {
-                replay(&mut self.bench, event);
+                replay(&mut self.fixture, event);
                 replay(&mut self.twin, event);
                 self.log.push(event.clone());
             }
             Event::Mark => {
-                replay(&mut self.bench, event);
+                replay(&mut self.fixture, event);
                 replay(&mut self.twin, event);
                 let (at, hash) = self.twin.store.state_hash().expect("hashes");
                 self.marked.insert(at.expect("an entry was applied"), hash);
                 self.log.push(event.clone());
             }
             Event::Flush(behind) => {
-                if let Some(upto) = self.bench.next.checked_sub(1 + behind) {
-                    let before = self.bench.store.durable().last.map(|last| last.index);
-                    self.bench.store.log_is_durable_upto(upto);
-                    self.bench.store.flush().await.expect("flushes");
+                if let Some(upto) = self.fixture.next.checked_sub(1 + behind) {
+                    let before = self.fixture.store.durable().last.map(|last| last.index);
+                    self.fixture.store.log_is_durable_upto(upto);
+                    self.fixture.store.flush().await.expect("flushes");
                     assert_eq!(
-                        self.bench.store.durable().last.map(|last| last.index),
+                        self.fixture.store.durable().last.map(|last| last.index),
                         before.max(Some(upto))
                     );
                 }
             }
-            Event::Checkpoint => self.bench.store.checkpoint().await.expect("a checkpoint"),
+            Event::Checkpoint => self.fixture.store.checkpoint().await.expect("a checkpoint"),
             Event::Crash => self.crash().await,
             Event::Snapshot => self.move_to_snapshot().await,
         }
     }
 
-    /// Crashes and restarts the store. The log replays the entries that the table lacks.
+    /// Crashes and restarts the store. The log replays the entries that the database lacks.
     async fn crash(&mut self) {
-        let bench = std::mem::replace(&mut self.bench, Bench::new());
-        let durable = bench.store.durable();
-        self.bench = bench.crash();
-        self.marks = self.bench.store.follow_marks();
-        assert_eq!(self.bench.store.applied(), durable);
-        checkpoints::same_as_all_rows(&self.bench.store);
-        for event in &self.log[self.bench.next as usize..] {
-            replay(&mut self.bench, event);
+        let fixture = std::mem::replace(&mut self.fixture, Fixture::new());
+        let durable = fixture.store.durable();
+        self.fixture = fixture.crash();
+        self.marks = self.fixture.store.follow_marks();
+        assert_eq!(self.fixture.store.applied(), durable);
+        checkpoints::same_as_all_rows(&self.fixture.store);
+        for event in &self.log[self.fixture.next as usize..] {
+            replay(&mut self.fixture, event);
         }
     }
 
     async fn move_to_snapshot(&mut self) {
-        let mut other = Bench::new();
+        let mut other = Fixture::new();
         other.apply(vec![put("left over", "from before")]);
-        self.bench.flush_all().await;
-        snapshots::copy(&self.bench.store, &other.store).await;
-        other.next = self.bench.next;
-        self.bench = other;
-        self.marks = self.bench.store.follow_marks();
+        self.fixture.flush_all().await;
+        snapshots::copy(&self.fixture.store, &other.store).await;
+        other.next = self.fixture.next;
+        self.fixture = other;
+        self.marks = self.fixture.store.follow_marks();
     }
 
     fn check(&mut self) {
@@ -226,25 +226,25 @@ impl World {
             let at = marked.at;
             assert_eq!(marks::hash(marked), self.marked[&at], "at the mark {at}");
         }
-        self.model.check(&self.bench.store);
-        assert_eq!(self.bench.store.applied(), self.twin.store.applied());
-        let hashes = [&self.bench, &self.twin].map(|bench| bench.store.state_hash().expect("hashes"));
+        self.model.check(&self.fixture.store);
+        assert_eq!(self.fixture.store.applied(), self.twin.store.applied());
+        let hashes = [&self.fixture, &self.twin].map(|fixture| fixture.store.state_hash().expect("hashes"));
         assert_eq!(hashes[0], hashes[1]);
     }
 }
 
-fn replay(bench: &mut Bench, event: &Event) {
+fn replay(fixture: &mut Fixture, event: &Event) {
     match event {
-        Event::Entry(commands) => drop(bench.apply(commands.clone())),
+        Event::Entry(commands) => drop(fixture.apply(commands.clone())),
         Event::Membership(bytes) => {
-            let at = bench.next_id();
-            bench.store.apply_membership(at, bytes.clone().into()).expect("applies");
+            let at = fixture.next_id();
+            fixture.store.apply_membership(at, bytes.clone().into()).expect("applies");
         }
         Event::Blank => {
-            let at = bench.next_id();
-            bench.store.apply_blank(at).expect("applies");
+            let at = fixture.next_id();
+            fixture.store.apply_blank(at).expect("applies");
         }
-        Event::Mark => drop(bench.apply_one(mark(7))),
+        Event::Mark => drop(fixture.apply_one(mark(7))),
         Event::Flush(_) | Event::Checkpoint | Event::Crash | Event::Snapshot => {
             unreachable!("not in the log")
         }
@@ -264,11 +264,11 @@ proptest! {
                 world.check();
             }
             // The removal of all compacted rows changes no result.
-            world.bench.flush_all().await;
-            compaction::sweep_to_the_end(&world.bench).await;
+            world.fixture.flush_all().await;
+            compaction::sweep_to_the_end(&world.fixture).await;
             world.check();
-            // This restart has only the table.
-            world.bench = world.bench.crash();
+            // This restart has only the database.
+            world.fixture = world.fixture.crash();
             world.check();
         });
     }
@@ -277,7 +277,7 @@ proptest! {
 #[tokio::test(start_paused = true)]
 async fn a_missing_row_is_noticed_by_the_hash() {
     // The counter-test for equal hashes: stores that differ in one row have different hashes.
-    let (mut one, mut other) = (Bench::new(), Bench::new());
+    let (mut one, mut other) = (Fixture::new(), Fixture::new());
     one.apply(vec![put("a", "1"), put("b", "2")]);
     other.apply(vec![put("a", "1"), put("b", "3")]);
     assert_ne!(one.store.state_hash().expect("hashes"), other.store.state_hash().expect("hashes"));

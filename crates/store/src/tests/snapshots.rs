@@ -1,4 +1,4 @@
-//! Snapshots that are complete, cut off, damaged or interrupted.
+//! Snapshots that are complete, cut off, corrupt or interrupted.
 
 use super::*;
 
@@ -37,14 +37,14 @@ pub fn offer(store: &Store, bytes: &[u8]) -> io::Result<ReceivedSnapshot> {
 }
 
 /// A store with enough rows for several parts.
-async fn filled() -> Bench {
-    let mut bench = Bench::new();
+async fn filled() -> Fixture {
+    let mut fixture = Fixture::new();
     for n in 0..60u32 {
         let value: Vec<u8> = (0..9_000u32).map(|i| (i.wrapping_mul(n + 7) >> 3) as u8).collect();
-        bench.apply(vec![put(format!("key {}", n % 40), value), delete(format!("key {}", n % 7), "")]);
+        fixture.apply(vec![put(format!("key {}", n % 40), value), delete(format!("key {}", n % 7), "")]);
     }
-    bench.flush_all().await;
-    bench
+    fixture.flush_all().await;
+    fixture
 }
 
 #[test]
@@ -56,29 +56,29 @@ fn an_image_may_be_sent_from_any_thread() {
 }
 
 #[tokio::test]
-async fn an_image_is_of_one_moment_while_writes_go_on() {
-    let mut bench = filled().await;
-    let before = bench.store.state_hash().expect("hashes");
-    let mut image = bench.store.image().expect("an image");
+async fn an_image_is_consistent_despite_concurrent_writes() {
+    let mut fixture = filled().await;
+    let before = fixture.store.state_hash().expect("hashes");
+    let mut image = fixture.store.image().expect("an image");
     let mut bytes = image.next_chunk().expect("reads").expect("a header").to_vec();
     for n in 0..40 {
-        bench.apply(vec![put(format!("key {n}"), "overwritten"), compact(bench.store.revision())]);
-        bench.flush_all().await;
+        fixture.apply(vec![put(format!("key {n}"), "overwritten"), compact(fixture.store.revision())]);
+        fixture.flush_all().await;
     }
-    compaction::sweep_to_the_end(&bench).await;
+    compaction::sweep_to_the_end(&fixture).await;
     while let Some(chunk) = image.next_chunk().expect("reads") {
         bytes.extend_from_slice(&chunk);
     }
-    let other = Bench::new();
+    let other = Fixture::new();
     other.store.install(offer(&other.store, &bytes).expect("whole")).await.expect("installs");
     assert_eq!(other.store.state_hash().expect("hashes"), before);
 }
 
 #[tokio::test]
 async fn a_cut_or_damaged_snapshot_is_refused() {
-    let bench = filled().await;
-    let bytes = dump(&bench.store);
-    let other = Bench::new();
+    let fixture = filled().await;
+    let bytes = dump(&fixture.store);
+    let other = Fixture::new();
     let before = other.store.state_hash().expect("hashes");
     for len in (0..bytes.len()).step_by(bytes.len() / 50).chain(bytes.len() - 3..bytes.len()) {
         assert!(offer(&other.store, &bytes[..len]).is_err(), "cut at {len}");
@@ -97,22 +97,22 @@ async fn a_cut_or_damaged_snapshot_is_refused() {
 
 #[tokio::test]
 async fn a_part_left_out_is_noticed() {
-    let bench = filled().await;
-    let mut image = bench.store.image().expect("an image");
+    let fixture = filled().await;
+    let mut image = fixture.store.image().expect("an image");
     let mut chunks = Vec::new();
     while let Some(chunk) = image.next_chunk().expect("reads") {
         chunks.push(chunk);
     }
     assert!(chunks.len() >= 4, "a header, several parts, a footer; got {}", chunks.len());
     chunks.remove(1);
-    assert!(offer(&bench.store, &chunks.concat()).is_err());
+    assert!(offer(&fixture.store, &chunks.concat()).is_err());
 }
 
 /// The second snapshot arrives before the first one is installed.
 #[tokio::test]
 async fn two_snapshots_shortly_after_each_other_are_both_installed() {
     let mut source = filled().await;
-    let other = Bench::new();
+    let other = Fixture::new();
     let first = offer(&other.store, &dump(&source.store)).expect("whole");
     let first_hash = source.store.state_hash().expect("hashes");
     source.apply(vec![put("new", "value")]);
@@ -133,20 +133,20 @@ async fn an_install_that_crashes_leaves_the_old_or_the_new_state() {
     // and installed.
     let mut seen = [0, 0];
     for count in 0.. {
-        let mut bench = Bench::new();
-        bench.apply(vec![put("old", "state")]);
-        bench.flush_all().await;
-        let old = bench.store.state_hash().expect("hashes");
-        bench.disk.stop_after(count);
-        let done = match offer(&bench.store, &bytes) {
-            Ok(received) => bench.store.install(received).await.is_ok(),
+        let mut fixture = Fixture::new();
+        fixture.apply(vec![put("old", "state")]);
+        fixture.flush_all().await;
+        let old = fixture.store.state_hash().expect("hashes");
+        fixture.disk.stop_after(count);
+        let done = match offer(&fixture.store, &bytes) {
+            Ok(received) => fixture.store.install(received).await.is_ok(),
             Err(_) => false,
         };
-        let bench = if count % 3 == 2 { bench.kill() } else { bench.crash_with(count) };
-        let found = bench.store.state_hash().expect("hashes");
+        let fixture = if count % 3 == 2 { fixture.kill() } else { fixture.crash_with(count) };
+        let found = fixture.store.state_hash().expect("hashes");
         assert!(found == old || found == new, "a third state after a crash at change {count}");
         assert!(!done || found == new, "install returned before it was durable (change {count})");
-        assert_eq!(bench.disk.list("").expect("lists"), ["state.redb"], "what was left over is removed");
+        assert_eq!(fixture.disk.list("").expect("lists"), ["state.redb"], "what was left over is removed");
         seen[usize::from(found == new)] += 1;
         if done {
             break;
@@ -159,24 +159,24 @@ async fn an_install_that_crashes_leaves_the_old_or_the_new_state() {
 async fn a_snapshot_without_room_leaves_the_old_state_and_comes_again() {
     let source = filled().await;
     let bytes = dump(&source.store);
-    let mut bench = Bench::new();
-    bench.apply(vec![put("old", "state")]);
-    bench.flush_all().await;
-    let old = bench.store.state_hash().expect("hashes");
-    bench.disk.set_capacity(Some(bench.store.stats().disk_bytes + bytes.len() as u64 / 2));
-    let error = offer(&bench.store, &bytes).map(drop).expect_err("no room");
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("old", "state")]);
+    fixture.flush_all().await;
+    let old = fixture.store.state_hash().expect("hashes");
+    fixture.disk.set_capacity(Some(fixture.store.stats().disk_bytes + bytes.len() as u64 / 2));
+    let error = offer(&fixture.store, &bytes).map(drop).expect_err("no room");
     assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
-    assert_eq!(bench.store.state_hash().expect("hashes"), old);
-    // A failed snapshot can be tried again, unlike a failed write of the log or of the table.
-    bench.disk.set_capacity(None);
-    bench.store.install(offer(&bench.store, &bytes).expect("whole")).await.expect("installs");
-    assert_eq!(bench.store.state_hash().expect("hashes"), source.store.state_hash().expect("hashes"));
+    assert_eq!(fixture.store.state_hash().expect("hashes"), old);
+    // A failed snapshot can be tried again, unlike a failed write of the log or of the database.
+    fixture.disk.set_capacity(None);
+    fixture.store.install(offer(&fixture.store, &bytes).expect("whole")).await.expect("installs");
+    assert_eq!(fixture.store.state_hash().expect("hashes"), source.store.state_hash().expect("hashes"));
 }
 
 #[tokio::test]
 async fn readers_during_an_install_see_the_old_state_or_the_new_one() {
     // This test uses real threads: a reader on another thread must never see a mix of both states.
-    let mut source = Bench::new();
+    let mut source = Fixture::new();
     for round in ["1", "2"] {
         source.apply((0..300).map(|n| put(format!("key {n:03}"), round)).collect());
     }
@@ -184,10 +184,10 @@ async fn readers_during_an_install_see_the_old_state_or_the_new_one() {
     let bytes = dump(&source.store);
     // The receiver is behind the source, as always. At the receiver's own revision, both states are
     // the same.
-    let mut bench = Bench::new();
-    bench.apply((0..300).map(|n| put(format!("key {n:03}"), "1")).collect());
-    bench.flush_all().await;
-    let reader = bench.store.clone();
+    let mut fixture = Fixture::new();
+    fixture.apply((0..300).map(|n| put(format!("key {n:03}"), "1")).collect());
+    fixture.flush_all().await;
+    let reader = fixture.store.clone();
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stopped = stop.clone();
     let thread = std::thread::spawn(move || {
@@ -197,9 +197,9 @@ async fn readers_during_an_install_see_the_old_state_or_the_new_one() {
             assert_eq!(all.kvs.len(), 300);
         }
     });
-    let received = offer(&bench.store, &bytes).expect("whole");
-    bench.store.install(received).await.expect("installs");
+    let received = offer(&fixture.store, &bytes).expect("whole");
+    fixture.store.install(received).await.expect("installs");
     stop.store(true, Ordering::SeqCst);
     thread.join().expect("the reader saw no mix");
-    assert_eq!(bench.store.get(b"key 000", None).expect("readable").expect("there").value, "2");
+    assert_eq!(fixture.store.get(b"key 000", None).expect("readable").expect("there").value, "2");
 }

@@ -26,18 +26,18 @@ fn replaced(store: &Store, after: Revision) -> Vec<Option<Bytes>> {
 
 #[tokio::test]
 async fn a_transaction_replaces_what_was_there_before_all_of_it() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     let value = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
-    bench.apply_one(put("old", "1"));
+    fixture.apply_one(put("old", "1"));
     let changes = [put("old", "2"), put("new", "3"), delete("new", ""), delete("old", "")];
-    bench.apply_one(txn(changes.map(op).into()));
+    fixture.apply_one(txn(changes.map(op).into()));
     let expected = [None, value("1"), None, None, value("1")];
-    assert_eq!(replaced(&bench.store, 1), expected, "in memory");
-    bench.flush_all().await;
-    assert_eq!(replaced(&bench.store, 1), expected, "in the table");
+    assert_eq!(replaced(&fixture.store, 1), expected, "in memory");
+    fixture.flush_all().await;
+    assert_eq!(replaced(&fixture.store, 1), expected, "in the database");
 }
 
-/// The first replica answers a client and has removed the rows. The second does neither.
+/// The first replica replies to a client and has removed the rows. The second does neither.
 #[tokio::test]
 async fn a_transaction_that_reads_what_is_compacted_changes_no_replica() {
     let read = pb::Range { key: "a".into(), revision: Some(2), ..pb::Range::default() };
@@ -45,18 +45,19 @@ async fn a_transaction_that_reads_what_is_compacted_changes_no_replica() {
     let success = [txn_op::Op::Put(write), txn_op::Op::Range(read)].map(|op| TxnOp { op: Some(op) }).into();
     let txn = Command::from(Op::Txn(pb::Txn { success, ..pb::Txn::default() }));
     let mut hashes = Vec::new();
-    for answering in [true, false] {
-        let mut bench = Bench::new();
-        bench.apply(vec![put("a", "1"), put("a", "2"), compact(3)]);
-        if answering {
-            bench.flush_all().await;
-            compaction::sweep_to_the_end(&bench).await;
+    for needs_replies in [true, false] {
+        let mut fixture = Fixture::new();
+        fixture.apply(vec![put("a", "1"), put("a", "2"), compact(3)]);
+        if needs_replies {
+            fixture.flush_all().await;
+            compaction::sweep_to_the_end(&fixture).await;
         }
-        let at = bench.next_id();
-        let replies = bench.store.apply(at, &batch(at.index, vec![txn.clone()]), answering).expect("applies");
+        let at = fixture.next_id();
+        let replies =
+            fixture.store.apply(at, &batch(at.index, vec![txn.clone()]), needs_replies).expect("applies");
         let why = Refusal::Compacted { asked: 2, oldest: 3 };
-        assert_eq!(replies, [Reply::Refused { why }], "answering: {answering}");
-        hashes.push(bench.store.state_hash().expect("hashes"));
+        assert_eq!(replies, [Reply::Refused { why }], "answering: {needs_replies}");
+        hashes.push(fixture.store.state_hash().expect("hashes"));
     }
     assert_eq!(hashes[0], hashes[1]);
 }
@@ -64,13 +65,13 @@ async fn a_transaction_that_reads_what_is_compacted_changes_no_replica() {
 /// etcd fetches one row more than the limit to see whether there are more, and sorts that row too.
 #[tokio::test]
 async fn a_sort_after_the_limit_sees_one_more() {
-    let mut bench = Bench::new();
+    let mut fixture = Fixture::new();
     for (key, value) in [("a", "4"), ("b", "3"), ("c", "2"), ("d", "1")] {
-        bench.apply_one(put(key, value));
+        fixture.apply_one(put(key, value));
     }
     let sort = Some(Sort { by: SortBy::Value, descending: false, after_limit: true });
     for (limit, keys) in [(1, "b"), (2, "cb"), (3, "dcb"), (4, "dcba"), (0, "dcba")] {
-        let found = bench.store.range(&RangeQuery { limit, sort, ..everything(None) }).expect("readable");
+        let found = fixture.store.range(&RangeQuery { limit, sort, ..everything(None) }).expect("readable");
         let found_keys: Vec<u8> = found.kvs.iter().flat_map(|kv| kv.key.to_vec()).collect();
         assert_eq!(found_keys, keys.as_bytes(), "limit {limit}");
         assert_eq!((found.count, found.more), (4, (1..4).contains(&limit)), "limit {limit}");

@@ -14,7 +14,7 @@ use crate::types::KeyRange;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, Command, Delete, Put, Txn, Unauthorized, txn_op};
 
-use super::{Rights, Users};
+use super::{UserPermissions, Users};
 
 /// The caller of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,31 +54,31 @@ impl<'a> From<Option<&'a log::Caller>> for Who<'a> {
 
 impl Users {
     /// Returns `Ok` if the caller has the permission.
-    pub fn authorize(&self, who: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+    pub fn authorize(&self, principal: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
         match access {
             Access::Open => Ok(()),
-            access => self.limits(who)?.map_or(Ok(()), |rights| rights.allow(access)),
+            access => self.permissions_of(principal)?.map_or(Ok(()), |permissions| permissions.allow(access)),
         }
     }
 
-    /// The rights that limit the caller, or `None` if the caller has all permissions.
-    fn limits(&self, who: Who<'_>) -> Result<Option<&Rights>, Unauthorized> {
+    /// The permissions of the caller, or `None` if the caller has all permissions.
+    fn permissions_of(&self, principal: Who<'_>) -> Result<Option<&UserPermissions>, Unauthorized> {
         let Some(known) = self.0.as_deref().filter(|known| known.all.enabled) else { return Ok(None) };
-        match who {
+        match principal {
             Who::Member => Ok(None),
             Who::Anybody => Err(Unauthorized::UserEmpty),
             Who::User { name, revision } => {
-                let rights = known.rights.get(name).ok_or(Unauthorized::PermissionDenied)?;
-                if revision < rights.since {
+                let permissions = known.permissions.get(name).ok_or(Unauthorized::PermissionDenied)?;
+                if revision < permissions.since {
                     return Err(Unauthorized::UserChanged);
                 }
-                Ok(if rights.is_root { None } else { Some(rights) })
+                Ok(if permissions.is_root { None } else { Some(permissions) })
             }
         }
     }
 }
 
-impl Rights {
+impl UserPermissions {
     fn allow(&self, access: Access<'_>) -> Result<(), Unauthorized> {
         let allowed = match access {
             Access::Open | Access::Login => true,
@@ -95,27 +95,27 @@ impl Rights {
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
     pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
-        let Some(rights) = self.applied.users.limits(Who::from(command.caller.as_ref()))? else {
+        let Some(permissions) = self.applied.users.permissions_of(Who::from(command.caller.as_ref()))? else {
             return Ok(());
         };
         match &command.op {
             Some(Op::Put(put)) => {
-                authorize_put(rights, put).and_then(|()| self.authorize_lease(rights, put.lease))
+                authorize_put(permissions, put).and_then(|()| self.authorize_lease(permissions, put.lease))
             }
-            Some(Op::Delete(delete)) => authorize_delete(rights, delete),
-            // The reply tells the value.
-            Some(Op::Increment(log::Increment { key, .. })) => {
-                rights.allow(Access::WriteKey(key)).and_then(|()| rights.allow(Access::ReadKey(key)))
-            }
+            Some(Op::Delete(delete)) => authorize_delete(permissions, delete),
+            // The reply reveals the value, so an increment also needs the permission to read.
+            Some(Op::Increment(log::Increment { key, .. })) => permissions
+                .allow(Access::WriteKey(key))
+                .and_then(|()| permissions.allow(Access::ReadKey(key))),
             Some(Op::Txn(txn)) => {
                 // A check of a lease may take a step for each permission, and many puts can share one lease.
                 let mut leases = BTreeSet::new();
-                authorize_txn(rights, txn, &mut leases)?;
-                leases.into_iter().try_for_each(|id| self.authorize_lease(rights, id))
+                authorize_txn(permissions, txn, &mut leases)?;
+                leases.into_iter().try_for_each(|id| self.authorize_lease(permissions, id))
             }
             Some(Op::LeaseGrant(_)) | None => Ok(()),
             Some(Op::LeaseRevoke(log::LeaseRevoke { id }) | Op::LeaseRenew(log::LeaseRenew { id })) => {
-                self.authorize_lease(rights, *id)
+                self.authorize_lease(permissions, *id)
             }
             Some(
                 Op::Compact(_)
@@ -124,45 +124,49 @@ impl StoreState {
                 | Op::LeaseExpire(_)
                 | Op::LeaseTick(_)
                 | Op::StateCheck(_),
-            ) => rights.allow(Access::Root),
+            ) => permissions.allow(Access::Root),
         }
     }
 
     /// The end of a lease deletes its keys, so the caller needs the permission to write all of them. A caller that
     /// may not end the lease may not attach a key to it either.
-    fn authorize_lease(&self, rights: &Rights, id: i64) -> Result<(), Unauthorized> {
-        let is_allowed = rights.write.contain_all(|start| self.leases.first_key_from(id, start));
+    fn authorize_lease(&self, permissions: &UserPermissions, id: i64) -> Result<(), Unauthorized> {
+        let is_allowed = permissions.write.contain_all(|start| self.leases.first_key_from(id, start));
         if is_allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
     }
 }
 
 /// Checks everything but the `leases` of the puts, which it collects.
-fn authorize_txn(rights: &Rights, txn: &Txn, leases: &mut BTreeSet<i64>) -> Result<(), Unauthorized> {
+fn authorize_txn(
+    permissions: &UserPermissions,
+    txn: &Txn,
+    leases: &mut BTreeSet<i64>,
+) -> Result<(), Unauthorized> {
     for compare in &txn.compares {
-        rights.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
+        permissions.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
     }
     txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.op {
         Some(txn_op::Op::Range(range)) => {
-            rights.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
+            permissions.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
         }
         Some(txn_op::Op::Put(put)) => {
             leases.insert(put.lease);
-            authorize_put(rights, put)
+            authorize_put(permissions, put)
         }
-        Some(txn_op::Op::Delete(delete)) => authorize_delete(rights, delete),
-        Some(txn_op::Op::Txn(nested)) => authorize_txn(rights, nested, leases),
+        Some(txn_op::Op::Delete(delete)) => authorize_delete(permissions, delete),
+        Some(txn_op::Op::Txn(nested)) => authorize_txn(permissions, nested, leases),
         None => Ok(()),
     })
 }
 
 /// Checks everything but the lease.
-fn authorize_put(rights: &Rights, put: &Put) -> Result<(), Unauthorized> {
-    rights.allow(Access::WriteKey(&put.key))?;
-    if put.prev_kv { rights.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
+fn authorize_put(permissions: &UserPermissions, put: &Put) -> Result<(), Unauthorized> {
+    permissions.allow(Access::WriteKey(&put.key))?;
+    if put.prev_kv { permissions.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
 }
 
-fn authorize_delete(rights: &Rights, delete: &Delete) -> Result<(), Unauthorized> {
+fn authorize_delete(permissions: &UserPermissions, delete: &Delete) -> Result<(), Unauthorized> {
     let range = KeyRange::of_request(&delete.key, &delete.range_end);
-    rights.allow(Access::Write(&range))?;
-    if delete.prev_kv { rights.allow(Access::Read(&range)) } else { Ok(()) }
+    permissions.allow(Access::Write(&range))?;
+    if delete.prev_kv { permissions.allow(Access::Read(&range)) } else { Ok(()) }
 }

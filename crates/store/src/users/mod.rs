@@ -1,16 +1,16 @@
-//! Users and roles decide who may read and write which keys, as in etcd.
+//! Users and roles control access to keys, as in etcd.
 //!
 //! A user has roles, and a role has permissions for ranges of keys. For example, the role `reader`
 //! has the permission to read the keys from `a` to `b`. A user with this role can read these keys,
 //! but not write them.
 //!
 //! Users and roles are part of the replicated state. A command is checked at its place in the log
-//! ([`authorize`]), against the users at that point. So all members decide the same, and a permission
-//! that was revoked in the meantime does not count. [`rights`] computes which keys the roles of a
+//! ([`authorize`]), against the users at that point. So all members reach the same decision, and a permission
+//! that was revoked in the meantime does not count. [`permissions`] computes which keys the roles of a
 //! user cover.
 
 mod authorize;
-mod rights;
+mod permissions;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +24,7 @@ use bellwether_base::proto::log::{
 };
 
 pub use authorize::{Access, Who};
-pub use rights::Rights;
+pub use permissions::UserPermissions;
 
 /// The name of the root user and of the root role. A user with this role has all permissions.
 pub const ROOT: &str = "root";
@@ -33,12 +33,12 @@ const FIRST_REVISION: u64 = 1;
 
 /// All users and roles; clones share them. `None` until the first change of a user or role.
 #[derive(Clone, Default)]
-pub struct Users(Option<Arc<Known>>);
+pub struct Users(Option<Arc<UsersState>>);
 
-struct Known {
+struct UsersState {
     all: log::Users,
-    /// The rights of each user, computed from the user's roles.
-    rights: BTreeMap<String, Rights>,
+    /// The permissions of each user, computed from the user's roles.
+    permissions: BTreeMap<String, UserPermissions>,
 }
 
 impl Debug for Users {
@@ -61,24 +61,24 @@ impl Users {
         Self::default().changed_to(all)
     }
 
-    /// Computing rights takes as long as sorting all permissions of a user, and apply waits for it. So it is done only
-    /// for roles that have changed, and only once for all users with the same roles.
+    /// Computing a user's permissions takes as long as sorting all permissions of a user, and apply waits for it.
+    /// So it is done only for roles that have changed, and only once for all users with the same roles.
     fn changed_to(&self, all: log::Users) -> Self {
         let changed = all.roles.iter().filter(|role| self.role(&role.name) != Some(role));
-        let deleted = self.roles().iter().filter(|role| role_place(&all.roles, &role.name).is_err());
+        let deleted = self.roles().iter().filter(|role| role_position(&all.roles, &role.name).is_err());
         let changed: BTreeSet<&String> = changed.chain(deleted).map(|role| &role.name).collect();
 
         let unaffected = self.users().iter().filter(|user| !user.roles.iter().any(|it| changed.contains(it)));
-        let known = |user: &User| self.0.as_ref()?.rights.get(&user.name).cloned();
-        let mut by_roles: BTreeMap<&[String], Rights> =
+        let known = |user: &User| self.0.as_ref()?.permissions.get(&user.name).cloned();
+        let mut by_roles: BTreeMap<&[String], UserPermissions> =
             unaffected.filter_map(|user| Some((&user.roles[..], known(user)?))).collect();
 
-        let mut rights = BTreeMap::new();
+        let mut permissions = BTreeMap::new();
         for user in &all.users {
-            let shared = by_roles.entry(&user.roles).or_insert_with(|| Rights::of(user, &all.roles));
-            rights.insert(user.name.clone(), Rights { since: user.since, ..shared.clone() });
+            let shared = by_roles.entry(&user.roles).or_insert_with(|| UserPermissions::of(user, &all.roles));
+            permissions.insert(user.name.clone(), UserPermissions { since: user.since, ..shared.clone() });
         }
-        Self(Some(Arc::new(Known { all, rights })))
+        Self(Some(Arc::new(UsersState { all, permissions })))
     }
 
     pub(super) fn all(&self) -> Option<&log::Users> {
@@ -115,12 +115,12 @@ impl Users {
 
     pub fn user(&self, name: &str) -> Option<&User> {
         let users = self.users();
-        users.get(user_place(users, name).ok()?)
+        users.get(user_position(users, name).ok()?)
     }
 
     pub fn role(&self, name: &str) -> Option<&Role> {
         let roles = self.roles();
-        roles.get(role_place(roles, name).ok()?)
+        roles.get(role_position(roles, name).ok()?)
     }
 
     pub(super) fn change(&mut self, change: &ChangeUsers) -> Result<(), Unauthorized> {
@@ -135,11 +135,11 @@ impl Users {
     }
 }
 
-fn user_place(users: &[User], name: &str) -> Result<usize, usize> {
+fn user_position(users: &[User], name: &str) -> Result<usize, usize> {
     users.binary_search_by(|user| user.name.as_str().cmp(name))
 }
 
-fn role_place(roles: &[Role], name: &str) -> Result<usize, usize> {
+fn role_position(roles: &[Role], name: &str) -> Result<usize, usize> {
     roles.binary_search_by(|role| role.name.as_str().cmp(name))
 }
 
@@ -169,12 +169,12 @@ impl Edit<'_> {
     }
 
     fn user(&mut self, name: &str) -> Result<&mut User, Unauthorized> {
-        let place = user_place(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
+        let place = user_position(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
         self.0.users.get_mut(place).ok_or(Unauthorized::UserNotFound)
     }
 
     fn role(&mut self, name: &str) -> Result<&mut Role, Unauthorized> {
-        let place = role_place(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
+        let place = role_position(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
         self.0.roles.get_mut(place).ok_or(Unauthorized::RoleNotFound)
     }
 
@@ -195,7 +195,9 @@ impl Edit<'_> {
         if user.name.is_empty() {
             return Err(Unauthorized::UserEmpty);
         }
-        let Err(place) = user_place(&self.0.users, &user.name) else { return Err(Unauthorized::UserExists) };
+        let Err(place) = user_position(&self.0.users, &user.name) else {
+            return Err(Unauthorized::UserExists);
+        };
         let since = self.0.revision + 1;
         self.0.users.insert(place, User { roles: Vec::new(), since, ..user.clone() });
         Ok(true)
@@ -205,7 +207,7 @@ impl Edit<'_> {
         if self.0.enabled && name == ROOT {
             return Err(Unauthorized::InvalidManagement);
         }
-        let place = user_place(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
+        let place = user_position(&self.0.users, name).map_err(|_| Unauthorized::UserNotFound)?;
         self.0.users.remove(place);
         Ok(true)
     }
@@ -245,7 +247,7 @@ impl Edit<'_> {
         if name.is_empty() {
             return Err(Unauthorized::RoleEmpty);
         }
-        let Err(place) = role_place(&self.0.roles, name) else { return Err(Unauthorized::RoleExists) };
+        let Err(place) = role_position(&self.0.roles, name) else { return Err(Unauthorized::RoleExists) };
         self.0.roles.insert(place, Role { name: name.to_owned(), permissions: Vec::new() });
         Ok(true)
     }
@@ -254,7 +256,7 @@ impl Edit<'_> {
         if self.0.enabled && name == ROOT {
             return Err(Unauthorized::InvalidManagement);
         }
-        let place = role_place(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
+        let place = role_position(&self.0.roles, name).map_err(|_| Unauthorized::RoleNotFound)?;
         self.0.roles.remove(place);
         for user in &mut self.0.users {
             user.roles.retain(|role| role != name);
@@ -263,7 +265,7 @@ impl Edit<'_> {
     }
 
     fn grant(&mut self, role: &str, permission: &Permission) -> Result<bool, Unauthorized> {
-        if !rights::is_range(permission) {
+        if !permissions::is_range(permission) {
             return Err(Unauthorized::InvalidManagement);
         }
         let permissions = &mut self.role(role)?.permissions;

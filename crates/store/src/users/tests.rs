@@ -28,7 +28,7 @@ fn has(user: &str, role: &str) -> UserRole {
 }
 
 /// Makes users with authentication on: root, and alice with these permissions.
-fn asked(permissions: Vec<Change>) -> Users {
+fn users_with(permissions: Vec<Change>) -> Users {
     let mut users = Users::default();
     let before = [
         Change::AddUser(user(ROOT)),
@@ -58,8 +58,8 @@ fn with_authentication_off_all_may_do_everything() {
 }
 
 #[test]
-fn somebody_may_what_their_roles_allow() {
-    let users = asked(vec![grant("role", Kind::Read, "r", ""), grant("role", Kind::Write, "w", "x")]);
+fn a_user_may_do_what_their_roles_allow() {
+    let users = users_with(vec![grant("role", Kind::Read, "r", ""), grant("role", Kind::Write, "w", "x")]);
     let now = users.revision();
     let (r, w) = (KeyRange::One("r".into()), KeyRange::Between("w".into(), "x".into()));
     let denied = Err(Unauthorized::PermissionDenied);
@@ -78,7 +78,7 @@ fn somebody_may_what_their_roles_allow() {
 
 #[test]
 fn a_login_ends_with_the_password_it_was_made_with() {
-    let mut users = asked(vec![]);
+    let mut users = users_with(vec![]);
     let before = users.revision();
     users.change(&change(Change::ChangePassword(user("alice")))).expect("changed");
     assert_eq!(users.authorize(alice(before), Access::Login), Err(Unauthorized::UserChanged));
@@ -90,8 +90,8 @@ fn a_login_ends_with_the_password_it_was_made_with() {
 }
 
 #[test]
-fn nobody_locks_everybody_out() {
-    let mut users = asked(vec![]);
+fn root_cannot_be_removed_while_authentication_is_on() {
+    let mut users = users_with(vec![]);
     for step in [
         Change::DeleteUser(ROOT.to_owned()),
         Change::RevokeRole(has(ROOT, ROOT)),
@@ -105,7 +105,7 @@ fn nobody_locks_everybody_out() {
 
 #[test]
 fn a_log_shows_no_hash() {
-    assert!(!format!("{:?}", asked(vec![])).contains("hash"));
+    assert!(!format!("{:?}", users_with(vec![])).contains("hash"));
 }
 
 /// Short keys with few letters, so that ranges overlap.
@@ -122,7 +122,7 @@ proptest! {
     ) {
         let granted: Vec<_> = granted.into_iter().filter(|(start, end)| start < end).collect();
         let grants = granted.iter().map(|(start, end)| grant("role", Kind::Read, start, end)).collect();
-        let users = asked(grants);
+        let users = users_with(grants);
         let may = |range: KeyRange| users.authorize(alice(users.revision()), Access::Read(&range)).is_ok();
         prop_assert_eq!(
             may(KeyRange::One(start.clone().into())),

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{ROOT, role_place};
+use super::{ROOT, role_position};
 use crate::types::KeyRange;
 use bellwether_base::proto::log::permission::Kind;
 use bellwether_base::proto::log::{Permission, Role, User};
 
 /// The permissions of all roles of a user, combined. Clones share the spans.
 #[derive(Clone)]
-pub struct Rights {
+pub struct UserPermissions {
     /// True if the user has all permissions, regardless of `read` and `write`.
     pub is_root: bool,
     /// Logins from before this revision of the users are invalid.
@@ -20,10 +20,10 @@ pub struct Rights {
     pub write: Arc<Spans>,
 }
 
-impl Rights {
+impl UserPermissions {
     /// `roles` are all roles, in the order of their names.
     pub fn of(user: &User, roles: &[Role]) -> Self {
-        let own = user.roles.iter().filter_map(|name| roles.get(role_place(roles, name).ok()?));
+        let own = user.roles.iter().filter_map(|name| roles.get(role_position(roles, name).ok()?));
         let granted: Vec<_> = own.flat_map(|role| &role.permissions).collect();
         let spans = |other: Kind| {
             Arc::new(Spans::of(granted.iter().filter(|it| it.kind() != other).map(|it| Span::of(&range(it)))))
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_is_judged_like_each_of_its_keys_with_one_look_for_each_span() {
+    fn a_set_is_checked_like_each_of_its_keys_with_one_lookup_per_span() {
         let all = ["a", "a\0", "b", "c", "cc", "d", "e", "z"].map(Bytes::from);
         let ranges = [
             KeyRange::One("a".into()),

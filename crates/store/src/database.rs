@@ -1,6 +1,6 @@
-//! The table: a redb database in the file `state.redb`, on our own disk interface.
+//! The database: the redb file `state.redb`, on our own disk interface.
 //!
-//! The database has these redb tables: the rows, the leases, the answers to commands with idempotency
+//! The database has these redb tables: the rows, the leases, the responses to commands with idempotency
 //! keys, the times of the revisions, and one record that says which state they belong to. All of them
 //! always change in the same transaction. A [`View`] is one read transaction over all of them.
 
@@ -10,27 +10,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use prost::Message;
-use redb::{CursorMut, Database, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use redb::{CursorMut, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, TableDefinition};
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
-use super::backend::{Backend, Damage};
+use super::backend::{Backend, CorruptionFlag};
 use super::compression::{RowBytes, RowCompressor, StoredRow};
-use super::idempotency::AnswerHead;
+use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
 use super::part::Part;
-use super::recent::RecentRows;
+use super::recent::RowCache;
 use super::row::{RowId, RowRef};
 use super::sweep::Sweep;
-use super::times::Moment;
+use super::times::TimeSample;
 use super::types::{AppliedState, KeyValue, Lease};
-use super::verified::Verified;
+use super::verified::VerifiedFile;
 use bellwether_base::env::{Disk, File};
 pub(super) use bellwether_base::error::invalid;
 use bellwether_base::types::Revision;
 
 pub(super) const STATE_FILE: &str = "state.redb";
 /// A database that is being made. The file is renamed to [`STATE_FILE`] once it is complete and on
-/// disk. If a start finds this file, a crash left it, and it is removed.
+/// disk. If it exists at startup, it is left over from a crash and is removed.
 pub(super) const NEW_STATE_FILE: &str = "state.redb.new";
 /// The size of redb's page cache, in bytes. The cache holds the upper levels of the tree for tens
 /// of millions of rows, and the operating system caches the rest. An idle node may use 25 MB in
@@ -39,32 +39,33 @@ const CACHE_BYTES: usize = 8 * 1024 * 1024;
 
 const ROWS: TableDefinition<(u64, u32), &[u8]> = TableDefinition::new("rows");
 const LEASES: TableDefinition<i64, &[u8]> = TableDefinition::new("leases");
-const ANSWERS: TableDefinition<u64, &[u8]> = TableDefinition::new("answers");
-/// The times by revision: the fields of a [`Moment`], in their order.
+/// The stored responses to commands with idempotency keys, by number.
+const RESPONSES: TableDefinition<u64, &[u8]> = TableDefinition::new("answers");
+/// The times by revision: the fields of a [`TimeSample`], in their order.
 const TIMES: TableDefinition<u64, (u64, u64, u64)> = TableDefinition::new("times");
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const META_KEY: &str = "state";
 
 pub(super) type RowsWriter<'txn> = redb::Table<'txn, (u64, u32), &'static [u8]>;
 
-/// The tables that a transaction writes to.
+/// The redb tables that a transaction writes to.
 pub(super) struct Writer<'txn> {
     pub rows: RowsWriter<'txn>,
     leases: redb::Table<'txn, i64, &'static [u8]>,
-    answers: redb::Table<'txn, u64, &'static [u8]>,
+    responses: redb::Table<'txn, u64, &'static [u8]>,
     times: redb::Table<'txn, u64, (u64, u64, u64)>,
 }
 
-/// Adds rows after the last row of the table.
+/// Adds rows after the last row of the database.
 pub(super) struct Appender<'a> {
     end: CursorMut<'a, (u64, u32), &'static [u8]>,
-    /// `None` if this table must not have compressed rows.
+    /// `None` if this database must not have compressed rows.
     compressor: Option<RowCompressor>,
     added: RowBytes,
 }
 
 impl Appender<'_> {
-    /// Takes a canonical encoding, or a row as another table has it.
+    /// Takes a canonical encoding, or a row as another database has it.
     pub fn add(&mut self, id: RowId, row: &[u8]) -> io::Result<()> {
         let stored = match &mut self.compressor {
             Some(compressor) => compressor.compress(row)?,
@@ -110,23 +111,23 @@ impl Writer<'_> {
         Ok(())
     }
 
-    pub fn put_answer(&mut self, number: u64, stored: &[u8]) -> io::Result<()> {
-        self.answers.insert(number, stored).map(drop).map_err(redb_error)
+    pub fn put_response(&mut self, number: u64, stored: &[u8]) -> io::Result<()> {
+        self.responses.insert(number, stored).map(drop).map_err(redb_error)
     }
 
-    /// Removes the answers with numbers below `first`.
-    pub fn forget_answers(&mut self, first: u64) -> io::Result<()> {
-        let oldest = self.answers.first().map_err(redb_error)?.map(|(number, _)| number.value());
+    /// Removes the responses with numbers below `first`.
+    pub fn evict_responses(&mut self, first: u64) -> io::Result<()> {
+        let oldest = self.responses.first().map_err(redb_error)?.map(|(number, _)| number.value());
         if oldest.is_some_and(|oldest| oldest < first) {
-            self.answers.retain_in(..first, |_, _| false).map_err(redb_error)?;
+            self.responses.retain_in(..first, |_, _| false).map_err(redb_error)?;
         }
         Ok(())
     }
 
-    /// Adds a moment, or removes it if `moment` is `None`.
-    pub fn put_moment(&mut self, revision: Revision, moment: Option<Moment>) -> io::Result<()> {
-        match moment {
-            Some(Moment { time_ms, clock_ms, written_bytes, .. }) => {
+    /// Adds a time sample, or removes it if `sample` is `None`.
+    pub fn put_time_sample(&mut self, revision: Revision, sample: Option<TimeSample>) -> io::Result<()> {
+        match sample {
+            Some(TimeSample { time_ms, clock_ms, written_bytes, .. }) => {
                 self.times.insert(revision, (time_ms, clock_ms, written_bytes)).map_err(redb_error)?
             }
             None => self.times.remove(revision).map_err(redb_error)?,
@@ -136,7 +137,7 @@ impl Writer<'_> {
 }
 
 pub(super) type RowsRange = OwnedRange<(u64, u32), &'static [u8]>;
-pub(super) type AnswersRange = OwnedRange<u64, &'static [u8]>;
+pub(super) type ResponsesRange = OwnedRange<u64, &'static [u8]>;
 
 /// Converts an error of redb. An I/O error stays as it was.
 pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
@@ -150,13 +151,13 @@ pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
 }
 
 /// The open database. Only the store's worker writes to it.
-pub(super) struct Table {
-    db: Arc<Database>,
-    file: Arc<Verified>,
-    /// Shared with the tables that replace this one.
-    pub damage: Damage,
-    is_filling: Arc<AtomicBool>,
-    recent: Arc<RecentRows>,
+pub(super) struct Database {
+    db: Arc<redb::Database>,
+    file: Arc<VerifiedFile>,
+    /// Shared with the databases that replace this one.
+    pub corruption: CorruptionFlag,
+    is_bulk_loading: Arc<AtomicBool>,
+    recent: Arc<RowCache>,
     /// Dropped after `db`: a database writes when it closes, and the disk may hold the lock against
     /// a second process.
     disk: Arc<dyn Disk>,
@@ -168,33 +169,36 @@ pub(super) fn builder(cache_bytes: usize) -> redb::Builder {
     builder
 }
 
-impl Table {
-    /// Opens `state.redb`, which `check` has read through `checked`, or makes it if it does not exist. Removes
-    /// what a crash left. `recent_bytes` is the memory for rows that were read recently.
-    pub fn open(disk: &Arc<dyn Disk>, checked: Option<Arc<Verified>>, recent_bytes: u64) -> io::Result<Self> {
+impl Database {
+    /// Opens `state.redb`, which `check` has read through `checked`, or makes it if it does not exist. Removes the
+    /// leftovers of a crash. `recent_bytes` is the memory for rows that were read recently.
+    pub fn open(
+        disk: &Arc<dyn Disk>,
+        checked: Option<Arc<VerifiedFile>>,
+        recent_bytes: u64,
+    ) -> io::Result<Self> {
         if let Some(file) = checked {
             disk.remove(NEW_STATE_FILE)?;
-            let table = Self::on(disk, file, recent_bytes, Damage::default())?;
-            table.upgrade()?;
-            return Ok(table);
+            let database = Self::with_file(disk, file, recent_bytes, CorruptionFlag::default())?;
+            database.upgrade()?;
+            return Ok(database);
         }
-        let table = Self::in_empty(disk, recent_bytes)?;
+        let database = Self::create_first(disk, recent_bytes)?;
         let empty = Meta::new(&AppliedState::default(), 1, 0, Sweep::default(), 0);
-        table.write(|_| Ok((empty.in_new_table(), ())))?;
-        table.publish()?;
-        Ok(table)
+        database.write(|_| Ok((empty.in_new_database(), ())))?;
+        database.publish()?;
+        Ok(database)
     }
 
-    /// Makes the first table of a directory. The table is invisible until [`Table::publish`].
-    pub fn in_empty(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
+    /// Makes the first database of a directory. The database is invisible until [`Database::publish`].
+    pub fn create_first(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
         match disk.list("")?.iter().any(|name| name == STATE_FILE) {
             true => Err(io::Error::new(io::ErrorKind::AlreadyExists, "the directory already contains data")),
-            false => Self::create_new(disk, recent_bytes, Damage::default()),
+            false => Self::create_new(disk, recent_bytes, CorruptionFlag::default()),
         }
     }
 
-    /// Updates a table that an older version wrote: writes the meta record again, and adds missing
-    /// tables.
+    /// Updates a database that an older version wrote: writes the meta record again, and adds missing redb tables.
     fn upgrade(&self) -> io::Result<()> {
         let mut meta = read_meta(&self.db.begin_read().map_err(redb_error)?)?;
         if !meta.has_times {
@@ -215,19 +219,28 @@ impl Table {
         }
         meta.format = meta.format.max(FORMAT);
         meta.set_rows(rows);
-        self.write(|_| Ok((meta.in_new_table(), ())))
+        self.write(|_| Ok((meta.in_new_database(), ())))
     }
 
     /// Makes an empty database beside the current one. The new one is invisible until
-    /// [`Table::publish`].
-    pub fn create_new(disk: &Arc<dyn Disk>, recent_bytes: u64, damage: Damage) -> io::Result<Self> {
+    /// [`Database::publish`].
+    pub fn create_new(
+        disk: &Arc<dyn Disk>,
+        recent_bytes: u64,
+        corruption: CorruptionFlag,
+    ) -> io::Result<Self> {
         disk.remove(NEW_STATE_FILE)?;
-        Self::on(disk, Arc::new(Verified::new(disk.open(NEW_STATE_FILE, true)?)), recent_bytes, damage)
+        Self::with_file(
+            disk,
+            Arc::new(VerifiedFile::new(disk.open(NEW_STATE_FILE, true)?)),
+            recent_bytes,
+            corruption,
+        )
     }
 
-    /// Makes an empty table that will replace this one.
-    pub fn successor(&self) -> io::Result<Self> {
-        Self::create_new(&self.disk, self.recent.room(), self.damage.clone())
+    /// Makes an empty database that will replace this one.
+    pub fn create_replacement(&self) -> io::Result<Self> {
+        Self::create_new(&self.disk, self.recent.capacity(), self.corruption.clone())
     }
 
     /// Replaces the old database with this new one, which must be committed.
@@ -236,32 +249,41 @@ impl Table {
         self.disk.sync_dir("")
     }
 
-    fn on(disk: &Arc<dyn Disk>, file: Arc<Verified>, recent_bytes: u64, damage: Damage) -> io::Result<Self> {
-        let is_filling = Arc::new(AtomicBool::new(false));
-        let backend = Backend { file: file.clone(), damage: damage.clone(), is_filling: is_filling.clone() };
+    fn with_file(
+        disk: &Arc<dyn Disk>,
+        file: Arc<VerifiedFile>,
+        recent_bytes: u64,
+        corruption: CorruptionFlag,
+    ) -> io::Result<Self> {
+        let is_bulk_loading = Arc::new(AtomicBool::new(false));
+        let backend = Backend {
+            file: file.clone(),
+            corruption: corruption.clone(),
+            is_bulk_loading: is_bulk_loading.clone(),
+        };
         let db = builder(CACHE_BYTES).create_with_backend(backend);
-        let (db, recent) = (Arc::new(db.map_err(redb_error)?), Arc::new(RecentRows::new(recent_bytes)));
-        Ok(Self { db, file, damage, is_filling, recent, disk: disk.clone() })
+        let (db, recent) = (Arc::new(db.map_err(redb_error)?), Arc::new(RowCache::new(recent_bytes)));
+        Ok(Self { db, file, corruption, is_bulk_loading, recent, disk: disk.clone() })
     }
 
-    /// Removes a row from the cache, so that the next read takes it from the table.
-    pub fn forget_recent(&self, id: RowId) {
+    /// Removes a row from the cache, so that the next read takes it from the database.
+    pub fn evict_cached_row(&self, id: RowId) {
         self.recent.remove(id);
     }
 
     /// Runs one transaction: the changes that `work` makes, and the meta record that it returns.
     /// Everything is on disk when this function returns. If it fails, nothing has changed.
     pub fn write<T>(&self, work: impl FnOnce(&mut Writer<'_>) -> io::Result<(Meta, T)>) -> io::Result<T> {
-        self.is_filling.store(false, Ordering::Release);
+        self.is_bulk_loading.store(false, Ordering::Release);
         let mut txn = self.db.begin_write().map_err(redb_error)?;
         txn.set_durability(Durability::Immediate).map_err(redb_error)?;
         // With quick repair, redb opens quickly after a crash, whatever the size of the file.
         txn.set_quick_repair(true);
         let rows = txn.open_table(ROWS).map_err(redb_error)?;
         let leases = txn.open_table(LEASES).map_err(redb_error)?;
-        let answers = txn.open_table(ANSWERS).map_err(redb_error)?;
+        let responses = txn.open_table(RESPONSES).map_err(redb_error)?;
         let times = txn.open_table(TIMES).map_err(redb_error)?;
-        let mut writer = Writer { rows, leases, answers, times };
+        let mut writer = Writer { rows, leases, responses, times };
         let (meta, result) = work(&mut writer)?;
         drop(writer);
         let mut record = txn.open_table(META).map_err(redb_error)?;
@@ -271,39 +293,42 @@ impl Table {
         Ok(result)
     }
 
-    /// Adds a part of the rows to a table that no reader sees yet, and returns the size of these
-    /// rows. The rows are on disk after the next [`Table::write`].
+    /// Adds a part of the rows to a database that no reader sees yet, and returns the size of these
+    /// rows. The rows are on disk after the next [`Database::write`].
     ///
     /// Each part has its own transaction. A single transaction for all parts would write each page
     /// twice and read it in between. For the checksum, redb reads a page again that has left the
     /// cache before the commit.
-    pub fn fill(&self, part: &Part, compresses: bool) -> io::Result<RowBytes> {
-        self.fill_some(|txn| {
+    pub fn bulk_load(&self, part: &Part, compresses: bool) -> io::Result<RowBytes> {
+        self.bulk_transaction(|txn| {
             let mut rows = txn.open_table(ROWS).map_err(redb_error)?;
             append(&mut rows, compresses, |end| part.rows().try_for_each(|(id, row)| end.add(id, row)))
         })
     }
 
-    /// Adds answers, with their numbers, to a table that no reader sees yet.
-    pub fn fill_answers(&self, some: &[(u64, Vec<u8>)]) -> io::Result<()> {
-        self.fill_some(|txn| {
-            let mut answers = txn.open_table(ANSWERS).map_err(redb_error)?;
+    /// Adds responses, with their numbers, to a database that no reader sees yet.
+    pub fn bulk_load_responses(&self, some: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        self.bulk_transaction(|txn| {
+            let mut responses = txn.open_table(RESPONSES).map_err(redb_error)?;
             some.iter().try_for_each(|(number, stored)| {
-                answers.insert(number, stored.as_slice()).map(drop).map_err(redb_error)
+                responses.insert(number, stored.as_slice()).map(drop).map_err(redb_error)
             })
         })
     }
 
-    fn fill_some<T>(&self, fill: impl FnOnce(&redb::WriteTransaction) -> io::Result<T>) -> io::Result<T> {
-        self.is_filling.store(true, Ordering::Release);
+    fn bulk_transaction<T>(
+        &self,
+        work: impl FnOnce(&redb::WriteTransaction) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.is_bulk_loading.store(true, Ordering::Release);
         let mut txn = self.db.begin_write().map_err(redb_error)?;
         txn.set_durability(Durability::None).map_err(redb_error)?;
-        let filled = fill(&txn)?;
+        let result = work(&txn)?;
         txn.commit().map_err(redb_error)?;
-        Ok(filled)
+        Ok(result)
     }
 
-    /// Syncs the rows that [`Table::fill`] has written, so that the last commit takes less time.
+    /// Syncs the rows that [`Database::bulk_load`] has written, so that the last commit takes less time.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync()
     }
@@ -313,11 +338,11 @@ impl Table {
         let meta = read_meta(&txn)?;
         let rows = txn.open_table(ROWS).map_err(redb_error)?;
         let leases = txn.open_table(LEASES).map_err(redb_error)?;
-        let answers = txn.open_table(ANSWERS).map_err(redb_error)?;
+        let responses = txn.open_table(RESPONSES).map_err(redb_error)?;
         let times = txn.open_table(TIMES).map_err(redb_error)?;
         let (recent, file) = (self.recent.clone(), self.file.clone());
         let (_db, _disk) = (self.db.clone(), self.disk.clone());
-        Ok(View { rows, leases, answers, times, meta, recent, file, _db, _disk })
+        Ok(View { rows, leases, responses, times, meta, recent, file, _db, _disk })
     }
 }
 
@@ -327,19 +352,19 @@ pub(super) fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
     Meta::read(meta.ok_or_else(|| invalid("state.redb lacks its meta record"))?.value())
 }
 
-/// A consistent state of the table. redb keeps the old pages while a view exists, and the database
+/// A consistent state of the database. redb keeps the old pages while a view exists, and the database
 /// stays open even after another one has replaced it.
 pub(super) struct View {
     rows: ReadOnlyTable<(u64, u32), &'static [u8]>,
     leases: ReadOnlyTable<i64, &'static [u8]>,
-    answers: ReadOnlyTable<u64, &'static [u8]>,
+    responses: ReadOnlyTable<u64, &'static [u8]>,
     times: ReadOnlyTable<u64, (u64, u64, u64)>,
     pub meta: Meta,
-    pub recent: Arc<RecentRows>,
-    pub file: Arc<Verified>,
+    pub recent: Arc<RowCache>,
+    pub file: Arc<VerifiedFile>,
     /// Dropped after `rows`: the transaction must end before its database closes, and the database
     /// must close before the disk is released.
-    _db: Arc<Database>,
+    _db: Arc<redb::Database>,
     _disk: Arc<dyn Disk>,
 }
 
@@ -387,32 +412,34 @@ impl View {
         read.collect()
     }
 
-    /// Reads the stored answer with this number, which must exist.
-    pub fn answer<T>(&self, number: u64, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
-        let stored = self.answers.get(number).map_err(redb_error)?;
-        read(stored.ok_or_else(|| invalid(format!("{STATE_FILE} lacks answer {number}")))?.value())
+    /// Reads the stored response with this number, which must exist.
+    pub fn response<T>(&self, number: u64, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
+        let stored = self.responses.get(number).map_err(redb_error)?;
+        read(stored.ok_or_else(|| invalid(format!("{STATE_FILE} lacks stored response {number}")))?.value())
     }
 
-    /// The stored answers from this number on, in order.
-    pub fn answers_from(&self, number: u64) -> io::Result<AnswersRange> {
-        self.answers.range_owned(number..).map_err(redb_error)
+    /// The stored responses from this number on, in order.
+    pub fn responses_from(&self, number: u64) -> io::Result<ResponsesRange> {
+        self.responses.range_owned(number..).map_err(redb_error)
     }
 
-    /// The beginnings of all stored answers, with their numbers.
-    pub fn answer_heads(&self) -> io::Result<impl Iterator<Item = io::Result<(u64, AnswerHead)>> + use<>> {
-        Ok(self.answers_from(0)?.map(|entry| {
+    /// The headers of all stored responses, with their numbers.
+    pub fn response_headers(
+        &self,
+    ) -> io::Result<impl Iterator<Item = io::Result<(u64, ResponseHeader)>> + use<>> {
+        Ok(self.responses_from(0)?.map(|entry| {
             let (number, stored) = entry.map_err(redb_error)?;
-            Ok((number.value(), AnswerHead::decode(stored.value())?))
+            Ok((number.value(), ResponseHeader::decode(stored.value())?))
         }))
     }
 
     /// The times of the revisions, oldest first.
-    pub fn times(&self) -> io::Result<Vec<Moment>> {
+    pub fn times(&self) -> io::Result<Vec<TimeSample>> {
         let times = self.times.iter().map_err(redb_error)?;
         let read = times.map(|entry| {
             let (revision, fields) = entry.map_err(redb_error)?;
             let (time_ms, clock_ms, written_bytes) = fields.value();
-            Ok(Moment { revision: revision.value(), time_ms, clock_ms, written_bytes })
+            Ok(TimeSample { revision: revision.value(), time_ms, clock_ms, written_bytes })
         });
         read.collect()
     }

@@ -1,13 +1,13 @@
-//! The table as a start finds it: read and checked, but not changed, so that the node can still refuse it.
+//! Reads and checks the database at startup without modifying it, so that the node can still reject it.
 
 use std::io;
 use std::sync::Arc;
 
 use super::check;
 use super::checkpoint::{self, Checkpoint};
-use super::table::STATE_FILE;
+use super::database::STATE_FILE;
 use super::types::AppliedState;
-use super::verified::Verified;
+use super::verified::VerifiedFile;
 use bellwether_base::env::{Disk, File, Workers};
 use bellwether_base::types::Revision;
 
@@ -17,12 +17,12 @@ pub struct FoundTable {
     /// Whether this state came as a snapshot from a leader, and no entry was applied since.
     pub is_received: bool,
     pub(super) checkpoint: io::Result<Option<Checkpoint>>,
-    /// The file, with the sums of the pages that the check has confirmed.
-    pub(super) file: Arc<Verified>,
+    /// The file, with the checksums of the pages that the check has verified.
+    pub(super) file: Arc<VerifiedFile>,
 }
 
-/// The error inside an [`io::Error`] that says that the table has wrong contents, or that a read of it has failed.
-/// Unlike other errors, such as a missing permission or a newer format, a new table would end it.
+/// The error inside an [`io::Error`] that says that the database has wrong contents, or that a read of it has failed.
+/// Unlike other errors, such as a missing permission or a newer format, it can be fixed by replacing the database.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct DamagedTable(pub String);
@@ -34,12 +34,12 @@ impl DamagedTable {
 }
 
 impl FoundTable {
-    /// Returns `None` if the directory has no table. Damage is an error.
+    /// Returns `None` if the directory has no database. Fails if the database is corrupt.
     pub fn read(disk: &dyn Disk, workers: &Workers) -> io::Result<Option<Self>> {
         if !disk.list("")?.iter().any(|name| name == STATE_FILE) {
             return Ok(None);
         }
-        let file = Arc::new(Verified::new(disk.open(STATE_FILE, false)?));
+        let file = Arc::new(VerifiedFile::new(disk.open(STATE_FILE, false)?));
         let checked: Arc<dyn File> = file.clone();
         let (checkpoint, meta) =
             workers.both("checkpoint", || checkpoint::read(disk), || check::read(&checked))?;
