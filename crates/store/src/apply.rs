@@ -78,15 +78,22 @@ impl<'a> Applier<'a> {
         self.tail.begin_entry(batch.commands.len());
         let clock_ms = self.leases.clock_ms();
         self.responses.evict_expired(clock_ms);
-        let apply = |command| {
-            let reply = self.apply_command(command);
-            self.count_and_yield(1);
-            reply
-        };
-        let replies = batch.commands.iter().map(apply).collect();
+
+        let replies = batch
+            .commands
+            .iter()
+            .map(|command| {
+                let reply = self.apply_command(command);
+                self.count_and_yield(1);
+                reply
+            })
+            .collect();
+
+        // `visible` is still the revision before this entry, so this tests whether the entry created a revision.
         if self.revision > self.visible {
-            let (first, bytes) = (self.visible + 1, self.tail.open_bytes());
-            self.times.note(first, batch.time_ms, clock_ms, bytes);
+            let first_revision = self.visible + 1;
+            let bytes = self.tail.open_bytes();
+            self.times.note(first_revision, batch.time_ms, clock_ms, bytes);
         }
         replies
     }
@@ -95,6 +102,9 @@ impl<'a> Applier<'a> {
         if let Err(why) = self.authorize(command) {
             return Ok(Reply::Refused { why: Refusal::Unauthorized(why) });
         }
+
+        // Retries are detected before alarms are checked: a command that has already taken effect must get its
+        // original reply, even if an alarm would refuse it now.
         if let Some(idempotency) = &command.idempotency
             && let Some(reply) = self.cached_reply(idempotency)?
         {
@@ -104,9 +114,11 @@ impl<'a> Applier<'a> {
                 Ok(reply)
             };
         }
+
         if let Some(why) = self.applied.alarms.refuse(command) {
             return Ok(Reply::Refused { why });
         }
+
         match &command.idempotency {
             Some(idempotency) => self.execute_once(idempotency, command),
             None => self.execute_command(command),
@@ -123,6 +135,7 @@ impl<'a> Applier<'a> {
                 self.delete_key(delete, condition, builder)
             }
             Some(Op::Increment(increment)) => self.increment(increment, condition, builder),
+            // Only the commands above, which change a single key, support a precondition.
             Some(_) if condition.is_some() => {
                 Ok(invalid_command("a precondition needs a command on one key"))
             }
@@ -169,7 +182,9 @@ impl<'a> Applier<'a> {
         condition: Option<&Precondition>,
         builder: &mut RevisionBuilder,
     ) -> io::Result<Reply> {
-        let (before, id) = (self.revision, builder.next_row()?);
+        let before = self.revision;
+        let id = builder.next_row()?;
+
         // A single walk through the index finds the key and changes it.
         let updated = self.index.update(&put.key, |latest| {
             check_precondition(before, latest, condition)?;
@@ -181,8 +196,11 @@ impl<'a> Applier<'a> {
             Ok(updated) => updated,
             Err(reply) => return Ok(reply),
         };
+
+        // The old row may have to come from disk, so it is read only if the new row or the reply needs it.
         let needs_old = put.ignore_value || (put.prev_kv && self.needs_replies);
         let old = latest.filter(|_| needs_old).map(|latest| self.key_value(latest.id)).transpose()?;
+
         let lease = if put.ignore_lease { self.leases.of_key(&put.key) } else { put.lease };
         let value = match &old {
             Some(old) if put.ignore_value => old.value.clone(),
@@ -196,11 +214,13 @@ impl<'a> Applier<'a> {
             lease,
             value,
         };
+
         debug_assert!(id.revision > self.visible, "readers must not see half an entry");
         debug_assert!(latest.is_none_or(|latest| latest.id < id), "the versions of a key are in order");
         self.tail.push(id, TailRow::Value(Box::new(row)));
         self.leases.attach(&put.key, lease, next.create_revision);
         self.revision = id.revision;
+
         let Latest { create_revision, version, .. } = next;
         let previous = old.filter(|_| put.prev_kv);
         Ok(Reply::Put(PutDone { revision: self.revision, create_revision, version, previous }))
@@ -217,16 +237,19 @@ impl<'a> Applier<'a> {
         if let Err(reply) = check_precondition(self.revision, latest, condition) {
             return Ok(reply);
         }
-        let held = match latest {
+
+        // A missing key counts as 0.
+        let current = match latest {
             Some(latest) => serde_json::from_slice::<i64>(&self.key_value(latest.id)?.value),
             None => Ok(0),
         };
-        let Ok(held) = held else { return Ok(Reply::Refused { why: Refusal::NoInteger }) };
-        let Some(value) = held.checked_add(*by) else {
+        let Ok(current) = current else { return Ok(Reply::Refused { why: Refusal::NoInteger }) };
+        let Some(value) = current.checked_add(*by) else {
             return Ok(Reply::Refused { why: Refusal::IntegerOverflow });
         };
-        let text = value.to_string().into();
-        let put = Put { key: key.clone(), value: text, ignore_lease: true, ..Put::default() };
+
+        let encoded = value.to_string().into();
+        let put = Put { key: key.clone(), value: encoded, ignore_lease: true, ..Put::default() };
         Ok(match self.put(&put, None, builder)? {
             Reply::Put(PutDone { revision, create_revision, version, .. }) => {
                 Reply::Incremented(Incremented { revision, create_revision, version, value })
@@ -245,6 +268,7 @@ impl<'a> Applier<'a> {
         if let Err(reply) = check_precondition(self.revision, latest, condition) {
             return Ok(reply);
         }
+
         let row = latest.map(|latest| (delete.key.clone(), latest.id));
         let previous = self.delete_rows(row.into_iter().collect(), delete.prev_kv, builder)?;
         Ok(Reply::Deleted(Deleted {
@@ -258,9 +282,13 @@ impl<'a> Applier<'a> {
         let range = KeyRange::of_request(&delete.key, &delete.range_end);
         let rows = self.index.live_in(&range);
         self.tail.reserve(rows);
-        let (mut previous, mut last) = (Vec::new(), None);
+
+        // The keys are deleted in steps, so that readers can take the lock in between.
+        let mut previous = Vec::new();
+        let mut last = None;
         loop {
             let wants_previous = delete.prev_kv && self.needs_replies;
+            // The callback changes other fields while `index` is borrowed, so the borrow is split.
             let StoreState { index, leases, tail, view, revision, .. } = &mut **self;
             let deleted = index.delete_next(&range, &mut last, KEYS_PER_STEP, |key, latest| {
                 if wants_previous {
@@ -272,6 +300,7 @@ impl<'a> Applier<'a> {
                 *revision = id.revision;
                 io::Result::Ok(id)
             })?;
+
             if deleted == 0 {
                 return Ok(Reply::Deleted(Deleted {
                     revision: self.revision,
@@ -311,6 +340,8 @@ impl<'a> Applier<'a> {
             Ok(plan) => plan,
             Err(why) => return Ok(Reply::Refused { why }),
         };
+
+        // Nothing is rolled back, so every operation is checked before the first one is executed.
         match self.refusal(&plan) {
             Some(why) => Ok(Reply::Refused { why }),
             None => self.execute(&plan, builder),
@@ -345,8 +376,8 @@ impl<'a> Applier<'a> {
 
     fn expire(&mut self, expire: &LeaseExpire) -> io::Result<Reply> {
         for id in expire.ids.iter().copied() {
-            let over = |lease: Lease| lease.deadline_ms <= expire.until_ms;
-            if self.leases.get(id).is_some_and(over) {
+            // The deadline is checked again, because a renewal may have been applied since this command was proposed.
+            if self.leases.get(id).is_some_and(|lease| lease.deadline_ms <= expire.until_ms) {
                 self.end_lease(id)?;
             }
         }
@@ -356,20 +387,22 @@ impl<'a> Applier<'a> {
     /// Deletes the lease's keys, all at one revision and in order. Then removes the lease.
     fn end_lease(&mut self, id: i64) -> io::Result<()> {
         let builder = &mut RevisionBuilder::after(self.revision);
-        let keys = self.leases.key_count(id);
-        self.tail.reserve(keys);
+        let key_count = self.leases.key_count(id);
+        self.tail.reserve(key_count);
+
         loop {
             // The deleted keys no longer belong to the lease, so each round starts with the next
             // keys.
             self.index.prefetch(self.leases.keys(id).take(KEYS_PER_STEP));
             let keys = self.leases.keys(id).take(KEYS_PER_STEP);
-            let some = keys.filter_map(|key| Some((key.clone(), self.index.latest(key)?.id)));
-            let some: Vec<_> = some.collect();
-            if some.is_empty() {
+            let rows: Vec<_> =
+                keys.filter_map(|key| Some((key.clone(), self.index.latest(key)?.id))).collect();
+            if rows.is_empty() {
                 break;
             }
-            self.delete_rows(some, false, builder)?;
+            self.delete_rows(rows, false, builder)?;
         }
+
         self.leases.remove(id);
         Ok(())
     }
@@ -381,9 +414,11 @@ impl<'a> Applier<'a> {
         if upto > current {
             return Reply::Refused { why: Refusal::FutureRevision { asked: upto, current } };
         }
+        // `compacted` starts at 0, so `was_compacted` is needed to accept a first compaction at revision 0.
         if upto <= self.compacted && self.applied.was_compacted {
             return Reply::Refused { why: Refusal::Compacted { asked: upto, oldest: self.compacted } };
         }
+
         self.compacted_before = std::mem::replace(&mut self.compacted, upto);
         self.applied.was_compacted = true;
         Reply::Compacted { revision: current }
@@ -423,6 +458,7 @@ impl StoreState {
             Some(txn_op::Op::Range(range)) => {
                 let rows = self.rows_in(&range.key, &range.range_end);
                 let query = RangeQuery::from(range);
+                // A query on a lock's queue reads only a few waiters, unless the batch disables that fast path.
                 let candidates = self.leases.queues.candidates(&query, rows);
                 match candidates.filter(|_| query.at.is_none() && !written.disables_fast_path(&range.key)) {
                     Some(keys) => keys.len(),
@@ -442,6 +478,7 @@ impl StoreState {
         lacks.then_some(Refusal::LeaseNotFound)
     }
 
+    /// Refuses a put that keeps the value or the lease of a key that does not exist.
     pub fn lacks_kept_key(&self, put: &Put) -> Option<Refusal> {
         let keeps = put.ignore_value || put.ignore_lease;
         (keeps && self.index.latest(&put.key).is_none()).then_some(Refusal::KeyNotFound)

@@ -31,7 +31,10 @@ pub(super) fn read(file: &Arc<dyn File>) -> io::Result<Meta> {
     if file.len()? == 0 {
         return Err(corrupt("it is empty"));
     }
+
+    // redb writes to a file when it opens it. `Scratch` keeps those writes away from the real file.
     verify_checksums(Arc::new(Scratch::over(file.clone())?))?;
+
     let scratch = Windowed::new(Arc::new(Scratch::over(file.clone())?));
     let db = builder(CACHE_BYTES).create_with_backend(scratch).map_err(redb_error)?;
     read_meta(&db.begin_read().map_err(redb_error)?)
@@ -56,6 +59,7 @@ fn verify_checksums(file: Arc<dyn File>) -> io::Result<()> {
             }
         }
     });
+
     match builder.create_with_backend(Windowed::new(file)) {
         Ok(_) => Ok(()),
         Err(DatabaseError::RepairAborted) if intact.load(Ordering::Relaxed) => Ok(()),

@@ -183,6 +183,8 @@ impl Database {
             database.upgrade()?;
             return Ok(database);
         }
+
+        // An empty store is at revision 1, as in etcd.
         let database = Self::create_first(disk, recent_bytes)?;
         let empty = Meta::new(&AppliedState::default(), 1, 0, Sweep::default(), 0);
         database.write(|_| Ok((empty.in_new_database(), ())))?;
@@ -202,17 +204,21 @@ impl Database {
     fn upgrade(&self) -> io::Result<()> {
         let mut meta = read_meta(&self.db.begin_read().map_err(redb_error)?)?;
         if !meta.has_times {
+            // An older version may have added revisions without times. The remaining samples would date those
+            // revisions wrongly, so they are all dropped.
             meta.has_times = true;
             self.write(|writer| {
                 writer.times.retain(|_, _| false).map_err(redb_error)?;
                 Ok((meta.clone(), ()))
             })?;
         }
+
         let view = self.view()?;
         let is_counted = meta.row_bytes > 0 || view.row_count()? == 0;
         if meta.format >= FORMAT && meta.generation != 0 && is_counted {
             return Ok(());
         }
+
         let mut rows = RowBytes::default();
         for entry in view.all_rows()? {
             rows += StoredRow::decode(entry.map_err(redb_error)?.1.value())?.bytes();
@@ -261,8 +267,8 @@ impl Database {
             corruption: corruption.clone(),
             is_bulk_loading: is_bulk_loading.clone(),
         };
-        let db = builder(CACHE_BYTES).create_with_backend(backend);
-        let (db, recent) = (Arc::new(db.map_err(redb_error)?), Arc::new(RowCache::new(recent_bytes)));
+        let db = Arc::new(builder(CACHE_BYTES).create_with_backend(backend).map_err(redb_error)?);
+        let recent = Arc::new(RowCache::new(recent_bytes));
         Ok(Self { db, file, corruption, is_bulk_loading, recent, disk: disk.clone() })
     }
 
@@ -279,6 +285,7 @@ impl Database {
         txn.set_durability(Durability::Immediate).map_err(redb_error)?;
         // With quick repair, redb opens quickly after a crash, whatever the size of the file.
         txn.set_quick_repair(true);
+
         let rows = txn.open_table(ROWS).map_err(redb_error)?;
         let leases = txn.open_table(LEASES).map_err(redb_error)?;
         let responses = txn.open_table(RESPONSES).map_err(redb_error)?;
@@ -286,6 +293,7 @@ impl Database {
         let mut writer = Writer { rows, leases, responses, times };
         let (meta, result) = work(&mut writer)?;
         drop(writer);
+
         let mut record = txn.open_table(META).map_err(redb_error)?;
         record.insert(META_KEY, meta.encode_to_vec().as_slice()).map_err(redb_error)?;
         drop(record);
@@ -340,9 +348,18 @@ impl Database {
         let leases = txn.open_table(LEASES).map_err(redb_error)?;
         let responses = txn.open_table(RESPONSES).map_err(redb_error)?;
         let times = txn.open_table(TIMES).map_err(redb_error)?;
-        let (recent, file) = (self.recent.clone(), self.file.clone());
-        let (_db, _disk) = (self.db.clone(), self.disk.clone());
-        Ok(View { rows, leases, responses, times, meta, recent, file, _db, _disk })
+
+        Ok(View {
+            rows,
+            leases,
+            responses,
+            times,
+            meta,
+            recent: self.recent.clone(),
+            file: self.file.clone(),
+            _db: self.db.clone(),
+            _disk: self.disk.clone(),
+        })
     }
 }
 

@@ -192,13 +192,17 @@ impl Store {
     ) -> io::Result<Self> {
         disk.remove(snapshot::INCOMING_FILE)?;
         disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
+
         let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
         let database = Database::open(&disk, file, recent_bytes)?;
         let state = StoreState::open(Arc::new(database.view()?), checkpoint, workers)?;
         let shared = Arc::new(SharedStore::new(state, disk, database.corruption.clone(), metrics));
+
+        // Resume a sweep that the last shutdown interrupted.
         if shared.state.read().view.meta.needs_sweep() {
             shared.schedule.flush_soon();
         }
+
         let worker = worker::start(workers, shared.clone(), database);
         let timer = tokio::spawn(schedule::trigger(shared.clone(), worker.clone())).abort_handle();
         Ok(Self { inner: Arc::new(Inner { shared, worker, timer }) })
@@ -242,6 +246,7 @@ impl Store {
         let started = Instant::now();
         let shared = &self.inner.shared;
         shared.check()?;
+
         let (reply, tail_bytes, is_urgent) = {
             let mut state = Applier::new(shared.state.write());
             // An entry that fails half way does not reach `end_entry`, so none of its changes can
@@ -249,18 +254,23 @@ impl Store {
             let result = state.check_order(at).and_then(|()| work(&mut state));
             let reply = result.map_err(|error| shared.fail(error))?;
             state.end_entry(at);
+
+            // These copies are published under the lock, so that requests can read them without it.
             shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);
             shared.tail_bytes.store(state.tail.backlog_bytes(), Ordering::Relaxed);
             (reply, state.tail.bytes(), state.needs_flush_soon())
         };
+
         if is_urgent {
             shared.schedule.flush_soon();
         } else if needs_flush {
             shared.schedule.flush_later();
         }
+        // A large tail is flushed without waiting for the timer. `early` prevents one job for every further entry.
         if tail_bytes > FLUSH_EARLY_BYTES && !shared.early.swap(true, Ordering::AcqRel) {
             self.inner.worker.send(Job::Flush(None));
         }
+
         let took = started.elapsed();
         shared.metrics.apply_seconds.observe(took.as_secs_f64());
         if took > SLOW_APPLY {

@@ -148,8 +148,10 @@ impl Meta {
     }
 
     pub fn set_sweep(&mut self, Sweep { began, reached, goal }: Sweep) {
-        (self.sweep_began_revision, self.sweep_began_sub) = (began.revision, began.sub);
-        (self.swept_revision, self.swept_sub) = (reached.revision, reached.sub);
+        self.sweep_began_revision = began.revision;
+        self.sweep_began_sub = began.sub;
+        self.swept_revision = reached.revision;
+        self.swept_sub = reached.sub;
         self.sweep_goal = goal;
     }
 
@@ -159,7 +161,8 @@ impl Meta {
     }
 
     pub fn set_rows(&mut self, rows: RowBytes) {
-        (self.row_bytes, self.saved_bytes) = (0, 0);
+        self.row_bytes = 0;
+        self.saved_bytes = 0;
         self.add_rows(rows);
     }
 

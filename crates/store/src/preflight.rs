@@ -39,10 +39,13 @@ impl FoundTable {
         if !disk.list("")?.iter().any(|name| name == STATE_FILE) {
             return Ok(None);
         }
+
         let file = Arc::new(VerifiedFile::new(disk.open(STATE_FILE, false)?));
         let checked: Arc<dyn File> = file.clone();
         let (checkpoint, meta) =
             workers.both("checkpoint", || checkpoint::read(disk), || check::read(&checked))?;
+
+        // A newer format is not corruption, so that error must not lead to a repair.
         let meta = meta.map_err(|error| match error.kind() {
             io::ErrorKind::Unsupported => error,
             kind => io::Error::new(kind, DamagedTable(error.to_string())),

@@ -22,8 +22,8 @@ pub(super) struct Relinker {
 impl Relinker {
     /// Returns the row with `previous` set. `None` for the deletion of a key whose earlier rows are missing.
     pub fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
-        let (is_tombstone, Row { create_revision, version, .. }) = (row.version == 0, &row);
-        let latest = Latest { id, create_revision: *create_revision, version: *version };
+        let is_tombstone = row.version == 0;
+        let latest = Latest { id, create_revision: row.create_revision, version: row.version };
         let made = self.index.update(&row.key, |before| match is_tombstone && before.is_none() {
             true => Err(()),
             false => Ok(latest),

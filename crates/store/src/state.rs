@@ -108,6 +108,8 @@ impl StoreState {
             }
             index(versions)
         };
+
+        // One stage reads the rows while the other adds them to the index.
         let mut rows_read = 0;
         workers.pipe("rows", read, |versions| {
             index.record(versions.iter().map(|(key, latest, _)| (key, *latest)));
@@ -117,6 +119,7 @@ impl StoreState {
             rows_read += versions.len() as u64;
             Ok(())
         })?;
+
         Ok(Self {
             index: index.in_order(),
             leases,

@@ -122,9 +122,11 @@ impl StoreState {
         compare: &Compare,
         range: &KeyRange,
     ) -> io::Result<(bool, usize, Option<KeyRange>)> {
-        let (mut keys, mut last) = (0, None);
+        let mut keys = 0;
+        let mut last = None;
         for key in self.index.live_keys(range).take(KEYS_PER_STEP) {
-            (keys, last) = (keys + 1, Some(key));
+            keys += 1;
+            last = Some(key);
             if !self.compares(compare, key)? {
                 return Ok((false, keys, None));
             }
@@ -141,13 +143,15 @@ impl Applier<'_> {
     }
 
     fn holds(&mut self, compare: &Compare) -> io::Result<bool> {
-        let (mut exists, mut left) = (false, Some(KeyRange::of_request(&compare.key, &compare.range_end)));
+        let mut exists = false;
+        let mut left = Some(KeyRange::of_request(&compare.key, &compare.range_end));
         while let Some(range) = left.take() {
             let (holds, keys, rest) = self.compare_some(compare, &range)?;
             if !holds {
                 return Ok(false);
             }
-            (exists, left) = (exists || keys > 0, rest);
+            exists |= keys > 0;
+            left = rest;
             self.count_and_yield(keys);
         }
         Ok(exists || holds_for_missing_key(compare))

@@ -204,7 +204,9 @@ impl<R: ReadAt> BackupFile<R> {
         let root = root.ok_or_else(|| invalid("it has no user root, so there is no password to reset"))?;
         // The revision counts this as a change, which also invalidates earlier JSON Web Tokens.
         all.revision += 1;
-        (root.password_hash, root.no_password, root.since) = (hash.clone(), false, all.revision);
+        root.password_hash = hash.clone();
+        root.no_password = false;
+        root.since = all.revision;
         Ok(Users::of(all))
     }
 
@@ -217,6 +219,7 @@ impl<R: ReadAt> BackupFile<R> {
         if let Some(later) = self.later.as_ref().and_then(|later| later.users.clone()) {
             return Ok(Users::of(log::Users { token_key, ..later }));
         }
+
         let number = |bytes: Vec<u8>| bytes.try_into().map_or(1, u64::from_be_bytes);
         let revision = self.item(AUTH, AUTH_REVISION)?.map_or(1, number);
         let is_on = self.is_auth_on_for_etcd()?;
@@ -227,6 +230,7 @@ impl<R: ReadAt> BackupFile<R> {
             let enabled = if is_etcds { is_on } else { ours.enabled };
             return Ok(Users::of(log::Users { enabled, token_key, ..ours }));
         }
+
         let mut all = log::Users { enabled: is_on, revision, token_key, ..log::Users::default() };
         self.reader.for_each(USERS, &mut |_, value| {
             let user = EtcdUser::decode(value).map_err(invalid)?;
@@ -279,13 +283,20 @@ impl<R: ReadAt> BackupFile<R> {
         R: Sync,
     {
         let database = Database::create_first(disk, 0)?;
+
+        // The rows pass through a pipeline of three stages: `read` decodes and links them, `fill` writes them to the
+        // database, and the last stage syncs the file.
         let read = |write: &mut dyn FnMut(Part) -> io::Result<()>| {
-            let (mut rows, mut part, mut leases) = (Relinker::default(), Part::default(), BTreeMap::new());
+            let mut rows = Relinker::default();
+            let mut part = Part::default();
+            let mut leases = BTreeMap::new();
             let revision = self.for_each_row(&mut |id, row, page| {
+                // A change after the end of the file may use a lease that only its page describes.
                 let of_page = page.and_then(|page| {
                     page.leases.get(page.leases.binary_search_by_key(&row.lease, |lease| lease.id).ok()?)
                 });
                 leases.extend(of_page.map(|lease| (lease.id, lease.clone())));
+
                 let full = rows.link(id, row).and_then(|row| part.add(id, |part| row.as_ref().encode(part)));
                 full.map_or(Ok(()), &mut *write)
             })?;
@@ -302,6 +313,7 @@ impl<R: ReadAt> BackupFile<R> {
         };
         let filled = || workers.pipe("restore", fill, |()| database.sync());
         let ((rows, later_leases, revision), row_bytes) = self.with_hash_check(workers, filled)?;
+
         let index = &rows.index;
         let preferred = Some(self.preferred_start).filter(|preferred| *preferred > revision);
         let begins_at = preferred.or(revision.checked_add(ahead)).filter(|it| *it <= HIGHEST_REVISION);
@@ -310,8 +322,10 @@ impl<R: ReadAt> BackupFile<R> {
                 "{ahead} revisions after {revision} is above {HIGHEST_REVISION}, the highest revision at which a store can begin"
             ))
         })?;
+
         let mut meta = self.meta(membership, begins_at, begins_at > revision)?;
         meta.set_rows(row_bytes);
+        // If every row is the current value of a key, a sweep would find nothing to remove.
         if index.versions() == index.live() {
             meta.set_sweep(Sweep::nothing_left(meta.compacted));
         }
@@ -325,6 +339,8 @@ impl<R: ReadAt> BackupFile<R> {
             }
             Ok((meta, ()))
         })?;
+
+        // The database gets its final name only when it is complete, so a crash cannot leave half a restore.
         database.publish()?;
         Ok(Restored { keys: index.live(), revision, begins_at })
     }
@@ -416,7 +432,9 @@ impl HashCheck {
 }
 
 fn compare_hash(file: &impl ReadAt) -> io::Result<()> {
-    let (mut check, mut at, mut part) = (HashCheck::default(), 0, vec![0; HASH_STEP]);
+    let mut check = HashCheck::default();
+    let mut at = 0;
+    let mut part = vec![0; HASH_STEP];
     let end = file.bytes()?;
     while at < end {
         let step = (end - at).min(HASH_STEP as u64) as usize;

@@ -81,14 +81,17 @@ impl<R: ReadAt> BackupFile<R> {
     /// Calls `each` for every change, in order, as a row whose `previous` is not set. A change after the end of the
     /// file is passed together with its page. Returns the last revision.
     pub(super) fn for_each_row(&self, each: EachRow<'_>) -> io::Result<Revision> {
-        let (mut reached, until) = (self.first_revision()?, self.until.unwrap_or(Revision::MAX));
+        let mut reached = self.first_revision()?;
+        let until = self.until.unwrap_or(Revision::MAX);
         let mut last = RowId::default();
         self.reader.for_each(KEYS, &mut |at, value| {
             let id = take_revision(at)?;
             if id <= last {
                 return Err(corrupt("the changes are not in order"));
             }
-            (last, reached) = (id, reached.max(id.revision));
+            last = id;
+            reached = reached.max(id.revision);
+
             let change = KeyValue::decode(value).map_err(invalid)?;
             // A change without a key only raises the revision.
             if change.key.is_empty() || id.revision > until {
@@ -137,6 +140,7 @@ fn for_each_later_row(
             } else {
                 RowId::first_of(revision)
             };
+            // Pages may overlap the file and each other, so changes up to `reached` are skipped.
             if revision > reached && revision <= until {
                 let is_tombstone = change.version == 0;
                 each(last, row_of(change, is_tombstone)?, Some(&page))?;

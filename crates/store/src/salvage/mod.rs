@@ -52,8 +52,10 @@ pub fn salvage(disk: &Arc<dyn Disk>) -> io::Result<Salvaged> {
     let mut pages = Pages::open(&*file)?;
     let mut meta = read_meta(&mut pages)?;
 
-    let (database, mut rows) = (Database::create_new(disk, 0, Default::default())?, Relinker::default());
+    let database = Database::create_new(disk, 0, Default::default())?;
+    let mut rows = Relinker::default();
     let mut salvaged = copy_rows(&mut pages, &database, &mut rows, &mut meta)?;
+
     // The sweep begins again, because the links have changed.
     meta.set_sweep(Sweep::default());
     database.write(|writer| {
@@ -66,7 +68,8 @@ pub fn salvage(disk: &Arc<dyn Disk>) -> io::Result<Salvaged> {
 }
 
 fn read_meta(pages: &mut Pages<'_>) -> io::Result<Meta> {
-    let (tree, mut meta) = (pages.tree("meta")?, None);
+    let tree = pages.tree("meta")?;
+    let mut meta = None;
     pages.walk(tree, &mut |found| {
         if let Visit::Item { value, .. } = found {
             meta = Some(Meta::read(value)?);
@@ -90,15 +93,23 @@ fn copy_rows(
     rows: &mut Relinker,
     meta: &mut Meta,
 ) -> io::Result<Salvaged> {
-    let (mut part, mut loader, tree) =
-        (Part::default(), BulkLoader::of(database, meta.compresses()), pages.tree("rows")?);
-    let (mut lost, mut keys) = (Vec::<LostRows>::new(), BTreeSet::<Bytes>::new());
-    let (mut reached, mut is_in_gap) = (1, false);
+    let mut part = Part::default();
+    let mut loader = BulkLoader::of(database, meta.compresses());
+    let tree = pages.tree("rows")?;
+
+    let mut lost = Vec::<LostRows>::new();
+    let mut keys = BTreeSet::<Bytes>::new();
+    // The revision of the last intact row, and whether a corrupt page has come since.
+    let mut reached = 1;
+    let mut is_in_gap = false;
     pages.walk(tree, &mut |found| match found {
         Visit::Lost { values } => {
-            if !std::mem::replace(&mut is_in_gap, true) {
+            // Consecutive corrupt pages form one gap, which extends to the end until an intact row closes it.
+            if !is_in_gap {
                 lost.push(LostRows { from: reached, to: meta.revision });
+                is_in_gap = true;
             }
+
             let named = values.into_iter().filter_map(|value| StoredRow::decode(value).ok());
             keys.extend(named.map(|row| Bytes::copy_from_slice(row.without_value().key)));
             Ok(())
@@ -107,10 +118,13 @@ fn copy_rows(
             let sub = key.last_chunk().map_or(0, |sub| u32::from_le_bytes(*sub));
             let id = RowId { revision: field(key, 0)?, sub };
             let row = StoredRow::decode(value)?.read(|row| row.to_row())?;
-            if let Some(gap) = lost.last_mut().filter(|_| std::mem::take(&mut is_in_gap)) {
-                gap.to = id.revision;
+
+            if is_in_gap {
+                lost.last_mut().expect("an open gap was pushed").to = id.revision;
+                is_in_gap = false;
             }
             reached = id.revision;
+            // This row supersedes any lost change of its key.
             keys.remove(&row.key);
 
             let row = rows.link(id, Row { previous: None, ..row });
@@ -120,6 +134,7 @@ fn copy_rows(
     })?;
     loader.add(&part)?;
     meta.set_rows(loader.row_bytes());
+
     if meta.row_bytes == 0 && !lost.is_empty() {
         return Err(invalid("none of its keys can be read"));
     }
@@ -133,7 +148,8 @@ fn copy_leases(
     rows: &Relinker,
     clock_ms: u64,
 ) -> io::Result<u64> {
-    let (mut needed, tree) = (rows.leases(), pages.tree("leases")?);
+    let mut needed = rows.leases();
+    let tree = pages.tree("leases")?;
     pages.walk(tree, &mut |found| {
         let Visit::Item { key, value } = found else { return Ok(()) };
         let id = field(key, 0)?.cast_signed();
@@ -150,8 +166,10 @@ fn copy_times_and_responses(pages: &mut Pages<'_>, writer: &mut Writer<'_>) -> i
     let times = pages.tree("times")?;
     pages.walk(times, &mut |found| {
         let Visit::Item { key, value } = found else { return Ok(()) };
-        let (revision, time_ms) = (field(key, 0)?, field(value, 0)?);
-        let (clock_ms, written_bytes) = (field(value, 1)?, field(value, 2)?);
+        let revision = field(key, 0)?;
+        let time_ms = field(value, 0)?;
+        let clock_ms = field(value, 1)?;
+        let written_bytes = field(value, 2)?;
         writer.put_time_sample(revision, Some(TimeSample { revision, time_ms, clock_ms, written_bytes }))
     })?;
 

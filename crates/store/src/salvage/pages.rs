@@ -74,6 +74,8 @@ impl<'a> Pages<'a> {
     pub fn open(file: &'a dyn File) -> io::Result<Self> {
         let mut header = [0; HEADER_BYTES];
         file.read_at(0, &mut header)?;
+
+        // The header has two commit slots from byte 64 on. The lowest bit of byte 9 selects the current one.
         let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
         let mut pages =
             Self { file, catalog: Tree::default(), budget_bytes: BIT_SEARCH_BUDGET_BYTES, repaired: 0 };
@@ -127,8 +129,11 @@ impl<'a> Pages<'a> {
     /// A page that cannot be read is empty, and so counts as corrupt.
     fn read(&self, number: u64) -> Vec<u8> {
         const TWENTY_BITS: u64 = (1 << 20) - 1;
-        let (order, region) = (number >> 59, number >> 20 & TWENTY_BITS);
+        // A page number packs the page's order (log2 of its size in pages), its region, and its index in the region.
+        let order = number >> 59;
+        let region = number >> 20 & TWENTY_BITS;
         let page = 1 + region * REGION_PAGES + ((number & TWENTY_BITS >> order) << order);
+
         let mut bytes = vec![0; (PAGE_BYTES << order) as usize];
         let read = self.file.read_at(page.saturating_mul(PAGE_BYTES), &mut bytes);
         if read.is_ok() { bytes } else { Vec::new() }
@@ -140,6 +145,8 @@ impl<'a> Pages<'a> {
         if is_intact(bytes) {
             return true;
         }
+
+        // Each of the bits is tried in turn, and each attempt hashes all bytes.
         let Some(left) = self.budget_bytes.checked_sub(8 * bytes.len() * bytes.len()) else { return false };
         self.budget_bytes = left;
         for bit in 0..8 * bytes.len() {
@@ -187,7 +194,8 @@ impl<'a> Page<'a> {
     }
 
     fn end_of_values(self, count: usize) -> usize {
-        let (start, list) = (self.end_of_leaf_keys(self.count()), 4 + self.list_bytes(self.tree.key_bytes));
+        let start = self.end_of_leaf_keys(self.count());
+        let list = 4 + self.list_bytes(self.tree.key_bytes);
         self.end_of(count, start, self.tree.value_bytes, list)
     }
 
@@ -195,7 +203,9 @@ impl<'a> Page<'a> {
         let end = match *self.bytes.first()? {
             LEAF => self.end_of_values(self.count()),
             BRANCH => {
-                let (list, width) = (8 + (CHECKSUM_BYTES + 8) * (self.count() + 1), self.tree.key_bytes);
+                // A branch has a header of 8 bytes, then a checksum and a page number for each child, then its keys.
+                let list = 8 + (CHECKSUM_BYTES + 8) * (self.count() + 1);
+                let width = self.tree.key_bytes;
                 self.end_of(self.count(), list + self.list_bytes(width), width, list)
             }
             _ => return None,

@@ -152,7 +152,8 @@ fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<(
                 )));
             }
             each(Item::Row(id, encoded))?;
-            (last, rows) = (id, rows + 1);
+            last = id;
+            rows += 1;
         }
     };
     let counted = footer.rows == rows && footer.leases == leases && footer.answers == responses;
