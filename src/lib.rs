@@ -31,7 +31,7 @@ pub mod api {
     }
 
     pub mod surfaces {
-        pub use bellwether_api::terms::{Call, Life, Limit, Right, Terms};
+        pub use bellwether_api::policy::{Call, DeadlineClass, Limit, AccessLevel, RequestPolicy};
         pub use bellwether_etcd::calls::{
             JSON_PREFIX, OLD_JSON_PREFIX, call_of, find_json, has_socket, name_call,
         };
@@ -39,7 +39,7 @@ pub mod api {
             Found, HTTP, HttpSurface, KEY_PREFIX, LAB_PREFIX, Route, find_http, is_on_peer_port, is_probe,
             methods_of, params,
         };
-        pub use bellwether_server::routes::{CALLS, find_call, life, unknown_call};
+        pub use bellwether_server::routes::{CALLS, deadline_class, find_call, unknown_call};
     }
 }
 
@@ -61,10 +61,10 @@ pub mod metrics {
 pub mod node {
     pub use bellwether_etcd::takeover::{EtcdMember, StoppedEtcd, take_over};
     pub use bellwether_node::{
-        Alarm, BackupFile, Caller, CreatedWatch, Delivery, ENGINE_LOG_TARGET, Ended, Exit, HashCheck,
-        Leadership, LogFormats, MemberStatus, Node, RefusedWatch, RelayError, RelayHandler, RelayedBody,
+        Alarm, BackupFile, Caller, CreatedWatch, Delivery, ENGINE_LOG_TARGET, WatchEndReason, Exit, HashCheck,
+        RoleStatus, LogFormats, MemberStatus, Node, RefusedWatch, RelayError, RelayHandler, RelayedBody,
         Restored, SLOW_LOG_TARGET, Session, Status, Subject, Survivor, WRITES_LOG_TARGET, WatchSpec, config,
-        found_with, has_node, session, still_opening, takeover,
+        bootstrap_from, has_node, session, still_opening, takeover,
     };
 }
 

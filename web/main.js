@@ -16,7 +16,7 @@ import { makeRing } from "./cluster/ring.js";
 import { findRecording, isReplay, play } from "./replay/replay.js";
 import { learnRights } from "./shared/rights.js";
 import { isPaused } from "./shared/tabs.js";
-import { judge } from "./cluster/verdict.js";
+import { leadershipVerdict } from "./cluster/verdict.js";
 
 /** Members report up to ten times a second each; the eye needs no more than this. */
 const DRAW_EVERY_MS = 100;
@@ -73,7 +73,7 @@ function drawSoon() {
 /** Shows the cluster's health in the title of the page, and tells it to screen readers. */
 function announce() {
   // A recording has no diagnosis.
-  const leadership = judge(members(), members().filter(isReached));
+  const leadership = leadershipVerdict(members(), members().filter(isReached));
   const { headline, verdict } = isReplay() ? { headline: leadership.title } : health();
   const mark = ["degraded", "unavailable"].includes(verdict) ? "! " : "";
   // A hidden tab does not poll, so its title must not go on promising health.

@@ -13,7 +13,7 @@ pub struct Identity {
     pub starts: u64,
     #[prost(message, optional, tag = "5")]
     pub cluster: ::core::option::Option<Cluster>,
-    /// Founding sets that this node has refused permanently.
+    /// Initial clusters that this node has refused permanently.
     #[prost(uint64, repeated, tag = "6")]
     pub refused_clusters: ::prost::alloc::vec::Vec<u64>,
     /// Present if this node's state is known to differ from the other nodes' state.
@@ -22,7 +22,7 @@ pub struct Identity {
     /// The data of an etcd that this node takes over, or has taken over.
     #[prost(message, optional, tag = "8")]
     pub etcd: ::core::option::Option<super::super::log::v1::EtcdData>,
-    /// The last log entry that the table had at the last start or clean stop. A table that ends before it is an
+    /// The last log entry that the database had at the last start or clean stop. A database that ends before it is an
     /// older copy. Older versions drop this field.
     #[prost(uint64, optional, tag = "9")]
     pub table_index: ::core::option::Option<u64>,
@@ -35,7 +35,7 @@ pub struct Identity {
     /// The reason why a member has refused this directory as a copy. Empty: none has. Older versions drop this field.
     #[prost(string, tag = "12")]
     pub refusal: ::prost::alloc::string::String,
-    /// The term up to which the last repair has brought the table. The node may never have taken part in it.
+    /// The term up to which the last repair has brought the database. The node may never have taken part in it.
     #[prost(uint64, tag = "13")]
     pub repaired_term: u64,
     /// Older versions drop the following fields. With `yields` or `fence`, or with `departure` in a member's identity, `refusal` is
@@ -152,7 +152,7 @@ pub struct Cluster {
     pub member: u64,
     #[prost(message, repeated, tag = "3")]
     pub founders: ::prost::alloc::vec::Vec<super::super::log::v1::Member>,
-    /// False between the agreement on the founding set and the first log entry.
+    /// False between the agreement on the initial cluster and the first log entry.
     #[prost(bool, tag = "4")]
     pub begun: bool,
     /// True if this node joined later. Its log starts empty, and the leader fills it.
@@ -204,7 +204,7 @@ pub struct PeerRun {
     pub ancestors: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, tag = "6")]
     pub first_term: u64,
-    /// The member's address when this was written, for a node that cannot read the membership in its table.
+    /// The member's address when this was written, for a node that cannot read the membership in its database.
     #[prost(string, tag = "7")]
     pub url: ::prost::alloc::string::String,
     /// As in bellwether.peer.v1.MemberRun.

@@ -3,7 +3,7 @@
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommandBatch {
     /// The format of this message. A reader refuses formats that are newer than it knows.
-    /// Format 6 adds no command: its first entry allows each member to compress the rows of its table.
+    /// Format 6 adds no command: its first entry allows each member to compress the rows of its database.
     #[prost(uint32, tag = "1")]
     pub format: u32,
     /// The leader's wall clock when it proposed the batch, in milliseconds since the
@@ -506,7 +506,7 @@ pub mod precondition {
         Exists(bool),
     }
 }
-/// A member in a membership entry or in the founding set.
+/// A member in a membership entry or in the initial cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {
     #[prost(uint64, tag = "1")]
@@ -576,7 +576,7 @@ pub struct EtcdData {
     /// The member with whose data the cluster continues, as far as this node has agreed. 0: not agreed yet.
     #[prost(uint64, tag = "7")]
     pub source: u64,
-    /// True if a majority has agreed on this node as the source. It founds the cluster.
+    /// True if a majority has agreed on this node as the source. It bootstraps the cluster.
     #[prost(bool, tag = "8")]
     pub founds: bool,
 }

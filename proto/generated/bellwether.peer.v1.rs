@@ -674,7 +674,7 @@ pub struct HelloReply {
     /// The nodes that this node has found at its own peer URLs.
     #[prost(message, repeated, tag = "2")]
     pub knows: ::prost::alloc::vec::Vec<Acquaintance>,
-    /// The founding set that this node has recorded, if there is one.
+    /// The initial cluster that this node has recorded, if there is one.
     #[prost(message, repeated, tag = "3")]
     pub founders: ::prost::alloc::vec::Vec<super::super::log::v1::Member>,
     /// 0: no cluster is recorded.
@@ -682,7 +682,7 @@ pub struct HelloReply {
     pub cluster: u64,
     #[prost(uint64, tag = "5")]
     pub member: u64,
-    /// True if this node has the log of the founders' cluster.
+    /// True if this node has the log of that initial cluster.
     #[prost(bool, tag = "6")]
     pub begun: bool,
     /// The current members, if `begun`. `leader` is the leader's member id. 0: unknown.
@@ -690,7 +690,7 @@ pub struct HelloReply {
     pub membership: ::core::option::Option<super::super::log::v1::Membership>,
     #[prost(uint64, tag = "8")]
     pub leader: u64,
-    /// Founding sets that this node has refused permanently.
+    /// Initial clusters that this node has refused permanently.
     #[prost(uint64, repeated, tag = "9")]
     pub refused_clusters: ::prost::alloc::vec::Vec<u64>,
     /// The number of URLs in this node's PEERS.
@@ -705,7 +705,7 @@ pub struct HelloReply {
     /// The data of an etcd that this node takes over, or has taken over.
     #[prost(message, optional, tag = "13")]
     pub etcd: ::core::option::Option<super::super::log::v1::EtcdData>,
-    /// Entries up to this term may have come with a repair of the table, which any member sends without asking.
+    /// Entries up to this term may have come with a repair of the database, which any member sends without asking.
     #[prost(uint64, tag = "14")]
     pub repaired_term: u64,
     /// Present if `begun`. Older versions send none.
@@ -1388,7 +1388,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "InstallSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Returns a snapshot to a member whose table is damaged. Older versions do not have this call.
+        /// Returns a snapshot to a member whose database is corrupt. Older versions do not have this call.
         pub async fn fetch_snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FetchRequest>,
@@ -1571,7 +1571,7 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Returns a snapshot to a member whose table is damaged. Older versions do not have this call.
+        /// Returns a snapshot to a member whose database is corrupt. Older versions do not have this call.
         fn fetch_snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::FetchRequest>>,

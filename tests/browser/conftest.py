@@ -35,14 +35,14 @@ def lab(tmp_path_factory):
 
 @pytest.fixture
 def cluster(lab):
-    """A laboratory in which nothing is broken."""
+    """A lab in which nothing is broken."""
     lab.repair()
     return lab
 
 
 @pytest.fixture(scope="session")
 def plain(tmp_path_factory):
-    """A cluster as users have it: no laboratory."""
+    """A cluster as users have it: no lab."""
     cluster = Cluster(tmp_path_factory.mktemp("plain"))
     yield cluster
     cluster.stop()

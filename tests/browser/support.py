@@ -12,7 +12,7 @@ from testkit import eventually, free_ports
 
 BELLWETHER = os.environ["BELLWETHER"]
 NODES = 3
-# On a busy machine a node that gets no processor for a second is not a lost leader.
+# On a busy machine a node that gets no CPU time for a second is not a lost leader.
 ELECTION_TIMEOUT_MS = 3000
 
 

@@ -111,10 +111,10 @@ def use_the_console(page, cluster, url):
     # Only the leader can transfer the leadership, so one of two transfers needs the relay.
     open_screen(page, "Operate")
     for _ in range(2):
-        heir = cluster.follower()
-        page.get_by_role("row", name=heir).get_by_role("button", name="Make leader").click()
+        transferee = cluster.follower()
+        page.get_by_role("row", name=transferee).get_by_role("button", name="Make leader").click()
         page.get_by_role("dialog").get_by_role("button", name="Transfer").click()
-        expect(page.get_by_role("row", name=heir).get_by_role("cell").first).to_have_text("leader")
+        expect(page.get_by_role("row", name=transferee).get_by_role("cell").first).to_have_text("leader")
         cluster.wait_until_whole()
 
 

@@ -41,11 +41,11 @@ def test_all_members_are_listed_with_their_versions(page, cluster):
 
 
 def test_leadership_is_handed_over(page, cluster):
-    heir = cluster.follower()
-    page.get_by_role("row", name=heir).get_by_role("button", name="Make leader").click()
+    transferee = cluster.follower()
+    page.get_by_role("row", name=transferee).get_by_role("button", name="Make leader").click()
     answer(page, "Transfer")
-    told(page, f"{heir} leads.")
-    expect(page.get_by_role("row", name=heir)).to_contain_text("leader")
+    told(page, f"{transferee} leads.")
+    expect(page.get_by_role("row", name=transferee)).to_contain_text("leader")
 
 
 @pytest.mark.expects("net::ERR_")

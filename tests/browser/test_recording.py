@@ -105,11 +105,11 @@ def test_causes_come_before_effects_and_one_can_go_back(page, cluster, tmp_path)
 
 
 def test_the_last_minute_is_watched_slowly_and_saved(page, cluster, tmp_path, browser):
-    heir = cluster.follower()
+    transferee = cluster.follower()
     page.goto(cluster.url)
     expect(heading(page)).to_have_text(f"{cluster.leader()} leads")
-    cluster.run("leader", "move", heir)
-    expect(heading(page)).to_have_text(f"{heir} leads")
+    cluster.run("leader", "move", transferee)
+    expect(heading(page)).to_have_text(f"{transferee} leads")
     with page.expect_popup() as popup:
         page.get_by_role("button", name="Replay the last minute").click()
     see_the_election(popup.value)

@@ -1,4 +1,4 @@
-"""A cluster that is no laboratory, and pages from elsewhere."""
+"""A cluster that is no lab, and pages from elsewhere."""
 
 import functools
 import http.server

@@ -316,7 +316,7 @@ def check_first_finding(nodes, asked, cause, faulty):
             return findings or "no report"
         first = (findings or [None])[0]
         if first and names is not ANY and not set(first["nodes"]) <= set(names):
-            return {"blames a sound node": first}
+            return {"blames a healthy node": first}
         if first and first["cause"] == cause and names in (ANY, sorted(first["nodes"])):
             return paste(nodes, asked[0], first)
         time.sleep(0.5)

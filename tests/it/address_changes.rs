@@ -12,12 +12,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, PATIENCE, eventually, id, others};
+use crate::support::{Cluster, WAIT_TIMEOUT, eventually, id, others};
 
 /// Waits until every node reports exactly these addresses.
 async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
     let expected: BTreeSet<&str> = expected.iter().map(String::as_str).collect();
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         for i in 0..cluster.len() {
             let status = cluster.status(i).await?;
             let members = status["members"].as_array().cloned().unwrap_or_default();
@@ -32,7 +32,7 @@ async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
 }
 
 async fn works(cluster: &Cluster, value: &str) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let leader = cluster.wait_leader().await;
         let reply = cluster.put(leader, "/key/moved?ack=all", value).await;
         // The node may no longer be the leader.
@@ -72,8 +72,8 @@ async fn one_node_may_move_while_the_others_run() {
 
         // The leader says so. A follower may learn the address from the log before the node has called it.
         let line = format!("{} is reached at {}", cluster.name(moved), cluster.url(moved));
-        eventually(PATIENCE, || async {
-            let is_told = others(moved).iter().any(|&other| cluster.told(other, &line));
+        eventually(WAIT_TIMEOUT, || async {
+            let is_told = others(moved).iter().any(|&other| cluster.has_logged(other, &line));
             if is_told { Ok(()) } else { Err(format!("nobody has logged {line:?}")) }
         })
         .await;

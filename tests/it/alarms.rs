@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PATIENCE, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, eventually};
 
 const PUT: &str = r#"{"key":"YQ==","value":"MQ=="}"#;
 const DELETE: &str = r#"{"key":"bm9ib2R5"}"#;
@@ -82,7 +82,7 @@ async fn an_alarm_survives_restarts_and_reaches_a_node_that_lost_its_disk() {
         cluster.start(i).await;
     }
     for i in 0..3 {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = cluster.post(i, "/v3/maintenance/alarm", "{}").await;
             match reply.status.is_success() && reply.json()["alarms"] == raised("NOSPACE") {
                 true => Ok(()),

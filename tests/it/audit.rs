@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Etcd, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, eventually, slow};
+use crate::support::{Cluster, Etcd, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, eventually, slow};
 use crate::users::{enable_auth, base64, call, log_in};
 
 /// The file of an audit log, in a directory of its own.
@@ -36,7 +36,7 @@ impl Audit {
     async fn find(&self, fields: Value) -> Value {
         let fits =
             |record: &Value| fields.as_object().expect("fields").iter().all(|(name, it)| record[name] == *it);
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let records = records_in(&self.path);
             let last = Value::from(&records[records.len().saturating_sub(30)..]);
             records.into_iter().find(fits).ok_or_else(|| format!("no {fields} in {last}"))
@@ -215,7 +215,7 @@ async fn a_write_without_a_response_is_recorded_as_unknown() {
     let before = last_entry().await;
     let put = b"PUT /key/gone HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n1";
     let client = Raw::request(cluster.port(leader), put).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if last_entry().await > before { Ok(()) } else { Err("not in the log".to_owned()) }
     })
     .await;
@@ -282,5 +282,5 @@ async fn a_node_does_not_start_without_its_audit_log() {
     let cluster = Cluster::new(1, &[("AUDIT_LOG_FILE", missing.to_str().expect("text"))]);
     cluster.spawn(0);
     assert_eq!(cluster.wait_exit(0).await, Some(1));
-    assert!(cluster.told(0, "AUDIT_LOG_FILE: cannot open"), "{}", cluster.log(0));
+    assert!(cluster.has_logged(0, "AUDIT_LOG_FILE: cannot open"), "{}", cluster.log(0));
 }

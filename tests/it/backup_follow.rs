@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::process::Child;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, Rng, child, copy_dir, eventually, seed, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, Rng, child, copy_dir, eventually, seed, output_text};
 
 const ALL_KEYS: &str = "get k --prefix --output jsonl";
 
@@ -33,7 +33,7 @@ fn newest(cluster: &Cluster) -> u64 {
 
 /// Waits until a command with `--from` succeeds, and returns its output.
 async fn wait_read(cluster: &Cluster, dir: &Path, command: &str) -> String {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let output = run(cluster, &format!("{command} --from {}", dir.display()));
         output
             .status
@@ -203,7 +203,7 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
         let count = || async {
             Some(files(dir, ".db.zst").len()).filter(|it| *it == series).ok_or("none".to_owned())
         };
-        eventually(PATIENCE, count).await;
+        eventually(WAIT_TIMEOUT, count).await;
         archiver
     };
     write("1").await;
@@ -267,7 +267,7 @@ async fn a_time_selects_keys_leases_and_users() {
     // Times are exact to a second.
     let is_later =
         || async { written.elapsed().ok().filter(|it| it.as_millis() > 1100).ok_or("too soon".to_owned()) };
-    eventually(PATIENCE, is_later).await;
+    eventually(WAIT_TIMEOUT, is_later).await;
     let before = now();
     wait_read(&node, dir, &format!("ls --at {before}")).await;
     out(&node, "role add late");
@@ -303,7 +303,7 @@ async fn covered_revisions_can_be_read_despite_corruption_elsewhere() {
         let archiver = follow(&node, dir, &["--every=1s"]);
         let is_saved =
             || async { files(dir, &format!("-r{revision}.db.zst")).pop().ok_or("none".to_owned()) };
-        eventually(PATIENCE, is_saved).await;
+        eventually(WAIT_TIMEOUT, is_saved).await;
         stop(archiver).await;
     }
     let read = || run(&node, &format!("get k/0 --from {}", dir.display()));

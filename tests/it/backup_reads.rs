@@ -8,7 +8,7 @@ use std::process::Output;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bare_command, bellwether, child, cut, done, eventually, others,
+    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bare_command, bellwether, child, cut, run_ok, eventually, others,
     output_text,
 };
 
@@ -168,12 +168,12 @@ async fn a_backup_of_a_cut_off_member_is_avoided_or_says_so() {
     let [good, stale, kept] =
         ["good.db", "stale.db", "kept"].map(|name| dir.path().join(name).display().to_string());
     let all = [lone, leader].map(|i| cluster.url(i)).join(",");
-    done(&["snapshot", "save", &good, "--endpoint", &all]);
+    run_ok(&["snapshot", "save", &good, "--endpoint", &all]);
     let from_lone = |file: &str| bellwether(&["snapshot", "save", file, "--endpoint", &cluster.url(lone)]);
     expect_failure(&from_lone(&good), 5, "is not replaced");
-    assert!(done(&["snapshot", "status", &good]).contains("1 keys at revision 2, complete"));
+    assert!(run_ok(&["snapshot", "status", &good]).contains("1 keys at revision 2, complete"));
     expect_failure(&from_lone(&stale), 0, "may lack writes");
-    assert!(done(&["snapshot", "status", &stale]).contains("possibly stale"));
+    assert!(run_ok(&["snapshot", "status", &stale]).contains("possibly stale"));
 
     for endpoint in [leader, lone] {
         let mut schedule = child::command(cluster);
@@ -204,14 +204,14 @@ async fn each_restore_begins_above_all_earlier_ones() {
     let first = save(&node, dir.path(), "first.db");
     let restore = |file: &str, name: &str| {
         let said =
-            done(&["snapshot", "restore", file, "--data-dir", &dir.path().join(name).display().to_string()]);
+            run_ok(&["snapshot", "restore", file, "--data-dir", &dir.path().join(name).display().to_string()]);
         let revision =
             said.split("begins at ").nth(1).and_then(|rest| rest.lines().next()?.parse::<u64>().ok());
         revision.expect(&said)
     };
     let once = restore(&first, "a");
     let second = dir.path().join("second.db").display().to_string();
-    done(&["snapshot", "save", &second, "--data-dir", &dir.path().join("a").display().to_string()]);
+    run_ok(&["snapshot", "save", &second, "--data-dir", &dir.path().join("a").display().to_string()]);
 
     let all = [1_000_000_009, once, restore(&second, "b"), restore(&second, "c"), restore(&first, "d")];
     assert!(all.is_sorted_by(|earlier, later| earlier + 100 < *later), "{all:?}");
@@ -233,7 +233,7 @@ async fn an_import_makes_no_ephemeral_key_permanent_by_accident() {
     out(&node, &format!("import {} --prefix= --delete --all", file.display()));
     assert_eq!(out(&node, "ls -a --output raw locks/").trim(), place, "its holder keeps the lock");
     child::signal(&holder, rustix::process::Signal::TERM);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         Some(out(&node, "ls locks/")).filter(String::is_empty).ok_or("held".to_owned())
     })
     .await;

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, PATIENCE, Proxy, Request, Rng, Settings, Workload, bellwether, done, eventually, seed,
+    Cluster, WAIT_TIMEOUT, Proxy, Request, Rng, Settings, Workload, bellwether, run_ok, eventually, seed,
 };
 
 fn path(dir: &Path, file: &str) -> String {
@@ -27,17 +27,17 @@ async fn a_backup_restores_into_a_cluster_of_another_size() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = path(dir.path(), "backup.db.zst");
     // Any member can make the backup, while clients write.
-    let saved = done(&["snapshot", "save", &file, "--endpoint", &old.url(2)]);
+    let saved = run_ok(&["snapshot", "save", &file, "--endpoint", &old.url(2)]);
     assert!(saved.contains("revision"), "{saved}");
     old.put(0, "/key/a?forward=true", "\"after\"").await.expect(200);
     workload.finish().await;
-    assert!(done(&["snapshot", "status", &file]).contains("complete"));
+    assert!(run_ok(&["snapshot", "status", &file]).contains("complete"));
 
     let new = Cluster::new(2, &[]);
     let data = new.data_dir(0).display().to_string();
     let (port, name) = (new.port(0).to_string(), new.name(0).to_owned());
     let restore = ["snapshot", "restore", &file, "--data-dir", &data, "--port", &port, "--node-id", &name];
-    assert!(done(&restore).contains("history begins at"));
+    assert!(run_ok(&restore).contains("history begins at"));
     assert!(!bellwether(&restore).status.success(), "what is there is not overwritten");
     new.start_alone(0).await;
     new.get(0, "/key/a").await.expect_json(200, json!({"key": "a", "value": "before"}));
@@ -71,7 +71,7 @@ fn start_save(cluster: &Cluster, file: &Path, max_rate: u32) -> Child {
 async fn slow_save(cluster: &Cluster, file: &Path) -> Child {
     let saving = start_save(cluster, file, 5);
     let dir = file.parent().expect("a directory").to_owned();
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let files = std::fs::read_dir(&dir).expect("readable").flatten();
         let bytes: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         if bytes > 1_000_000 { Ok(()) } else { Err(format!("{bytes} bytes")) }
@@ -95,7 +95,7 @@ async fn a_backup_fails_over_to_another_node() {
     let output = saving.wait_with_output().expect("it ends");
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(output.status.success() && printed.contains("another node"), "{printed}");
-    assert!(done(&["snapshot", "status", file.to_str().expect("utf-8")]).contains("complete"));
+    assert!(run_ok(&["snapshot", "status", file.to_str().expect("utf-8")]).contains("complete"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,7 +127,7 @@ fn temporary_files(dir: &Path) -> usize {
 
 /// Waits until this many saves write to their temporary files, or all saves have ended.
 async fn wait_for_saves(saves: &mut [(&str, Child)], dir: &Path, count: usize) {
-    eventually(PATIENCE, || {
+    eventually(WAIT_TIMEOUT, || {
         let are_over = saves.iter_mut().all(|(_, save)| save.try_wait().expect("an own child").is_some());
         let is_time = are_over || temporary_files(dir) >= count;
         async move { if is_time { Ok(()) } else { Err(format!("fewer than {count} saves have begun")) } }
@@ -186,7 +186,7 @@ async fn interrupted_and_overlapping_saves_leave_whole_backups_only() {
             if checked.insert(content(&file)) {
                 let data = path(dir.path(), &format!("restored-{}", checked.len()));
                 let file = file.to_str().expect("utf-8");
-                let printed = done(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
+                let printed = run_ok(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
                 assert!(states.iter().any(|state| printed.contains(state)), "{file} in round {round}: {printed}");
             }
         }
@@ -194,7 +194,7 @@ async fn interrupted_and_overlapping_saves_leave_whole_backups_only() {
     println!("{saved} of {} saves were reported", ROUNDS * SAVES_PER_ROUND);
     assert!(saved >= ROUNDS / 2 * SAVES_PER_ROUND, "only {saved} saves were reported");
     assert!(left_behind > 0, "no client was killed in the middle of a save");
-    done(&["snapshot", "save", &path(dir.path(), "last.db"), "--endpoint", &cluster.url(0)]);
+    run_ok(&["snapshot", "save", &path(dir.path(), "last.db"), "--endpoint", &cluster.url(0)]);
     assert_eq!(temporary_files(dir.path()), 0, "the next save removes what killed clients have left");
 }
 
@@ -216,16 +216,16 @@ async fn a_backup_is_written_through_links_and_into_special_files() {
     std::fs::write(&real, "old").expect("written");
     std::os::unix::fs::symlink("real.db", &link).expect("a link");
     let url = cluster.url(0);
-    done(&["snapshot", "save", &link, "--endpoint", &url]);
+    run_ok(&["snapshot", "save", &link, "--endpoint", &url]);
     assert!(std::fs::symlink_metadata(&link).expect("there").is_symlink());
-    assert!(done(&["snapshot", "status", &real]).contains("complete"));
+    assert!(run_ok(&["snapshot", "status", &real]).contains("complete"));
 
     let sent = bellwether(&["snapshot", "save", "-", "--endpoint", &url]);
     assert_eq!(sent.stdout.len() as u64, std::fs::metadata(&real).expect("there").len());
     let pipe = path(dir.path(), "pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
     let reader = Command::new("cat").arg(&pipe).stdout(Stdio::piped()).spawn().expect("it runs");
-    done(&["snapshot", "save", &pipe, "--endpoint", &url]);
+    run_ok(&["snapshot", "save", &pipe, "--endpoint", &url]);
     assert_eq!(reader.wait_with_output().expect("it ends").stdout.len(), sent.stdout.len());
 }
 
@@ -239,7 +239,7 @@ async fn an_interrupted_restore_becomes_no_empty_cluster() {
     for key in 0..40 {
         old.put(0, &format!("/key/{key}"), &value).await.expect(200);
     }
-    done(&["snapshot", "save", &file, "--endpoint", &old.url(0)]);
+    run_ok(&["snapshot", "save", &file, "--endpoint", &old.url(0)]);
 
     let new = Cluster::new(1, &[]);
     let data = new.data_dir(0).display().to_string();
@@ -261,7 +261,7 @@ async fn an_interrupted_restore_becomes_no_empty_cluster() {
     let printed = String::from_utf8_lossy(&served.stderr).into_owned();
     assert!(!served.status.success() && printed.contains("was interrupted"), "{printed}");
 
-    assert!(done(&restore).contains("history begins at"), "a second try begins again");
+    assert!(run_ok(&restore).contains("history begins at"), "a second try begins again");
     new.start_alone(0).await;
     assert_eq!(new.get(0, "/key/39").await.expect(200).json()["key"], "39");
 }
@@ -292,7 +292,7 @@ async fn a_download_resumes_where_its_connection_broke() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = path(dir.path(), "backup.db");
     std::fs::write(&path, file).expect("room");
-    assert!(done(&["snapshot", "status", &path]).contains("40 keys"), "its hash is right");
+    assert!(run_ok(&["snapshot", "status", &path]).contains("40 keys"), "its hash is right");
 
     let unknown = Request::get("/v1/snapshot").header("range", "bytes=100-").header("if-range", "\"1\"");
     assert_eq!(cluster.ask(0, unknown).await.status, 200, "another backup is sent whole");
@@ -328,9 +328,9 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     let before = dirs.each_ref().map(|dir| state_of(Path::new(dir)));
     let file = path(new.data_dir(0).parent().expect("a directory"), "stopped.db.zst");
     let flags = dirs.each_ref().map(|dir| format!("--data-dir={dir}"));
-    let saved = done(&["snapshot", "save", &file, &flags[0], &flags[1], &flags[2]]);
+    let saved = run_ok(&["snapshot", "save", &file, &flags[0], &flags[1], &flags[2]]);
     assert!(
-        saved.contains("revision 51") && done(&["snapshot", "status", &file]).contains("50 keys"),
+        saved.contains("revision 51") && run_ok(&["snapshot", "status", &file]).contains("50 keys"),
         "{saved}"
     );
     let missing = path(&old.data_dir(0), "missing");

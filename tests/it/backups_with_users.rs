@@ -34,7 +34,7 @@ async fn run(cluster: &Cluster, home: &Path, line: &str, input: &str) -> Output 
     child::finish(command(cluster, home, line).stdin(stdin).spawn().expect("it runs")).await
 }
 
-async fn done(cluster: &Cluster, home: &Path, line: &str, input: &str) -> String {
+async fn run_ok(cluster: &Cluster, home: &Path, line: &str, input: &str) -> String {
     let output = run(cluster, home, line, input).await;
     assert!(output.status.success(), "{line}: {}", output_text(&output));
     output_text(&output)
@@ -59,13 +59,13 @@ async fn a_schedule_outlives_its_token_or_ends_with_an_error() {
     drop(saving);
     assert_eq!(mode(&home.join("backups")), 0o700);
 
-    done(&cluster, home, "login --user root --password-file -", "root\n").await;
+    run_ok(&cluster, home, "login --user root --password-file -", "root\n").await;
     let mut saving = command(&cluster, home, schedule).spawn().expect("it runs");
     let mut lines = child::lines(&mut saving);
     for _ in 0..2 {
         assert!(child::next(&mut lines).await.contains("revision"));
     }
-    done(&cluster, home, "user passwd root", "another\n").await;
+    run_ok(&cluster, home, "user passwd root", "another\n").await;
     let ended = child::finish(saving).await;
     assert_eq!(ended.status.code(), Some(7), "{}", output_text(&ended));
     assert!(output_text(&ended).contains("no more backups are saved"), "{}", output_text(&ended));
@@ -78,10 +78,10 @@ async fn new_files_are_private_and_existing_ones_keep_their_mode() {
     let modes = || Files::read(&dir).0.keys().map(|file| mode(&dir.join(file))).collect::<Vec<_>>();
 
     let save = "snapshot save backup.db --user root --password-file password";
-    done(&cluster, home, save, "").await;
+    run_ok(&cluster, home, save, "").await;
     assert_eq!(mode(&home.join("backup.db")), 0o600);
     fs::set_permissions(home.join("backup.db"), Permissions::from_mode(0o640)).expect("changed");
-    done(&cluster, home, save, "").await;
+    run_ok(&cluster, home, save, "").await;
     assert_eq!(mode(&home.join("backup.db")), 0o640);
 
     cluster.stop(0).await;
@@ -102,13 +102,13 @@ async fn the_owner_of_the_machine_sets_a_new_root_password() {
     let (cluster, home) = with_users(&[]).await;
     let (home, dir) = (home.path(), cluster.data_dir(0));
     let online =
-        done(&cluster, home, "snapshot save online.db --user root --password-file password", "").await;
+        run_ok(&cluster, home, "snapshot save online.db --user root --password-file password", "").await;
     cluster.stop(0).await;
     copy_dir(&dir, &home.join("old"));
     fs::remove_dir_all(&dir).expect("removed");
 
-    let offline = done(&cluster, home, "snapshot save --data-dir old backup.db", "").await;
-    let status = done(&cluster, home, "snapshot status backup.db", "").await;
+    let offline = run_ok(&cluster, home, "snapshot save --data-dir old backup.db", "").await;
+    let status = run_ok(&cluster, home, "snapshot status backup.db", "").await;
     for said in [online, offline, status] {
         assert!(said.contains(OPEN_IN_ETCD), "{said}");
     }
@@ -117,7 +117,7 @@ async fn the_owner_of_the_machine_sets_a_new_root_password() {
         format!("--data-dir {} --port {} --node-id {}", dir.display(), cluster.port(0), cluster.name(0));
     let restore = format!("snapshot restore backup.db --reset-root-password {node}");
     assert!(!run(&cluster, home, &restore, "\n").await.status.success() && !dir.exists(), "no password");
-    done(&cluster, home, &restore, "new one\n").await;
+    run_ok(&cluster, home, &restore, "new one\n").await;
     cluster.start_alone(0).await;
 
     let read = || Request::get("/key/a");
@@ -131,7 +131,7 @@ async fn the_owner_of_the_machine_sets_a_new_root_password() {
 async fn a_backup_without_users_has_no_warning_and_no_password_to_reset() {
     let (cluster, home) = (Cluster::started(1, &[]).await, tempfile::tempdir().expect("a directory"));
     let home = home.path();
-    assert!(!done(&cluster, home, "snapshot save backup.db", "").await.contains(OPEN_IN_ETCD));
+    assert!(!run_ok(&cluster, home, "snapshot save backup.db", "").await.contains(OPEN_IN_ETCD));
 
     let refused =
         run(&cluster, home, "snapshot restore backup.db --data-dir new --reset-root-password", "x\n").await;
@@ -139,6 +139,6 @@ async fn a_backup_without_users_has_no_warning_and_no_password_to_reset() {
 
     // A service may get its directory from its unit, and not from this file.
     fs::write(home.join("node.toml"), "port = 4100\n").expect("written");
-    let said = done(&cluster, home, "snapshot restore backup.db --config node.toml", "").await;
+    let said = run_ok(&cluster, home, "snapshot restore backup.db --config node.toml", "").await;
     assert!(said.contains("node.toml does not set data_dir"), "{said}");
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, eventually};
 
 const HTTP: &str = "--endpoints";
 const ETCD: &str = "--etcd";
@@ -148,7 +148,7 @@ async fn clients_find_another_node_when_theirs_dies() {
 
 async fn writes_again(session: impl Session) {
     let session = Mutex::new(session);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let mut session = session.lock().await;
         let answer = session.put("key", &Bytes::from_static(b"1")).await;
         if answer.is_err() {

@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::support::{Certs, Cluster, PATIENCE, Process, Request, copy_dir, eventually};
+use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Process, Request, copy_dir, eventually};
 
 type Env = Vec<(String, String)>;
 
@@ -16,7 +16,7 @@ fn set(env: &mut Env, name: &str, value: String) {
 /// Starts one more process, waits until it gives up, and returns its log, which has the reason.
 async fn refused(cluster: &Cluster, label: &str, env: &Env) -> String {
     let mut process = Process::start(env, &cluster.log_path(label));
-    let status = process.wait(PATIENCE).await;
+    let status = process.wait(WAIT_TIMEOUT).await;
     let log = process.tail();
     assert_ne!(status.code(), Some(0), "{label} must be refused:\n{log}");
     assert!(status.code().is_some(), "{label} says why instead of dying of a signal:\n{log}");
@@ -57,7 +57,7 @@ async fn waiting_nodes_name_the_missing_initial_member() {
     cluster.start(0).await;
     cluster.start(1).await;
     for i in [0, 1] {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let ready = cluster.get(i, "/readyz").await;
             let late = cluster.port(2).to_string();
             let names_it = ready.status == 503 && ready.text().contains(&late);
@@ -84,7 +84,7 @@ async fn comes_back_wiped(leader_is_wiped: bool) {
     cluster.start(wiped).await;
     let leader = cluster.wait_leader().await;
     assert_ne!(member_id(&cluster, wiped).await, former, "an empty disk is another member");
-    let voters = eventually(PATIENCE, || async {
+    let voters = eventually(WAIT_TIMEOUT, || async {
         let status = cluster.status(leader).await?;
         let members = status["members"].as_array().cloned().unwrap_or_default();
         let voters = members.iter().filter(|m| m["voter"] == true).count();
@@ -124,7 +124,7 @@ async fn with_two_of_three_disks_lost_no_new_cluster_is_bootstrapped() {
     (0..3).for_each(|i| cluster.spawn(i));
     // The nodes without data know that they cannot join, and say what an operator can do.
     for newcomer in 1..3 {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let ready = cluster.send(newcomer, Request::get("/readyz")).await.map_err(|e| e.to_string())?;
             let explained = ready.status == 503 && ready.text().contains("no majority remembers");
             if explained { Ok(()) } else { Err(ready.text()) }
@@ -211,7 +211,7 @@ async fn mismatched_initial_clusters_are_explained() {
     // The nodes may refuse to run, or run and say what is wrong.
     let _second = Process::start(&env, &cluster.log_path(cluster.name(1)));
     let _third = Process::start(&cluster.env_of(2), &cluster.log_path(cluster.name(2)));
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let said = cluster.logs().concat();
         if said.contains("PEERS") { Ok(()) } else { Err(said) }
     })
@@ -239,7 +239,7 @@ async fn nodes_with_different_secrets_say_so() {
     }
     for i in 0..2 {
         cluster.wait_logged(i, REFUSED).await;
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let ready = cluster.get(i, "/readyz").await.expect(503).text();
             if ready.contains(REFUSED) { Ok(()) } else { Err(ready) }
         })

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use crate::docs::sources;
 use crate::support::repository::{entries, read, root};
-use crate::support::{PATIENCE, eventually, output_text};
+use crate::support::{WAIT_TIMEOUT, eventually, output_text};
 
 /// A shell script in the place of a test binary.
 struct Script {
@@ -70,7 +70,7 @@ impl Script {
     }
 
     async fn wait_written(&self, file: &str) {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let is_written = fs::read(self.dir.path().join(file)).is_ok_and(|bytes| bytes.ends_with(b"\n"));
             if is_written { Ok(()) } else { Err(format!("{file} is missing")) }
         })
@@ -83,7 +83,7 @@ impl Script {
 
     async fn wait_gone(&self, pid_file: &str) {
         let pid = self.read(pid_file).parse().expect("a process id");
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             // A zombie has no command line.
             let is_zombie = fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.is_empty());
             if platform::usage(pid).is_none() || is_zombie {
@@ -194,7 +194,7 @@ async fn a_second_interrupt_does_not_stop_the_cleaning() {
         command.arg(&script.path).process_group(0).stderr(Stdio::null()).spawn().expect("it starts");
     script.wait_written("dir").await;
 
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         // It fails when the group is gone.
         let _ = kill_process_group(Pid::from_child(&run), Signal::INT);
         if Path::new(&script.read("dir")).exists() {

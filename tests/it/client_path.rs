@@ -9,13 +9,13 @@ use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, bellwether, done, eventually, free_ports,
+    Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, bellwether, run_ok, eventually, free_ports,
     others, skip, output_text,
 };
 
 /// Waits until `doctor` has a finding of this cause.
 async fn finding(endpoints: &str, cause: &str) -> Value {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let output = bellwether(&["doctor", "--output=json", "--endpoint", endpoints]);
         let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| output_text(&output))?;
         let findings = report["findings"].as_array().expect("a list");
@@ -67,7 +67,7 @@ async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
 
     // A connection of this test that has ended meanwhile frees a place, so the leak goes on, as a real one does.
     let more = parking_lot::Mutex::new(leaked);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let leaked = leak(2, port).await.expect("accepted");
         more.lock().extend(leaked);
         let report = output_text(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
@@ -77,7 +77,7 @@ async fn a_client_that_leaks_watches_is_named_and_leaves_room_for_others() {
     assert_eq!(cluster.log(0).matches("Refusing new connections from 127.0.0.2").count(), 1);
 
     let top: Value =
-        serde_json::from_str(&done(&["top", "--json", "--endpoint", &cluster.url(0)])).expect("JSON");
+        serde_json::from_str(&run_ok(&["top", "--json", "--endpoint", &cluster.url(0)])).expect("JSON");
     let (worst, own) = (&top["usage"][0], &top["usage"][1]);
     assert_eq!((&worst["address"], &worst["watches"]), (&json!("127.0.0.2"), &json!(more.lock().len())));
     assert!(worst["sentBytesPerSecond"].as_u64() > Some(0), "{top}");
@@ -94,7 +94,7 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
     }
 
     let leaked = parking_lot::Mutex::new(Vec::new());
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         for host in 2..6 {
             let watches = leak(host, cluster.port(full)).await.expect("accepted");
             leaked.lock().extend(watches);
@@ -108,7 +108,7 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
     .await;
 
     cluster.get(full, "/livez").await.expect(200);
-    let top = done(&["top", "--endpoint", &cluster.url(full)]);
+    let top = run_ok(&["top", "--endpoint", &cluster.url(full)]);
     assert!(top.contains("127.0.0.2"), "the command that doctor suggests works, too: {top}");
     assert_eq!(finding(&cluster.url(full), "connections").await["nodes"], json!([cluster.name(full)]));
     assert_eq!(cluster.log(full).matches("Refusing new clients").count(), 1);
@@ -127,7 +127,7 @@ async fn a_client_with_slow_bodies_leaves_requests_for_others_and_its_refusals_a
     }
 
     let stalled = parking_lot::Mutex::new(Vec::new());
-    let title = eventually(PATIENCE, || async {
+    let title = eventually(WAIT_TIMEOUT, || async {
         for _ in 0..20 {
             let mut raw = Raw::connect_from([127, 0, 0, 2].into(), port).await.expect("accepted");
             raw.send(b"PUT /key/a HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n").await;
@@ -151,7 +151,7 @@ async fn refusals_that_clients_ask_for_are_no_failures() {
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let follower = others(cluster.wait_leader().await)[0];
 
-    let seconds = eventually(PATIENCE, || async {
+    let seconds = eventually(WAIT_TIMEOUT, || async {
         cluster.put(follower, "/key/a", "1").await.expect(503);
         cluster.get(follower, "/key/a?min_revision=999&timeout=50ms").await.expect(504);
         cluster.get(follower, "/key/a").await.expect(404);
@@ -211,7 +211,7 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
         env.push(("ADVERTISE_CLIENT_URLS".to_owned(), advertised.clone()));
         cluster.spawn_with(i, &env);
     }
-    let leader = eventually(PATIENCE, || async {
+    let leader = eventually(WAIT_TIMEOUT, || async {
         let mut named = Vec::new();
         for port in &ports {
             let status = Request::get("/status").send(*port).await.map_err(|error| error.to_string())?.json();
@@ -235,14 +235,14 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
     let file = password.path().display().to_string();
     let login = ["--endpoint", &urls[near], "--user", "root", "--password-file", &file];
     let as_root = |words: &[&'static str]| [words, &login[..]].concat();
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply = Request::get("/v1/top").send(ports[near]).await.map_err(|error| error.to_string())?;
         if reply.status == 401 { Ok(()) } else { Err(reply.text()) }
     })
     .await;
 
     // Writes and calls for the leader reach it through the endpoint.
-    done(&as_root(&["put", "a", "1"]));
+    run_ok(&as_root(&["put", "a", "1"]));
     let moved = output_text(&bellwether(&as_root(&["leader", "move"])));
     assert!(
         others(leader).iter().any(|i| moved.contains(&format!("{} leads now", cluster.name(*i)))),
@@ -303,7 +303,7 @@ async fn bodies_that_never_arrive_are_failures_and_mistakes_of_clients_are_not()
     stalled.half_close().await;
 
     let counted = || async { Some(failed().await).filter(|failed| *failed > 0).ok_or("none".to_owned()) };
-    assert_eq!(eventually(PATIENCE, counted).await, 1);
+    assert_eq!(eventually(WAIT_TIMEOUT, counted).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -331,7 +331,7 @@ async fn an_application_whose_requests_are_all_refused_is_a_finding() {
     ];
     // Each finding is asked for while only its own refusals go on.
     for (request, status) in refusals {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             for _ in 0..10 {
                 cluster.ask(0, request.clone()).await.expect(status);
             }

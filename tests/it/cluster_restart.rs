@@ -3,7 +3,7 @@
 use bellwether::proto::etcdserverpb::RangeRequest;
 use serde_json::json;
 
-use crate::support::{Cluster, Etcd, Failure, PATIENCE, Request, Up, eventually};
+use crate::support::{Cluster, Etcd, Failure, WAIT_TIMEOUT, Request, Up, eventually};
 
 /// Small limits, so that a few hundred writes cause flushes, new segments and purges.
 const PURGES: &[(&str, &str)] =
@@ -125,7 +125,7 @@ async fn a_log_of_large_values_is_trimmed() {
         cluster.put(leader, &format!("/key/large{}", i % 5), &large).await.expect(200);
     }
     // Trimming takes a few rounds. The open segment and the spare one exceed the limit.
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let metrics = cluster.get(leader, "/metrics").await.text();
         let line = metrics.lines().find(|line| line.starts_with("bellwether_log_disk_bytes "));
         let bytes: u64 = line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect("the metric");
@@ -203,14 +203,14 @@ async fn a_node_without_a_leader_stops_while_requests_still_wait_for_one() {
     cluster.kill9(1);
     cluster.kill9(2);
     // The calls of etcd's API wait for a leader.
-    let waiting = cluster.send(0, Request::post("/v3/kv/put", r#"{"key": "YQ=="}"#).timeout(PATIENCE));
+    let waiting = cluster.send(0, Request::post("/v3/kv/put", r#"{"key": "YQ=="}"#).timeout(WAIT_TIMEOUT));
     let stopping = async {
         cluster.wait_text(0, "/metrics", "requests_inflight 1\n").await;
         cluster.stop(0).await;
     };
     // The client may get a reply or not. In both cases, the outcome is unknown.
     let (_, ()) = tokio::join!(waiting, stopping);
-    assert!(cluster.told(0, "there is no leader who could answer"));
+    assert!(cluster.has_logged(0, "there is no leader who could answer"));
 }
 
 /// So the nodes of `up` can be restarted one after the other, while clients go on.

@@ -14,7 +14,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 
-use crate::support::{Cluster, PATIENCE, Request, child, eventually, free_ports};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, child, eventually, free_ports};
 
 /// A file on a disk without free space.
 fn full_disk() -> File {
@@ -106,7 +106,7 @@ async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
         .kill_on_drop(true)
         .spawn()
         .expect("the binary under test starts");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply = Request::get("/readyz").send(port).await.map_err(|error| error.to_string())?;
         if reply.status == 200 { Ok(()) } else { Err(reply.text()) }
     })

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use tokio::process::Child;
 
 use crate::support::child::{command, end, finish, lines, next, signal};
-use crate::support::{Cluster, Etcd, PATIENCE, client, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, client, eventually};
 
 /// The keys of the import that goes on while a leader dies: enough for a second.
 const MANY: usize = 20_000;
@@ -30,7 +30,7 @@ async fn run(cluster: &Cluster, dir: &Path, arguments: &str) -> (Option<i32>, St
 }
 
 /// Runs a command that must succeed.
-async fn done(cluster: &Cluster, dir: &Path, arguments: &str) -> String {
+async fn run_ok(cluster: &Cluster, dir: &Path, arguments: &str) -> String {
     let (code, text) = run(cluster, dir, arguments).await;
     assert_eq!(code, Some(0), "{arguments}: {text}");
     text
@@ -64,28 +64,28 @@ async fn each_format_round_trips() {
     }
     let before = values(&client, "c/").await;
     for file in ["keys.json", "keys.yaml", "keys.jsonl"] {
-        let printed = done(&cluster, dir, &format!("export c/ --file {file}")).await;
+        let printed = run_ok(&cluster, dir, &format!("export c/ --file {file}")).await;
         assert!(printed.starts_with(&format!("{file}: 3 keys at revision ")), "{printed}");
         assert!(printed.ends_with(", to import with --prefix c/\n"), "{printed}");
-        let printed = done(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
+        let printed = run_ok(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
         assert_eq!(printed, "3 added, 0 changed, 0 removed, 0 unchanged\n");
         let texts = |keys: Vec<(String, Value)>| -> Vec<_> {
             keys.into_iter().map(|(key, value)| (key, value.plain().into_owned())).collect()
         };
         assert_eq!(texts(values(&client, &format!("{file}/")).await), texts(before.clone()));
     }
-    let printed = done(&cluster, dir, "export c/ --format env").await;
+    let printed = run_ok(&cluster, dir, "export c/ --format env").await;
     assert!(printed.starts_with("DB_HOST='a é'\nDB_PORT=1.00\nON=true\nnote: "), "{printed}");
     assert!(
-        done(&cluster, dir, "export c/db --full-keys").await.starts_with("{\n  \"c\": {\n    \"db\": {\n")
+        run_ok(&cluster, dir, "export c/db --full-keys").await.starts_with("{\n  \"c\": {\n    \"db\": {\n")
     );
 
     put(&client, "c/on/below", Value::string("x")).await;
     let (code, printed) = run(&cluster, dir, "export c/").await;
     assert!(code == Some(1) && printed.contains("\"on\"") && printed.contains("--format jsonl"), "{printed}");
     put(&client, "c/bytes", Value::bytes(&b"\xff\0"[..])).await;
-    done(&cluster, dir, "export c/ --file keys.jsonl").await;
-    done(&cluster, dir, "import keys.jsonl --prefix exact/").await;
+    run_ok(&cluster, dir, "export c/ --file keys.jsonl").await;
+    run_ok(&cluster, dir, "import keys.jsonl --prefix exact/").await;
     assert_eq!(values(&client, "exact/").await, values(&client, "c/").await);
 }
 
@@ -99,7 +99,7 @@ async fn an_import_shows_the_difference_and_leaves_the_changes_of_others() {
     let since = put(&client, "a/theirs", Value::string("old")).await;
     let yaml = "# as people write it\r\nsame: old\r\nchanged: new\r\nadded: {deep: 1}\r\ntheirs: new\r\n";
     std::fs::write(dir.join("a.yaml"), yaml).expect("written");
-    let printed = done(&cluster, dir, "import a.yaml --prefix a/ --delete --dry-run").await;
+    let printed = run_ok(&cluster, dir, "import a.yaml --prefix a/ --delete --dry-run").await;
     for line in
         ["+ a/added/deep  1", "~ a/changed  \"old\" -> \"new\"", "- a/extra", "1 added, 2 changed, 1 removed"]
     {
@@ -132,7 +132,7 @@ async fn an_import_completes_while_the_leader_dies() {
     std::fs::write(dir.join("many.jsonl"), lines.collect::<String>()).expect("written");
     let leader = cluster.wait_leader().await;
     let import = start(&cluster, dir, "import many.jsonl --prefix many/");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if list(&client, "many/0000").await.is_empty() {
             Err("nothing is written yet".to_owned())
         } else {
@@ -149,7 +149,7 @@ async fn an_import_completes_while_the_leader_dies() {
         *key == format!("{index:06}") && *value == Value::Json(index.to_string())
     };
     assert!(keys.iter().enumerate().all(is_right), "a value is wrong");
-    let printed = done(&cluster, dir, "import many.jsonl --prefix many/").await;
+    let printed = run_ok(&cluster, dir, "import many.jsonl --prefix many/").await;
     assert_eq!(printed, format!("0 added, 0 changed, 0 removed, {MANY} unchanged\n"));
 }
 
@@ -164,11 +164,11 @@ async fn a_template_follows_its_keys() {
     assert!(code == Some(3) && printed.contains("a.tmpl:1: ") && printed.contains("\"t/port\""), "{printed}");
 
     put(&client, "t/port", Value::Json("1".into())).await;
-    assert_eq!(done(&cluster, dir, "template a.tmpl").await, "port=1\n");
+    assert_eq!(run_ok(&cluster, dir, "template a.tmpl").await, "port=1\n");
     let mut follower = start(&cluster, dir, "template a.tmpl --output-file a.conf --watch -- cp a.conf copy");
     let copy_is = |text: &'static str| {
         let copy = dir.join("copy");
-        eventually(PATIENCE, move || {
+        eventually(WAIT_TIMEOUT, move || {
             let found = std::fs::read_to_string(&copy).unwrap_or_default();
             async move { if found == text { Ok(()) } else { Err(found) } }
         })
@@ -221,12 +221,12 @@ async fn an_import_copies_a_running_etcd_and_follows_it() {
 
     let command = format!("import --etcd {} c/ --delete", old.url(0));
     let import = start(&new, dir.path(), &command);
-    eventually(PATIENCE, || have_the_same(&from, &to, "c/")).await;
+    eventually(WAIT_TIMEOUT, || have_the_same(&from, &to, "c/")).await;
     for key in 0..50 {
         put(&from, "c/1", number(key)).await;
     }
     from.delete_range(&KeyRange::prefix("c/2"), &WriteOptions::default()).await.expect("deleted");
-    eventually(PATIENCE, || have_the_same(&from, &to, "c/")).await;
+    eventually(WAIT_TIMEOUT, || have_the_same(&from, &to, "c/")).await;
     let copied = new_etcd.time_to_live(lease).await.expect("a lease");
     assert_eq!(copied.keys, [&b"c/leased"[..]]);
     signal(&import, Signal::INT);
@@ -234,7 +234,7 @@ async fn an_import_copies_a_running_etcd_and_follows_it() {
     assert!(output.status.success(), "{output:?}");
 
     old_etcd.revoke(lease).await.expect("revoked");
-    let printed = done(&new, dir.path(), &format!("{command} --until-caught-up")).await;
+    let printed = run_ok(&new, dir.path(), &format!("{command} --until-caught-up")).await;
     assert!(printed.contains("copied up to revision"), "{printed}");
     have_the_same(&from, &to, "c/").await.expect("the same keys");
     assert!(values(&to, "other").await.is_empty());

@@ -7,7 +7,7 @@ use bellwether_client::ReadOptions;
 use serde_json::Value as Json;
 
 use crate::commands_long_running::{replace_leader, run};
-use crate::support::{Cluster, PATIENCE, client, env_number, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, client, env_number, eventually};
 
 /// The clients that count at once.
 const COUNTERS: usize = 4;
@@ -68,7 +68,7 @@ async fn old_versions(cluster: &Cluster) {
     let revision = put(cluster, "color", old).await;
     put(cluster, "color", r#"{"name":"blue"}"#).await;
     // The node that answers may not have the last version yet.
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let (_, shown) = run(cluster, &["history", "color"]).await;
         if shown.contains(r#"name "red" → "blue", -size"#) { Ok(()) } else { Err(shown) }
     })

@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
 use crate::support::child::{command, end, finish, lines, next, signal};
-use crate::support::{Cluster, PATIENCE, client, env_number, eventually, wait_count};
+use crate::support::{Cluster, WAIT_TIMEOUT, client, env_number, eventually, wait_count};
 
 /// The leaders that die while a watch goes on. `TEST_KILLS=10` kills more.
 const KILLS: u64 = 3;
@@ -69,7 +69,7 @@ async fn a_watch_prints_each_change_once_and_in_order_while_leaders_die() {
     });
     for _ in 0..env_number("TEST_KILLS", KILLS) {
         let goal = done.load(Ordering::Relaxed) + 10;
-        wait_count(PATIENCE, goal, || done.load(Ordering::Relaxed)).await;
+        wait_count(WAIT_TIMEOUT, goal, || done.load(Ordering::Relaxed)).await;
         replace_leader(&cluster).await;
     }
     writing.abort();
@@ -125,7 +125,7 @@ fn script(dir: &Path, name: &str, code: u8) -> String {
 
 /// Waits until the log has as many lines, and returns them.
 async fn log(dir: &Path, length: usize) -> Vec<String> {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let text = std::fs::read_to_string(dir.join("log")).unwrap_or_default();
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
         if lines.len() >= length { Ok(lines) } else { Err(format!("{lines:?}")) }
@@ -143,7 +143,7 @@ async fn a_lock_survives_a_failover_and_is_granted_in_turn() {
     let mut first = lock("first", 7);
     log(dir, 1).await;
     let mut second = lock("second", 0);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let (_, state) = run(&cluster, &["lock", "a b", "--json"]).await;
         if state.contains("\"waiting\":1") { Ok(()) } else { Err(state) }
     })
@@ -229,7 +229,7 @@ async fn a_signal_goes_to_the_command_and_leaves_nothing_behind() {
         let listing = client.list(&KeyRange::prefix("locks/a/"), &ReadOptions::default()).await;
         listing.expect("read").entries.len()
     };
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if places().await == 2 { Ok(()) } else { Err("nobody waits".to_owned()) }
     })
     .await;

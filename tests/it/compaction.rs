@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bellwether, done, eventually, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bellwether, run_ok, eventually, output_text};
 
 const QUOTA: (&str, &str) = ("QUOTA_BACKEND_BYTES", "10MB");
 
@@ -44,13 +44,13 @@ async fn with_a_retention_doctor_and_du_lead_to_compact() {
         Some(2),
         "that revision is in the future"
     );
-    assert!(done(&["compact", "--yes", "--at=1 hour ago", "--endpoint", &url]).contains("already gone"));
+    assert!(run_ok(&["compact", "--yes", "--at=1 hour ago", "--endpoint", &url]).contains("already gone"));
     node.get(0, "/key/state?revision=2").await.expect(200);
 
-    assert!(done(&["compact", "--yes", "--endpoint", &url]).contains("before revision 19 is deleted"));
-    assert!(done(&["compact", "--yes", "--endpoint", &url]).contains("already gone"));
+    assert!(run_ok(&["compact", "--yes", "--endpoint", &url]).contains("before revision 19 is deleted"));
+    assert!(run_ok(&["compact", "--yes", "--endpoint", &url]).contains("already gone"));
     node.get(0, "/key/state?revision=2").await.expect(410);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let usage = output_text(&run(&["du"]));
         if usage.contains("history") { Err(usage) } else { Ok(()) }
     })

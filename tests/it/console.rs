@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::{Cluster, Raw, Request, alone};
+use crate::support::{Cluster, Raw, Request, exclusive};
 
 /// Reads a node's events until they contain all `parts`.
 async fn read_events(cluster: &Cluster, node: usize, parts: &[&str]) {
@@ -11,7 +11,7 @@ async fn read_events(cluster: &Cluster, node: usize, parts: &[&str]) {
         let text = String::from_utf8_lossy(bytes);
         parts.iter().all(|part| text.contains(part))
     };
-    let heard = client.hear(has_all).await;
+    let heard = client.read_until(has_all).await;
     assert!(has_all(&heard.bytes), "{parts:?} are not all in {}", heard.text());
 }
 
@@ -70,7 +70,7 @@ async fn usage_is_reported_by_prefix() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn lessons_do_what_they_say() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let check =
         Command::new(env!("CARGO_BIN_EXE_bellwether")).args(["lab", "check"]).output().expect("it runs");
     assert!(check.status.success(), "{}", String::from_utf8_lossy(&check.stdout));

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, Loss, FileFault, PATIENCE, Request, Rng, bellwether, done, eventually, seed, output_text,
+    Cluster, Files, Loss, FileFault, WAIT_TIMEOUT, Request, Rng, bellwether, run_ok, eventually, seed, output_text,
 };
 
 /// Values of this size fill a segment with a few writes.
@@ -216,7 +216,7 @@ async fn a_lone_database_or_log_is_salvaged_and_never_overwritten() {
         );
         assert_eq!(output_text(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
         assert_eq!(output_text(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
-        let status = done(&["snapshot", "status", text(&backup)]);
+        let status = run_ok(&["snapshot", "status", text(&backup)]);
         let keys: usize = status.split(' ').nth(1).and_then(|keys| keys.parse().ok()).expect(&status);
         assert!(
             if has_all { keys == KEYS } else { (KEYS / 2..KEYS).contains(&keys) },
@@ -325,7 +325,7 @@ async fn automatic_backups_of_another_cluster_are_kept() {
             .args(["snapshot", "save", "--every=1s", "--keep=1", "--endpoint", &cluster.url(0)])
             .arg(dir.path());
         let saving = crate::support::Process::spawn(command, &log).expect("it starts");
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let said = saving.tail();
             if said.matches("revision").count() >= 3 { Ok(said) } else { Err(said) }
         })

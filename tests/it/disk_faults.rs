@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
+    Cluster, Lab, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
     eventually, others, skip, wait_disk_fault_hit,
 };
 
@@ -299,7 +299,7 @@ async fn slow_disks_elect_a_leader_again() {
         }
         // A leader that is transferring leadership, or that no majority has answered yet, refuses writes.
         let wait_written = |node| {
-            eventually(PATIENCE, move || async move {
+            eventually(WAIT_TIMEOUT, move || async move {
                 let reply = cluster.put(node, "/key/a?forward=true", "1").await;
                 let refused = || format!("{policy}, {delay_ms} ms: {}", reply.text());
                 if reply.status == 200 { Ok(()) } else { Err(refused()) }
@@ -327,7 +327,7 @@ async fn disks_that_become_slow_cost_no_leader() {
         lab.slow_disk(i, ".seg", 800).await;
     }
     for key in 0..3 {
-        let put = Request::put(format!("/key/{key}?timeout=60s"), "2").timeout(PATIENCE);
+        let put = Request::put(format!("/key/{key}?timeout=60s"), "2").timeout(WAIT_TIMEOUT);
         cluster.ask(leader, put).await.expect(200);
     }
     assert_eq!(lab.term(leader).await, term);
@@ -440,7 +440,7 @@ async fn a_follower_that_installs_slowly_under_writes_needs_one_snapshot() {
         let refused = cluster.ask(leader, removal).await.text();
         assert!(refused.contains("only 1 of the 2 remaining voters"), "{refused}");
 
-        eventually(PATIENCE * 3, || async {
+        eventually(WAIT_TIMEOUT * 3, || async {
             let read = cluster.get(behind, "/key/a?consistency=linearizable&timeout=1s").await;
             if read.status == 200 { Ok(()) } else { Err(read.text()) }
         })
@@ -464,7 +464,7 @@ async fn writes_are_refused_when_the_disk_does_not_keep_up() {
     let mut keys = 0..100;
     let (key, refused) = loop {
         let key = keys.next().expect("the node takes more than its memory should hold");
-        let put = Request::put(format!("/key/{key}?timeout=60s"), value.clone()).timeout(PATIENCE);
+        let put = Request::put(format!("/key/{key}?timeout=60s"), value.clone()).timeout(WAIT_TIMEOUT);
         let reply = cluster.ask(0, put).await;
         if reply.status != 200 {
             break (key, reply);

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{
-    Cluster, Files, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, bellwether, copy_dir, eventually, others, output_text,
+    Cluster, Files, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bellwether, copy_dir, eventually, others, output_text,
 };
 
 const WRITES: usize = 50;
@@ -38,7 +38,7 @@ async fn write(cluster: &Cluster, leader: usize) {
 
 async fn expect_all_writes(cluster: &Cluster, i: usize) {
     for key in 0..WRITES {
-        let read = eventually(PATIENCE, || async {
+        let read = eventually(WAIT_TIMEOUT, || async {
             let read = cluster.get(i, &format!("/key/w{key}?consistency=linearizable")).await;
             // A new leader on a busy machine may need another round.
             if read.status == 503 { Err(read.text()) } else { Ok(read) }
@@ -64,7 +64,7 @@ async fn wait_boot_recorded(cluster: &Cluster, witness: usize, member: usize) {
         let bytes = std::fs::read(cluster.data_dir(node).join(file)).map_err(|error| error.to_string())?;
         Ok::<_, String>(bytes[HEADER_BYTES..].to_vec())
     };
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let identity = Identity::decode(&*body(member, "identity")?).expect("an identity");
         let peers = Peers::decode(&*body(witness, "peers")?).expect("peers");
         peers
@@ -117,7 +117,7 @@ async fn an_older_copy_is_refused_by_a_peer_that_saw_a_later_boot() {
     for _ in 0..3 {
         assert_eq!(cluster.try_start(restored).await, Err(Some(1)));
     }
-    assert!(cluster.told(restored, "was refused at an earlier start, and stays refused"));
+    assert!(cluster.has_logged(restored, "was refused at an earlier start, and stays refused"));
     assert_eq!(Files::read(&cluster.data_dir(restored)).changes(&refused), Vec::<&String>::new());
 
     let leader = cluster.wait_leader().await;
@@ -145,7 +145,7 @@ async fn a_database_repair_does_not_get_an_older_copy_accepted() {
     cluster.start(first).await;
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    assert!(cluster.told(restored, "Repaired") && cluster.told(restored, "put back to an older one"));
+    assert!(cluster.has_logged(restored, "Repaired") && cluster.has_logged(restored, "put back to an older one"));
 }
 
 /// The copy has more boots than the original when it first meets a member.
@@ -295,7 +295,7 @@ async fn a_node_with_writes_that_the_cluster_lost_raises_the_alarm() {
     cluster.put(leader, "/key/after", "1").await.expect(200);
 
     cluster.start(has_all).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let ready = cluster.send(has_all, Request::get("/readyz")).await.map_err(|e| e.to_string())?;
         let is_reported = ready.status == 503 && ready.text().contains("are missing in the cluster");
         if is_reported { Ok(()) } else { Err(ready.text()) }
@@ -325,7 +325,7 @@ async fn a_copy_of_the_running_leader_is_refused() {
     }
     cluster.spawn(leader);
     assert_eq!(cluster.wait_exit(leader).await, Some(1));
-    assert!(cluster.told(leader, "but it acknowledged entry"));
+    assert!(cluster.has_logged(leader, "but it acknowledged entry"));
     expect_all_writes(&cluster, one).await;
 }
 
@@ -382,7 +382,7 @@ async fn the_newest_snapshot_of_running_nodes_can_be_chosen_after_the_others_hav
 
     // A command that is interrupted after its first request can be finished.
     cluster.send_until(newest, Request::post("/v1/resolve?keep=node-3&recover=true", ""), 200).await;
-    eventually(PATIENCE, || async { paste(&choice) }).await;
+    eventually(WAIT_TIMEOUT, || async { paste(&choice) }).await;
     wait_one_cluster(&cluster, &[0, 1, 2]).await;
     expect_all_writes(&cluster, 0).await;
 }

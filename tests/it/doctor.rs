@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, Session, alone, as_user, bellwether,
+    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, Session, exclusive, as_user, bellwether,
     cut, eventually, others, skip, slow, output_text,
 };
 
@@ -127,7 +127,7 @@ async fn with_odd_node(name: &str, value: &str) -> Cluster {
 async fn members_that_are_down_and_the_lost_quorum() {
     let cluster = Cluster::started(3, &[]).await;
     let [first, second] = others(cluster.wait_leader().await);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let text = output_text(&doctor(&cluster, &[]).await);
         if text.contains("3 of 3 voters work, so the cluster survives 1 more failure.") {
             Ok(())
@@ -159,7 +159,7 @@ async fn a_majority_of_lost_disks_leads_to_recover() {
         cluster.start(lost).await;
     }
 
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let said = [cluster.get(1, "/readyz").await.text(), output_text(&doctor(&cluster, &[]).await)];
         let is_safe =
             |said: &String| said.contains("keep the remaining") && said.contains("bellwether recover");
@@ -200,7 +200,7 @@ async fn a_hung_small_file() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes ten seconds: .ci/run faults"]
 async fn slow_disks() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let (lab, leader, _, _load) = busy_lab().await;
     for follower in others(leader) {
         slow_down_disk(&lab.cluster, follower, 400).await;
@@ -220,7 +220,7 @@ async fn a_cut_link() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes twenty seconds: .ci/run faults"]
 async fn slow_links() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let (lab, leader, follower, _load) = busy_lab().await;
     lab.set_faults(leader, follower, slow(1000)).await;
     finds(&lab.cluster, "serious", "slow-link", &[follower]).await;
@@ -231,7 +231,7 @@ async fn slow_links() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_lagging_member() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let (lab, leader, follower, _load) = busy_lab().await;
     // Heartbeats still pass, and no entry is acknowledged whose time could be measured.
     lab.set_faults(leader, follower, slow(60_000)).await;
@@ -254,7 +254,7 @@ async fn a_lagging_member() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_starved_leader_and_the_command_that_avoids_it() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let leader = cluster.wait_leader().await;
     let _load = writers(&cluster, leader, 2, 50);
@@ -268,7 +268,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
     };
     let starved = [leader];
     // A single pause is no reason to move the leader yet.
-    let advised = eventually(PATIENCE, || async {
+    let advised = eventually(WAIT_TIMEOUT, || async {
         let report = finds(&cluster, "serious", "cpu-starved", &starved).await;
         let moves = report["findings"][0]["command"].as_str().is_some_and(|it| it.contains("leader move"));
         if moves { Ok(report) } else { Err(format!("{report:#}")) }
@@ -285,7 +285,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes ten seconds: .ci/run faults"]
 async fn frequent_elections() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[]).await;
     for _ in 0..5 {
         let leader = cluster.wait_leader().await;
@@ -299,7 +299,7 @@ async fn frequent_elections() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "keeps the machine busy: .ci/run faults"]
 async fn a_heavy_client() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     cluster.put(leader, "/key/polled/a", "1").await.expect(200);
@@ -381,7 +381,7 @@ async fn an_old_backup_also_after_a_restart() {
     cluster.ask_until(0, Request::put("/key/a", "1"), 200).await;
     assert_eq!(cluster.get(0, "/v1/facts").await.json()["backupAgeSeconds"], Value::Null);
     cluster.get(0, "/v1/snapshot").await.expect(200);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let length = std::fs::metadata(cluster.data_dir(0).join("last-backup")).map_or(0, |file| file.len());
         if length > 0 { Ok(()) } else { Err("the time is not recorded".to_owned()) }
     })
@@ -414,7 +414,7 @@ async fn stays_calm(cluster: &Cluster) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "keeps the machine busy: .ci/run faults"]
 async fn load_is_not_serious() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let _load = writers(&cluster, cluster.wait_leader().await, 16, 0);
     assert_eq!(stays_calm(&cluster).await["failuresTolerated"], 1);
@@ -423,12 +423,12 @@ async fn load_is_not_serious() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes twenty seconds: .ci/run faults"]
 async fn a_high_rtt_is_explained_but_not_serious() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };
     let ProxiedCluster { cluster, .. } = &ProxiedCluster::start(Cluster::new(3, &[]), far, Some(3000)).await;
     let _load = writers(cluster, cluster.wait_leader().await, 4, 20);
     stays_calm(cluster).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let text = output_text(&doctor(cluster, &[]).await);
         if text.contains("Members are up to") { Ok(()) } else { Err(text) }
     })
@@ -502,7 +502,7 @@ async fn crashes_are_remembered_across_restarts() {
         cluster.wait_leader().await;
         cluster.kill9(0);
         cluster.start(0).await;
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let kept: Value = serde_json::from_slice(
                 &std::fs::read(cluster.data_dir(0).join("incidents")).unwrap_or_default(),
             )

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, Request, Settings, Workload, cut, env_number, eventually,
+    Cluster, Lab, Observer, WAIT_TIMEOUT, Request, Settings, Workload, cut, env_number, eventually,
     expect_one_logged_leader_per_term, others, wait_count,
 };
 
@@ -55,7 +55,7 @@ impl Fault {
 
 /// Waits for the leader that the policy demands when all nodes are back, if it demands one.
 async fn wait_policy_leader(cluster: &Cluster, policy: &str) -> usize {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let leader = cluster.wait_leader().await;
         match policy {
             "highest-id" if leader != HIGHEST => Err(format!("{} leads", cluster.name(leader))),
@@ -98,7 +98,7 @@ async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
     for _ in 0..FLAPS {
         let lost = lab.fault_hits(leader, "cut").await;
         lab.set_all_faults(leader, cut()).await;
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let now = lab.fault_hits(leader, "cut").await;
             if now >= lost + LOST_PER_FLAP { Ok(()) } else { Err(format!("{now} messages lost")) }
         })
@@ -175,7 +175,7 @@ impl Writers {
 
     /// Waits until writes are accepted again.
     async fn wait_progress(&self) {
-        wait_count(PATIENCE, self.count() + 20, || self.count()).await;
+        wait_count(WAIT_TIMEOUT, self.count() + 20, || self.count()).await;
     }
 
     /// The longest time without an accepted write after `since`.
@@ -254,7 +254,7 @@ async fn take_over(cluster: &Arc<Cluster>, writers: &Writers) -> TakeOver {
     writers.wait_progress().await;
     let killed = Instant::now();
     cluster.kill9(HIGHEST);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let leader = cluster.wait_leader_other_than(HIGHEST).await;
         if leader == HIGHEST - 1 { Ok(()) } else { Err(format!("{} leads", cluster.name(leader))) }
     })

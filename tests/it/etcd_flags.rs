@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
-use crate::support::{Certs, PATIENCE, Process, Reply, Request, eventually, free_ports};
+use crate::support::{Certs, WAIT_TIMEOUT, Process, Reply, Request, eventually, free_ports};
 
 /// The members of a cluster. All addresses are on 127.0.0.1.
 struct Members {
@@ -72,7 +72,7 @@ impl Members {
     async fn stop(&mut self, i: usize) {
         let mut process = self.processes[i].take().expect("a started member");
         process.signal(Signal::TERM).expect("it runs");
-        process.wait(PATIENCE).await;
+        process.wait(WAIT_TIMEOUT).await;
     }
 
     async fn send(&self, i: usize, request: Request) -> Result<Reply, String> {
@@ -82,7 +82,7 @@ impl Members {
 
     /// Calls a method of etcd's gateway until it succeeds.
     async fn call(&self, i: usize, method: &str, body: Value) -> Value {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = self.send(i, Request::post(format!("/v3/{method}"), body.to_string())).await?;
             if reply.status == 200 {
                 Ok(reply.json())
@@ -102,7 +102,7 @@ impl Members {
 
     /// Waits until this member lists the first `count` members with all their addresses.
     async fn wait_listed(&self, i: usize, count: usize) {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let list = self.call(i, "cluster/member/list", json!({})).await;
             let listed = |j: usize| {
                 let urls = [json!([self.peer_url(j)]), json!([self.client_url(j)])];
@@ -171,7 +171,7 @@ async fn kubeadm_s_manifests_start_a_cluster() {
     for i in 0..3 {
         members.wait_listed(i, 3).await;
         // The probes of the manifest have no certificate.
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let ready = Request::get("/readyz").send(metrics[i]).await.map_err(|error| error.to_string())?;
             if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
         })
@@ -277,7 +277,7 @@ async fn the_variables_of_bitnami_s_chart_start_a_cluster() {
     for i in 0..3 {
         members.wait_listed(i, 3).await;
     }
-    let leader = eventually(PATIENCE, || async {
+    let leader = eventually(WAIT_TIMEOUT, || async {
         let status = members.send(0, Request::get("/status")).await?.json();
         let leads = |i: &usize| status["leaderUrl"] == members.client_url(*i);
         (0..3).find(leads).ok_or(status.to_string())
@@ -354,7 +354,7 @@ async fn members_share_a_certificate_and_an_address_serves_http_and_https() {
     members.wait_listed(2, 3).await;
     Request::get("/health").send(members.clients[0]).await.expect("it listens").expect(200);
     let ready = r#""msg":"This node is ready to serve client requests""#;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if members.log(0).contains(ready) { Ok(()) } else { Err(members.log(0)) }
     })
     .await;

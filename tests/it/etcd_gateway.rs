@@ -88,14 +88,14 @@ async fn watched(cluster: &Cluster, headers: &str, then: impl Fn()) -> Vec<Value
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
     let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n{headers}", body.len());
     let mut client = Raw::request(cluster.port(0), format!("{head}\r\n{body}").as_bytes()).await;
-    let begun = client.hear(|bytes| String::from_utf8_lossy(bytes).contains("created")).await;
+    let begun = client.read_until(|bytes| String::from_utf8_lossy(bytes).contains("created")).await;
     assert!(!begun.closed, "{}", begun.text());
     then();
     let has_error = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         text.split_once("error").is_some_and(|(_, rest)| rest.contains("}}\n"))
     };
-    let rest = client.hear(has_error).await.text();
+    let rest = client.read_until(has_error).await.text();
     rest.lines().filter_map(|line| serde_json::from_str(line).ok()).filter(Value::is_object).collect()
 }
 

@@ -7,7 +7,7 @@ use bellwether::proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, 
 use tokio::task::JoinHandle;
 use tonic::{Code, Request};
 
-use crate::support::{Cluster, Etcd, PATIENCE, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, eventually};
 
 /// The shortest possible lease.
 const SHORT_S: i64 = 2;
@@ -173,7 +173,7 @@ async fn the_time_left_survives_the_leader() {
     let lease = etcd.grant(LONG_S).await.expect("granted");
     let spent = |seconds: i64| {
         let etcd = &etcd;
-        eventually(PATIENCE, move || async move {
+        eventually(WAIT_TIMEOUT, move || async move {
             let left = etcd.time_to_live(lease).await.map_err(|status| status.to_string())?.ttl;
             if left <= LONG_S - seconds { Ok(left) } else { Err(format!("{left} s left")) }
         })
@@ -213,7 +213,7 @@ async fn a_stream_that_wants_a_leader_ends_without_one() {
     assert_eq!(replies.message().await.expect("no error").expect("a reply").ttl, LONG_S);
     cluster.kill9(1);
     cluster.kill9(2);
-    let ended = tokio::time::timeout(PATIENCE, replies.message()).await.expect("the stream ends");
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, replies.message()).await.expect("the stream ends");
     let ended = ended.expect_err("without a leader");
     assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
 }

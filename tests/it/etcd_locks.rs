@@ -12,7 +12,7 @@ use bellwether::proto::v3lockpb::UnlockRequest;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, PATIENCE, Rng, env_number, eventually, seed};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Rng, env_number, eventually, seed};
 
 /// No test waits for the end of this lease.
 const LONG_S: i64 = 120;
@@ -25,7 +25,7 @@ fn acquiring(etcd: &Etcd, name: &'static str, lease: i64) -> JoinHandle<Result<V
 
 /// Waits until this many clients are in the queue.
 async fn wait_queue(etcd: &Etcd, prefix: &str, length: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let line = etcd.by_age(prefix, 0).await.map_err(|status| status.to_string())?;
         if line.len() == length { Ok(()) } else { Err(format!("in line: {line:?}")) }
     })
@@ -89,7 +89,7 @@ async fn a_caller_without_a_lease_gets_one_that_ends_with_it() {
     let second = etcd.by_age("jobs/", 0).await.expect("read")[1].lease;
     waiting.abort();
     wait_queue(&etcd, "jobs/", 1).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let ttl = etcd.time_to_live(second).await.map_err(|status| status.to_string())?.ttl;
         if ttl == -1 { Ok(()) } else { Err(format!("its lease has {ttl} s")) }
     })
@@ -164,7 +164,7 @@ async fn an_election_has_one_leader_that_all_observe() {
     assert_eq!(missing.message(), "\"leader\" field must be provided");
 
     for expected in ["a1", "a2", "a3", "b1", "b2"] {
-        let seen = tokio::time::timeout(PATIENCE, observed.message()).await.expect("in time");
+        let seen = tokio::time::timeout(WAIT_TIMEOUT, observed.message()).await.expect("in time");
         let seen = seen.expect("no error").expect("a leader").kv.expect("a key");
         assert_eq!(seen.value, expected);
     }
@@ -204,7 +204,7 @@ async fn hold_once(etcd: &Etcd) -> Result<(), Status> {
 }
 
 async fn fenced_writes(cluster: &Cluster) -> i64 {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let running = (0..3).find(|i| cluster.runs(*i)).ok_or("no node runs")?;
         let read = Etcd::at(cluster, running).get("fenced").await.map_err(|status| status.to_string())?;
         Ok(read.kvs.first().map_or(0, |kv| kv.version))
@@ -214,7 +214,7 @@ async fn fenced_writes(cluster: &Cluster) -> i64 {
 
 async fn wait_progress(cluster: &Cluster) {
     let goal = fenced_writes(cluster).await + WRITES_PER_ROUND;
-    eventually(PATIENCE * 4, || async {
+    eventually(WAIT_TIMEOUT * 4, || async {
         let now = fenced_writes(cluster).await;
         if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes of holders")) }
     })
@@ -224,7 +224,7 @@ async fn wait_progress(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn a_lock_has_one_holder_at_a_time_whatever_dies() {
-    let _alone = crate::support::alone().await;
+    let _exclusive = crate::support::exclusive().await;
     let rounds = env_number("TEST_LOCK_ROUNDS", DEFAULT_ROUNDS);
     let seed = seed();
     println!(

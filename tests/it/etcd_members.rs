@@ -5,7 +5,7 @@ use bellwether::proto::etcdserverpb::{RangeRequest, StatusRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::support::{Cluster, Etcd, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
 
 async fn post(cluster: &Cluster, i: usize, path: &str, body: &Value) -> (u16, Value) {
     let reply = cluster.ask(i, Request::post(path, body.to_string())).await;
@@ -21,7 +21,7 @@ async fn a_learner_answers_as_etcds_do_until_it_votes() {
     assert_eq!(post(&cluster, 0, "/v3/cluster/member/add", &learner).await.0, 200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
     let etcd = Etcd::at(&cluster, 1);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let local = RangeRequest { key: "a".into(), serializable: true, ..RangeRequest::default() };
         let found = etcd.kv().range(local).await.map_err(|status| status.to_string())?.into_inner();
         if found.count == 1 { Ok(()) } else { Err("it has no data yet".to_owned()) }

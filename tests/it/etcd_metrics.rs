@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{Cluster, Etcd, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
 
 /// The names in etcd 3.7. Counters end with `_total`, and histograms have a `_count`.
 const NAMES: &[&str] = &[
@@ -136,7 +136,7 @@ async fn every_metric_has_etcds_name_and_counts() {
     }
     assert_eq!(sum(&figures, "etcd_network_known_peers"), 3.0);
     // The second follower may not have answered yet.
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let active = sum(&scrape(&cluster, leader).await, "etcd_network_active_peers");
         if active == 2.0 { Ok(()) } else { Err(format!("{active} peers are active")) }
     })

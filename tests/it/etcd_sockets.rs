@@ -8,7 +8,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use crate::support::{Cluster, PATIENCE, Raw, Request};
+use crate::support::{Cluster, WAIT_TIMEOUT, Raw, Request};
 
 /// Asks to watch the key `a`.
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
@@ -38,7 +38,7 @@ impl Socket {
     /// The next JSON document, or `None` when the server has closed the socket.
     async fn next(&mut self) -> Option<Value> {
         loop {
-            match timeout(PATIENCE, self.0.next()).await.expect("in time")?.expect("no error") {
+            match timeout(WAIT_TIMEOUT, self.0.next()).await.expect("in time")?.expect("no error") {
                 Message::Text(text) => return Some(serde_json::from_str(&text).expect("JSON")),
                 Message::Close(_) => return None,
                 _ => {}

@@ -4,7 +4,7 @@
 use bellwether::env::net::MEMBER_PREFACE;
 use serde_json::Value;
 
-use crate::support::{Certs, Cluster, PATIENCE, Raw, Up, eventually, others};
+use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Raw, Up, eventually, others};
 
 /// The number of lines of `text` that contain `what`.
 fn count(text: &str, what: &str) -> usize {
@@ -12,7 +12,7 @@ fn count(text: &str, what: &str) -> usize {
 }
 
 async fn reads(up: &Up, what: &str) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if up.log().contains(what) { Ok(()) } else { Err(format!("no {what:?} in:\n{}", up.log())) }
     })
     .await;
@@ -59,14 +59,14 @@ async fn a_lost_peer_and_its_return_are_logged_once() {
     let cluster = Cluster::started(3, &[("LOG_FORMAT", "json")]).await;
     let leader = cluster.wait_leader().await;
     assert!(
-        cluster.told(leader, r#""target":"bellwether::serve""#)
-            && !cluster.told(leader, r#""target":"bellwether_"#)
+        cluster.has_logged(leader, r#""target":"bellwether::serve""#)
+            && !cluster.has_logged(leader, r#""target":"bellwether_"#)
     );
     let [one, other] = others(leader);
     let log = |i: usize| cluster.log(i);
     let wait_logged_once = |i: usize, what: String| {
         let log = &log;
-        eventually(PATIENCE, move || {
+        eventually(WAIT_TIMEOUT, move || {
             let times = count(&log(i), &what);
             let result = if times == 1 { Ok(()) } else { Err(format!("{what:?} {times} times:\n{}", log(i))) };
             std::future::ready(result)

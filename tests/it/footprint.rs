@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::support::metrics::metric;
-use crate::support::{Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_are_compressed_and_survive_a_crash_and_a_snapshot_install() {
@@ -46,7 +46,7 @@ async fn the_lease_clock_causes_no_flush() {
     let flushes_after_ticks = async |ticks: u64| {
         let entries = || metric(&cluster, 0, "bellwether_log_appended_entries_total", "");
         let goal = entries().await + ticks;
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             if entries().await >= goal { Ok(()) } else { Err("too few ticks".to_owned()) }
         })
         .await;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request};
 
 const ROUNDS: usize = 100;
 
@@ -84,7 +84,7 @@ async fn both_are_answered_when_the_leader_changes() -> Result<(), String> {
         return Err(first.text());
     }
     cluster.pause(old);
-    let ask = |request: Request| tokio::spawn(request.timeout(PATIENCE * 3).send(cluster.port(follower)));
+    let ask = |request: Request| tokio::spawn(request.timeout(WAIT_TIMEOUT * 3).send(cluster.port(follower)));
     let write = ask(Request::put("/key/a?forward=true&timeout=60s", "2"));
     let read = ask(Request::get("/key/a?consistency=linearizable&timeout=60s"));
     let write = write.await.expect("no panic").expect("answered");

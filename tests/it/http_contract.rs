@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, eventually};
 
 async fn one() -> Cluster {
     Cluster::started(1, &[]).await
@@ -264,7 +264,7 @@ async fn a_follower_forwards_or_redirects_when_asked() {
 
     cluster.put(follower, "/key/f", "1").await.expect_json(503, json!({"error": "Not the leader"}));
     // On a busy machine the new leader may still wait for its quorum. Then the write is refused, not lost.
-    let forwarded = eventually(PATIENCE, || async {
+    let forwarded = eventually(WAIT_TIMEOUT, || async {
         let reply = cluster.put(follower, "/key/f?forward=true", "1").await;
         if reply.status == 503 { Err(reply.text()) } else { Ok(reply) }
     })

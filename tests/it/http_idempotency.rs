@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, Reply, Request, Rng, env_number, seed, wait_count};
+use crate::support::{Cluster, WAIT_TIMEOUT, Reply, Request, Rng, env_number, seed, wait_count};
 
 /// `TEST_KILLS=50` runs longer.
 const DEFAULT_KILLS: u64 = 10;
@@ -70,7 +70,7 @@ async fn count(cluster: Arc<Cluster>, mut rng: Rng, client: u64, tally: Arc<Tall
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn blind_retries_take_effect_once_while_leaders_are_killed() {
-    let _alone = crate::support::alone().await;
+    let _exclusive = crate::support::exclusive().await;
     let (kills, seed) = (env_number("TEST_KILLS", DEFAULT_KILLS), seed());
     println!(
         "reproduce: TEST_SEED={seed} TEST_KILLS={kills} cargo test --workspace --test it blind_retries -- --ignored"
@@ -81,7 +81,7 @@ async fn blind_retries_take_effect_once_while_leaders_are_killed() {
         .map(|client| tokio::spawn(count(cluster.clone(), Rng::new(rng.next()), client, tally.clone())))
         .collect();
     let progress = async |count: &AtomicU64, goal: u64| {
-        wait_count(PATIENCE * 4, goal, || count.load(Ordering::Relaxed)).await;
+        wait_count(WAIT_TIMEOUT * 4, goal, || count.load(Ordering::Relaxed)).await;
     };
     for _ in 0..kills {
         progress(&tally.done, tally.done.load(Ordering::Relaxed) + CLIENTS).await;
@@ -162,7 +162,7 @@ async fn a_counter_is_right_with_a_hundred_writers() {
             let cluster = cluster.clone();
             tokio::spawn(async move {
                 for _ in 0..5 {
-                    let request = Request::post("/v1/increment/n?forward=true", "").timeout(PATIENCE);
+                    let request = Request::post("/v1/increment/n?forward=true", "").timeout(WAIT_TIMEOUT);
                     cluster.ask(i % 3, request).await.expect(200);
                 }
             })

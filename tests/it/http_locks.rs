@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{Cluster, Etcd, PATIENCE, Reply, Request, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Reply, Request, eventually};
 
 const JOBS: &str = "/v1/locks/jobs";
 
 async fn post(cluster: &Cluster, i: usize, target: &str) -> Reply {
-    cluster.ask(i, Request::post(target, "").timeout(PATIENCE)).await
+    cluster.ask(i, Request::post(target, "").timeout(WAIT_TIMEOUT)).await
 }
 
 /// Sends the request in a task, which a test can abort like a client that gives up.
@@ -22,7 +22,7 @@ fn posting(cluster: &Arc<Cluster>, i: usize, target: impl Into<String>) -> JoinH
 
 /// Waits until this many clients wait for the lock.
 async fn wait_queue(cluster: &Cluster, i: usize, waiting: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let lock = cluster.send(i, Request::get(JOBS)).await.map_err(|error| error.to_string())?;
         if lock.status == 200 && lock.json()["waiting"] == waiting { Ok(()) } else { Err(lock.text()) }
     })
@@ -166,7 +166,7 @@ async fn an_election_has_one_leader_whose_value_all_can_read() {
         let cluster = cluster.clone();
         let target = format!("{boss}?after={first}&wait=60s");
         tokio::spawn(async move {
-            cluster.ask(2, Request::get(target).timeout(PATIENCE)).await.expect(200).json()
+            cluster.ask(2, Request::get(target).timeout(WAIT_TIMEOUT)).await.expect(200).json()
         })
     };
     let same = cluster.get(0, &format!("{boss}?after={first}&wait=100ms")).await;
@@ -175,9 +175,9 @@ async fn an_election_has_one_leader_whose_value_all_can_read() {
         let cluster = cluster.clone();
         let request = Request::post(format!("{boss}?wait=60s"), "two")
             .header("content-type", "application/octet-stream");
-        tokio::spawn(async move { cluster.ask(1, request.timeout(PATIENCE)).await.expect(200).json() })
+        tokio::spawn(async move { cluster.ask(1, request.timeout(WAIT_TIMEOUT)).await.expect(200).json() })
     };
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let waiting = Etcd::at(&cluster, 0).by_age("elections/boss/", 0).await;
         let waiting = waiting.map_err(|status| status.to_string())?.len();
         if waiting == 2 { Ok(()) } else { Err(format!("{waiting} candidates")) }

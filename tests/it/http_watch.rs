@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Events, PATIENCE, Raw, Request, Rng, env_number, seed};
+use crate::support::{Cluster, Events, WAIT_TIMEOUT, Raw, Request, Rng, env_number, seed};
 
 /// Rounds in which the leader is killed. `TEST_WATCH_ROUNDS=10` runs longer.
 const DEFAULT_ROUNDS: u64 = 3;
@@ -93,7 +93,7 @@ async fn a_long_poll_ends_with_the_first_change_or_when_its_time_is_over() {
         let cluster = cluster.clone();
         let target = format!("/v1/changes?since={since}&prefix=jobs/&wait=60s");
         tokio::spawn(async move {
-            cluster.ask(follower, Request::get(target).timeout(PATIENCE)).await.expect(200).json()
+            cluster.ask(follower, Request::get(target).timeout(WAIT_TIMEOUT)).await.expect(200).json()
         })
     };
     // Changes of other keys do not end the wait.
@@ -159,7 +159,7 @@ impl Watcher {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_resumes_at_another_node_and_misses_nothing() {
-    let _alone = crate::support::alone().await;
+    let _exclusive = crate::support::exclusive().await;
     let (rounds, seed) = (env_number("TEST_WATCH_ROUNDS", DEFAULT_ROUNDS), seed());
     println!(
         "reproduce: TEST_SEED={seed} TEST_WATCH_ROUNDS={rounds} cargo test --workspace --test it a_watch_goes_on"

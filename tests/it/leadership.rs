@@ -222,7 +222,7 @@ async fn is_replaced_at_once(policy: &str) -> bool {
 }
 
 fn any_has_logged(cluster: &Cluster, what: &str) -> bool {
-    (0..cluster.len()).any(|i| cluster.told(i, what))
+    (0..cluster.len()).any(|i| cluster.has_logged(i, what))
 }
 
 /// The counter-tests: if nodes do not check the leader's port, or if the port of a silent leader stays open,

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::disk_rollback::keep_copy;
 use crate::support::repository::read;
-use crate::support::{Cluster, Files, PATIENCE, Request, copy_dir, eventually};
+use crate::support::{Cluster, Files, WAIT_TIMEOUT, Request, copy_dir, eventually};
 
 /// Applies `fault` to the directory of a single node, which must then stop. `fault` also gets an older copy.
 async fn stops_after(fault: impl FnOnce(&Path, &Path)) -> Cluster {
@@ -28,14 +28,14 @@ async fn stops_after(fault: impl FnOnce(&Path, &Path)) -> Cluster {
     let code = cluster.wait_exit(0).await.expect("an exit code");
     let no_restart = format!("\nRestartPreventExitStatus={code}\n");
     assert!(read("packaging/bellwether.service").contains(&no_restart), "{code}: {}", cluster.log(0));
-    assert!(!cluster.told(0, "panicked"), "{}", cluster.log(0));
+    assert!(!cluster.has_logged(0, "panicked"), "{}", cluster.log(0));
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_directory_is_deleted_stops_and_creates_nothing() {
     let cluster = stops_after(|dir, _| fs::remove_dir_all(dir).expect("removed")).await;
-    assert!(cluster.told(0, "was deleted, moved or replaced"), "{}", cluster.log(0));
+    assert!(cluster.has_logged(0, "was deleted, moved or replaced"), "{}", cluster.log(0));
     assert!(!cluster.data_dir(0).exists());
 }
 
@@ -71,7 +71,7 @@ fn overwrite(dir: &Path, copy: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_files_are_overwritten_stops() {
     let cluster = stops_after(overwrite).await;
-    assert!(cluster.told(0, "was written here, and is gone"), "{}", cluster.log(0));
+    assert!(cluster.has_logged(0, "was written here, and is gone"), "{}", cluster.log(0));
 }
 
 /// The copy lacks the newest segment, so the end of the log is untouched.
@@ -87,7 +87,7 @@ async fn it_also_stops_if_the_log_has_moved_on_since_the_copy() {
         cluster.send_until(0, Request::put("/key/a", value.clone()), 200).await;
     }
     let table = |dir: &Path| fs::read(dir.join("state.redb")).expect("a table");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         if table(&cluster.data_dir(0))[..512] == table(&copy)[..512] {
             Err("no commit yet".to_owned())
         } else {
@@ -99,7 +99,7 @@ async fn it_also_stops_if_the_log_has_moved_on_since_the_copy() {
     cluster.pause(0);
     overwrite(&cluster.data_dir(0), &copy);
     cluster.resume(0);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let _ = cluster.send(0, Request::put("/key/b", "1")).await;
         if cluster.runs(0) { Err("it still runs".to_owned()) } else { Ok(()) }
     })

@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, eventually, others, wait_count};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, eventually, others, wait_count};
 use crate::users::{enable_auth, call, log_in};
 
 async fn wait_leases(cluster: &Cluster, count: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let leases = cluster.get(0, "/v1/leases").await.expect(200).json()["leases"].clone();
         (leases.as_array().map(Vec::len) == Some(count)).then_some(()).ok_or(leases.to_string())
     })
@@ -76,7 +76,7 @@ async fn a_leader_that_is_stopped_fails_no_forwarded_write() {
             }
         };
         let stop = async {
-            wait_count(PATIENCE, 20, || written.load(Ordering::Relaxed)).await;
+            wait_count(WAIT_TIMEOUT, 20, || written.load(Ordering::Relaxed)).await;
             cluster.stop(leader).await;
             is_over.store(true, Ordering::Relaxed);
         };

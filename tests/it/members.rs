@@ -11,7 +11,7 @@ use serde_json::json;
 use tonic::{Code, Request as Grpc};
 
 use crate::support::{
-    Cluster, Observer, PATIENCE, Request, Rng, Settings, Workload, cut, env_number, eventually, others, seed,
+    Cluster, Observer, WAIT_TIMEOUT, Request, Rng, Settings, Workload, cut, env_number, eventually, others, seed,
 };
 
 async fn join(cluster: &Cluster, i: usize, member: usize) {
@@ -27,7 +27,7 @@ async fn remove(cluster: &Cluster, i: usize, at: usize) {
 
 async fn expect_removed(cluster: &Cluster, i: usize) {
     assert!(matches!(cluster.wait_exit(i).await, Some(1..)), "it ends with an error");
-    assert!(cluster.told(i, "was removed from cluster"));
+    assert!(cluster.has_logged(i, "was removed from cluster"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -245,7 +245,7 @@ async fn etcds_clients_change_the_membership() {
     // The node takes the place that was prepared for it, and stays a learner.
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
     cluster.wait_text(1, "/readyz", "member promote node-2").await;
-    eventually(PATIENCE, || {
+    eventually(WAIT_TIMEOUT, || {
         let mut client = client.clone();
         async move { client.member_promote(promote()).await.map(drop).map_err(|why| why.to_string()) }
     })

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 
-use crate::support::{Cluster, PATIENCE, Request, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, eventually};
 
 const FILES: [&str; 2] = [
     include_str!("../../packaging/monitoring/alerts.yml"),
@@ -27,7 +27,7 @@ async fn every_metric_of_the_alerts_and_the_dashboard_exists() {
     let cluster = Cluster::started_with_tls(3, &[("MAX_INFLIGHT_REQUESTS", "1")]).await;
     cluster.get(cluster.wait_leader().await, "/v1/snapshot").await.expect(200);
     cluster.ask_until(0, Request::get("/v1/snapshot/changes"), 200).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let mut shown = String::new();
         for i in 0..3 {
             // Some of these are refused, which is a metric, too.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
+    Cluster, Lab, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
     others, slow,
 };
 
@@ -181,7 +181,7 @@ async fn a_follower_that_hears_nobody_disturbs_nobody() {
     cluster.wait_status(deaf, |status| status["role"] == "candidate").await;
     // The node asks for votes the whole time, and the responses to it are lost.
     let asked = lab.fault_hits(deaf, "cut").await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let now = lab.fault_hits(deaf, "cut").await;
         if now > asked + 50 { Ok(()) } else { Err(format!("{now} messages lost")) }
     })
@@ -246,7 +246,7 @@ async fn cut_off_past_the_log(rules: Value) {
     lab.set_all_faults(behind, rules).await;
     let count_logged = |what| others(behind).iter().any(|other| cluster.count_logged(*other, what));
     // Many writes, whichever node leads. A busy machine may be slow, or elect a new leader.
-    eventually(PATIENCE * 3, || async {
+    eventually(WAIT_TIMEOUT * 3, || async {
         cluster.put(leader, "/key/a?forward=true", "1").await;
         let sent = count_logged("sending a snapshot");
         let ended = count_logged("the snapshot was not installed") || cluster.count_logged(behind, "installed a snapshot");

@@ -7,7 +7,7 @@ use bellwether_client::{Error, ReadOptions, Value, WriteOptions};
 use serde_json::json;
 
 use crate::support::advice::{findings, paste, wait_choice, wait_one_cluster, wait_unready};
-use crate::support::{Cluster, PATIENCE, Request, bellwether, client, done, eventually, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, bellwether, client, run_ok, eventually, output_text};
 
 const ALL: &[usize] = &[0, 1, 2];
 const IN_CONFLICT: &str = "the nodes belong to different clusters";
@@ -28,7 +28,7 @@ async fn expect_everywhere(cluster: &Cluster, key: &str, value: &str) {
 
 fn save(cluster: &Cluster, name: &str) -> PathBuf {
     let file = cluster.data_dir(0).with_file_name(name);
-    done(&["snapshot", "save", file.to_str().expect("utf-8"), "--endpoint", &cluster.url(0)]);
+    run_ok(&["snapshot", "save", file.to_str().expect("utf-8"), "--endpoint", &cluster.url(0)]);
     file
 }
 
@@ -37,7 +37,7 @@ fn restore(cluster: &Cluster, i: usize, backup: &Path) {
     cluster.wipe(i);
     let dir = format!("--data-dir={}", cluster.data_dir(i).display());
     let (name, port) = (format!("--node-id={}", cluster.name(i)), format!("--port={}", cluster.port(i)));
-    done(&["snapshot", "restore", backup.to_str().expect("utf-8"), &dir, &name, &port]);
+    run_ok(&["snapshot", "restore", backup.to_str().expect("utf-8"), &dir, &name, &port]);
 }
 
 /// A cluster whose first node has no `PEERS`.
@@ -117,8 +117,8 @@ async fn different_backups_wait_for_a_choice() {
 
     let [aside] = &set_aside(&cluster, 1)[..] else { panic!("the data of node-2 is not kept") };
     let rescued = cluster.data_dir(1).with_file_name("rescued.db").display().to_string();
-    done(&["snapshot", "save", &rescued, "--data-dir", aside.to_str().expect("utf-8")]);
-    assert!(done(&["snapshot", "status", &rescued]).contains("1 keys"));
+    run_ok(&["snapshot", "save", &rescued, "--data-dir", aside.to_str().expect("utf-8")]);
+    assert!(run_ok(&["snapshot", "status", &rescued]).contains("1 keys"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -235,7 +235,7 @@ async fn empty_nodes_join_the_restored_one_that_they_have_in_their_peers() {
     }
     wait_one_cluster(&cluster, ALL).await;
     expect_everywhere(&cluster, "color", "red").await;
-    done(&["status", "--ready", "--endpoint", &cluster.urls().join(",")]);
+    run_ok(&["status", "--ready", "--endpoint", &cluster.urls().join(",")]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,7 +299,7 @@ async fn the_address_and_name_of_a_dead_member_stop_no_separate_cluster() {
     old.ask_until(2, Request::get("/key/owner?consistency=linearizable"), 200).await;
     [0, 1].into_iter().for_each(|i| old.resume(i));
 
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let output = output_text(&bellwether(&["doctor", "--endpoint", &old.url(0)]));
         let is_named = output.contains("bellwether member remove") && !output.contains(" resolve ");
         if is_named { Ok(()) } else { Err(output) }
@@ -397,7 +397,7 @@ async fn a_read_replica_is_healthy() {
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
     wait_one_cluster(&cluster, &[0, 1]).await;
 
-    assert!(done(&["status", "--ready", "--endpoint", &cluster.url(0)]).contains("yes, as a read replica"));
+    assert!(run_ok(&["status", "--ready", "--endpoint", &cluster.url(0)]).contains("yes, as a read replica"));
     assert!(cluster.get(1, "/metrics").await.text().contains("bellwether_ready 1"));
     assert!(findings(&cluster).iter().all(|finding| finding["cause"] != "not-ready"));
     cluster.get(1, "/readyz").await.expect(503);
@@ -433,7 +433,7 @@ async fn a_setting_without_its_prefix_is_named() {
 
     let log = cluster.log_path("unprefixed");
     let _node = crate::support::Process::spawn(command(), &log).expect("it starts");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let findings = findings(&cluster);
         let is_named = findings.iter().any(|finding| finding["title"] == "node-1 ignores JOIN.");
         if is_named { Ok(()) } else { Err(format!("{findings:?}")) }

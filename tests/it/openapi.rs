@@ -43,7 +43,7 @@ async fn each_described_request_is_served() {
 #[ignore = "needs Schemathesis: .ci/full conformance"]
 async fn schemathesis_finds_no_disagreement() {
     let program = std::env::var_os("TEST_SCHEMATHESIS").expect("tests/schema/conformance sets it");
-    let _alone = crate::support::alone().await;
+    let _exclusive = crate::support::exclusive().await;
     let node = Cluster::started(1, &[]).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(dir.path().join("schemathesis.toml"), SETTINGS).expect("written");

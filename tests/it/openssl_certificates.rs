@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Cluster, PATIENCE, bare_command, bellwether, eventually, free_ports, skip, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, free_ports, skip, output_text};
 
 const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 const HOST: &str = "-addext subjectAltName=IP:127.0.0.1";
@@ -78,7 +78,7 @@ async fn the_safe_ones_are_accepted_and_no_others() {
             &key,
         ])
     };
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let output = put("127.0.0.1", "node.crt", "alice");
         output.status.success().then_some(()).ok_or(output_text(&output))
     })

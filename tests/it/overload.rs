@@ -15,7 +15,7 @@ use http::header::RETRY_AFTER;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Baseline, Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, alone, env_number, eventually, raise_open_files_limit,
+    Baseline, Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, exclusive, env_number, eventually, raise_open_files_limit,
     open_files, resident_bytes,
 };
 
@@ -158,7 +158,7 @@ async fn overload(served_at_once: usize, enough_refused: usize) -> Arc<Overload>
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = SERVED_AT_ONCE * TIMES;
     let overload = write(&cluster, baseline.leader(), writers, Overload::new(SHORT_PAUSE), async |overload| {
-        eventually(PATIENCE * 3, || async {
+        eventually(WAIT_TIMEOUT * 3, || async {
             let now = overload.counts();
             if now.0 >= ENOUGH && now.1 >= enough_refused { Ok(()) } else { Err(format!("only {now:?}")) }
         })
@@ -180,7 +180,7 @@ fn expect_little_growth(memory: &[Peak], limit: u64) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn ten_times_more_writers_than_are_served_are_refused_early() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let overload = overload(SERVED_AT_ONCE, ENOUGH).await;
     println!("acknowledged and refused: {:?}", overload.counts());
 }
@@ -189,7 +189,7 @@ async fn ten_times_more_writers_than_are_served_are_refused_early() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn without_the_limit_the_same_writers_are_all_served() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let overload = overload(1_000_000, 0).await;
     assert_eq!(overload.counts().1, 0);
 }
@@ -273,7 +273,7 @@ async fn idle(port: u16) -> Raw {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn thousands_of_idle_connections_are_cheap_and_block_no_client() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let room = usize::try_from(raise_open_files_limit().saturating_sub(OTHER_FILES)).unwrap_or(usize::MAX);
     let connections = IDLE_CONNECTIONS.min(room);
     println!("{connections} connections of {IDLE_CONNECTIONS}");
@@ -302,7 +302,7 @@ async fn thousands_of_idle_connections_are_cheap_and_block_no_client() {
 }
 
 async fn expect_files_given_back(pid: u32, before: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let now = open_files(pid);
         if now <= before + OPEN_FILES_SLACK { Ok(()) } else { Err(format!("{now} files open, {before} before")) }
     })
@@ -324,7 +324,7 @@ async fn new_client(port: u16, kind: usize) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, pid) = (baseline.leader(), cluster.pid(baseline.leader()));
@@ -351,7 +351,7 @@ async fn a_thousand_new_connections_a_second_leave_nothing_behind() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn large_values_wait_for_the_disk() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let value = "x".repeat(1 << 20);
     let write = async |client: usize| {

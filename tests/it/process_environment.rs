@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Cluster, PATIENCE, Request, bellwether, eventually, socket_dir, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, bellwether, eventually, socket_dir, output_text};
 
 /// Ends the process also if its test fails.
 struct Node(Child);
@@ -25,7 +25,7 @@ fn serve(cluster: &Cluster) -> Command {
 }
 
 async fn put(cluster: &Cluster) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         match Request::put("/key/a", "1").send(cluster.port(0)).await {
             Ok(reply) if reply.status == 200 => Ok(()),
             _ => Err("no write was acknowledged".to_owned()),
@@ -46,7 +46,7 @@ async fn a_node_serves_and_stops_although_nobody_reads_its_log() {
     put(&cluster).await;
     kill_process(Pid::from_child(&node.0), Signal::TERM).expect("it runs");
     let node = std::sync::Mutex::new(node);
-    let ended = eventually(PATIENCE, || async {
+    let ended = eventually(WAIT_TIMEOUT, || async {
         node.lock().expect("not poisoned").0.try_wait().expect("a child").ok_or("it still runs".to_owned())
     });
     assert!(ended.await.success());
@@ -59,8 +59,8 @@ async fn systemd_is_notified_when_the_node_serves_and_gets_the_audit_log() {
     let (supervisor, (journal, stdout)) =
         (UnixDatagram::bind(&path).expect("bound"), UnixStream::pair().expect("sockets"));
     supervisor
-        .set_read_timeout(Some(PATIENCE))
-        .and_then(|()| journal.set_read_timeout(Some(PATIENCE)))
+        .set_read_timeout(Some(WAIT_TIMEOUT))
+        .and_then(|()| journal.set_read_timeout(Some(WAIT_TIMEOUT)))
         .expect("set");
 
     let cluster = Cluster::new(1, &[]);
@@ -85,7 +85,7 @@ async fn catching_up_extends_the_systemd_timeout_and_a_stuck_start_does_not() {
     let dir = socket_dir();
     let path = dir.path().join("notify");
     let supervisor = UnixDatagram::bind(&path).expect("bound");
-    supervisor.set_read_timeout(Some(PATIENCE)).expect("set");
+    supervisor.set_read_timeout(Some(WAIT_TIMEOUT)).expect("set");
     let extensions_until = |end: &str| {
         let (mut message, mut count) = ([0; 1024], 0);
         loop {
@@ -122,7 +122,7 @@ async fn a_node_for_other_machines_says_that_it_advertises_loopback() {
     for (advertised, warns) in [("", true), ("http://kv.invalid:4000", false)] {
         let cluster = Cluster::started(1, &[("LISTEN", "0.0.0.0"), ("ADVERTISE_URL", advertised)]).await;
         assert_eq!(
-            cluster.told(0, "tells clients that it is at http://127.0.0.1:"),
+            cluster.has_logged(0, "tells clients that it is at http://127.0.0.1:"),
             warns,
             "{}",
             cluster.log(0)

@@ -1,6 +1,6 @@
 //! A full store reports that it is full, accepts requests that make it smaller, and then recovers by itself.
 
-use crate::support::{Cluster, Etcd, PATIENCE, Request, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
 
 const QUOTA: &str = "2000000";
 
@@ -9,7 +9,7 @@ async fn a_full_store_heals_without_a_command() {
     let cluster = Cluster::started(3, &[("QUOTA_BACKEND_BYTES", QUOTA)]).await;
     let value = format!("\"{}\"", "x".repeat(50_000));
     let mut written = 0;
-    let refused = eventually(PATIENCE, || {
+    let refused = eventually(WAIT_TIMEOUT, || {
         written += 1;
         let key = format!("/key/big/{written}?forward=true");
         let (cluster, value) = (&cluster, &value);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, cut, eventually, others, output_text,
+    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, cut, eventually, others, output_text,
 };
 
 fn at(member: &str, request: Request) -> Request {
@@ -67,7 +67,7 @@ async fn a_relayed_request_has_the_permissions_of_its_sender() {
 
     // Without a login, `status` still shows who is missing.
     cluster.kill9(far);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let table = output_text(&bellwether(&["status", "--endpoint", &cluster.url(near)]));
         let is_shown = |line: &str| line.starts_with(cluster.name(far)) && line.contains("silent");
         if table.lines().any(is_shown) { Ok(()) } else { Err(table) }

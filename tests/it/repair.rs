@@ -7,13 +7,13 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, Settings, Workload, bellwether, eventually, open_files,
+    Cluster, Files, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, Settings, Workload, bellwether, eventually, open_files,
     others, seed, output_text,
 };
 
 const QUICK_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "200");
 const NO_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "0");
-const REPAIRED: &str = "Repaired the table with a snapshot from";
+const REPAIRED: &str = "Repaired the database with a snapshot from";
 const BALANCE: &str = "balance=1000000";
 
 async fn put_balance(cluster: &Cluster) {
@@ -28,7 +28,7 @@ async fn expect_balance(cluster: &Cluster, i: usize) {
 /// Waits until the node's database has the balance, and flips a bit of its first digit. Free pages may have it, too.
 async fn flip_balance(cluster: &Cluster, i: usize) {
     let path = cluster.data_dir(i).join("state.redb");
-    let places = eventually(PATIENCE, || async {
+    let places = eventually(WAIT_TIMEOUT, || async {
         let table = fs::read(&path).map_err(|error| error.to_string())?;
         let places = table.windows(BALANCE.len()).enumerate().filter(|(_, text)| *text == BALANCE.as_bytes());
         Some(places.map(|(at, _)| at as u64).collect::<Vec<_>>())
@@ -45,7 +45,7 @@ async fn flip_balance(cluster: &Cluster, i: usize) {
 
 /// Waits for the node's `nth` repair, and until it serves again. The log leaves out repeated warnings, but no start.
 async fn wait_repaired(cluster: &Cluster, i: usize, nth: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let log = cluster.log(i);
         if log.contains(REPAIRED) && log.matches("Starting again").count() == nth { Ok(()) } else { Err(log) }
     })
@@ -97,14 +97,14 @@ async fn the_leader_and_then_a_follower_repair_themselves_under_writes() {
     cluster.wait_equal_hashes().await;
     for i in 0..3 {
         expect_balance(&cluster, i).await;
-        assert!(!cluster.told(i, "ALARM") && !cluster.told(i, "panicked"), "{}", cluster.log(i));
+        assert!(!cluster.has_logged(i, "ALARM") && !cluster.has_logged(i, "panicked"), "{}", cluster.log(i));
     }
     assert!(member.is_string() && cluster.status(leader).await.expect("a status")["memberId"] == member);
     let kept = fs::read(cluster.data_dir(leader).join("state.redb.damaged")).expect("the damaged table");
     assert!(kept.windows(9).any(|text| text == b"balance=9"));
 
     let report = output_text(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
-    assert!(report.contains(&format!("{} has repaired a damaged table", cluster.name(leader))), "{report}");
+    assert!(report.contains(&format!("{} has repaired a corrupt database", cluster.name(leader))), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,7 +172,7 @@ async fn repairs_leave_no_file_open() {
         flip_balance(&cluster, follower).await;
         wait_repaired(&cluster, follower, nth).await;
     }
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let now = open_files(cluster.pid(follower));
         if now <= files + 2 { Ok(()) } else { Err(format!("{files} files before, {now} now")) }
     })
@@ -240,7 +240,7 @@ async fn without_a_healthy_member_nothing_changes_until_one_returns() {
     cluster.spawn(0);
     cluster.spawn(1);
     assert_eq!((cluster.wait_exit(0).await, cluster.wait_exit(1).await), (Some(1), Some(1)));
-    assert!(cluster.told(0, "no member has sent a sound table"), "{}", cluster.log(0));
+    assert!(cluster.has_logged(0, "no member has sent an intact database"), "{}", cluster.log(0));
     assert_eq!(Files::read(&cluster.data_dir(0)).changes(&before), Vec::<&String>::new());
 
     // One healthy member is enough, although it is no majority.
@@ -276,5 +276,5 @@ async fn a_leader_keeps_its_log_for_a_member_that_it_has_repaired() {
     write(200).await;
     cluster.resume(corrupt);
     cluster.wait_equal_hashes().await;
-    assert!(!cluster.told(leader, "sending a snapshot"), "{}", cluster.log(leader));
+    assert!(!cluster.has_logged(leader, "sending a snapshot"), "{}", cluster.log(leader));
 }

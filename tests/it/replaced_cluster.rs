@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::disk_rollback::{keep_copy, roll_back_disk};
 use crate::revert::pause;
-use crate::support::{Cluster, Request, client, done};
+use crate::support::{Cluster, Request, client, run_ok};
 
 const CLUSTER: &str = "x-bellwether-cluster";
 
@@ -125,16 +125,16 @@ async fn the_first_write_after_a_restore_can_be_undone_by_its_time() {
     node.put(0, "/key/a", "1").await.expect(200);
     let dir = tempfile::tempdir().expect("a directory");
     let (backup, data) = (dir.path().join("backup.db").display().to_string(), node.data_dir(0));
-    done(&["snapshot", "save", &backup, "--endpoint", &node.url(0)]);
+    run_ok(&["snapshot", "save", &backup, "--endpoint", &node.url(0)]);
     node.stop(0).await;
     node.wipe(0);
     let (data, port) = (data.display().to_string(), node.port(0).to_string());
-    done(&["snapshot", "restore", &backup, "--data-dir", &data, "--port", &port, "--node-id", node.name(0)]);
+    run_ok(&["snapshot", "restore", &backup, "--data-dir", &data, "--port", &port, "--node-id", node.name(0)]);
     node.start(0).await;
     node.wait_leader().await;
 
     let time = humantime::format_rfc3339_millis(pause().await).to_string();
     node.put(0, "/key/a", "2").await.expect(200);
-    done(&["revert", "--prefix", "a", "--at", &time, "--endpoint", &node.url(0)]);
+    run_ok(&["revert", "--prefix", "a", "--at", &time, "--endpoint", &node.url(0)]);
     node.get(0, "/key/a").await.expect_json(200, json!({"value": 1}));
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::metrics::metric;
 use crate::support::{
-    Cluster, Failure, PATIENCE, Request, Settings, Workload, eventually, others, wait_disk_fault_hit,
+    Cluster, Failure, WAIT_TIMEOUT, Request, Settings, Workload, eventually, others, wait_disk_fault_hit,
 };
 
 /// The time between two comparisons of the states.
@@ -43,7 +43,7 @@ async fn write(cluster: &Cluster, i: usize, key: &str, value: &str) {
 }
 
 async fn expect_linearizable(cluster: &Cluster, i: usize, key: &str, value: &str) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply = cluster.get(i, &format!("/key/{key}?consistency=linearizable")).await;
         if reply.status != 200 {
             return Err(reply.text());
@@ -127,7 +127,7 @@ async fn a_corrupt_follower_stops_serving_and_the_others_continue() {
     let leader = cluster.wait_leader().await;
     let [odd, _] = others(leader);
     flip_bit(&cluster, odd).await;
-    let why = wait_alarm(&cluster, odd, PATIENCE).await;
+    let why = wait_alarm(&cluster, odd, WAIT_TIMEOUT).await;
     for healthy in others(odd) {
         assert!(why.contains(cluster.name(healthy)), "it names those that it differs from: {why}");
     }
@@ -142,7 +142,7 @@ async fn a_corrupt_follower_stops_serving_and_the_others_continue() {
     // After a restart, the node remembers the alarm, and serves nothing before that.
     cluster.kill9(odd);
     cluster.start(odd).await;
-    wait_alarm(&cluster, odd, PATIENCE).await;
+    wait_alarm(&cluster, odd, WAIT_TIMEOUT).await;
     expect_serves_nobody(&cluster, odd).await;
 
     // These steps follow the instructions in the alarm.
@@ -160,7 +160,7 @@ async fn a_corrupt_leader_stops_serving_and_steps_down() {
     let cluster = lab(3, INTERVAL_MS).await;
     let odd = cluster.wait_leader().await;
     flip_bit(&cluster, odd).await;
-    wait_alarm(&cluster, odd, PATIENCE).await;
+    wait_alarm(&cluster, odd, WAIT_TIMEOUT).await;
     expect_serves_nobody(&cluster, odd).await;
     expect_still_serving(&cluster, &others(odd)).await;
     // The corrupt node must not lead again. If the current leader is lost, the only healthy node takes over.
@@ -221,7 +221,7 @@ async fn of_two_nodes_the_one_that_differs_from_the_leader_stops() {
     let cluster = lab(2, INTERVAL_MS).await;
     let leader = cluster.wait_leader().await;
     flip_bit(&cluster, 1 - leader).await;
-    let (stopped, why) = wait_alarm_of_one(&cluster, &[0, 1], PATIENCE).await;
+    let (stopped, why) = wait_alarm_of_one(&cluster, &[0, 1], WAIT_TIMEOUT).await;
     assert!(why.contains("no majority tells"), "{why}");
     let led = 1 - stopped;
     assert_eq!(cluster.wait_leader_among(&[led]).await, led);
@@ -258,7 +258,7 @@ async fn healthy_nodes_never_raise_the_alarm() {
         workload.wait_progress(30).await;
     }
     workload.finish().await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let mut checks = before_restarts;
         for i in 0..3 {
             checks += agreed(&cluster, i).await;
@@ -292,7 +292,7 @@ async fn an_alarm_reaches_the_disk_while_another_small_file_hangs() {
     let identity = || std::fs::read(cluster.data_dir(corrupted).join("identity")).expect("an identity");
     let before = identity();
     flip_bit(&cluster, corrupted).await;
-    wait_alarm(&cluster, corrupted, PATIENCE).await;
-    eventually(PATIENCE, || async { (identity() != before).then_some(()).ok_or("not saved".to_owned()) })
+    wait_alarm(&cluster, corrupted, WAIT_TIMEOUT).await;
+    eventually(WAIT_TIMEOUT, || async { (identity() != before).then_some(()).ok_or("not saved".to_owned()) })
         .await;
 }

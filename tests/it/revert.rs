@@ -8,16 +8,16 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 
 use crate::command_line::user::{ScriptOutput, User};
-use crate::support::{Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, client, done, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, client, run_ok, eventually};
 
 async fn revision(cluster: &Cluster) -> u64 {
-    client(cluster).revision_at("now", PATIENCE).await.expect("a revision").revision
+    client(cluster).revision_at("now", WAIT_TIMEOUT).await.expect("a revision").revision
 }
 
 /// Stores this many keys below `many/`.
 async fn fill(cluster: &Cluster, keys: usize) {
     let (client, numbers) = (client(cluster), (0..keys).collect::<Vec<_>>());
-    let options = WriteOptions { timeout: PATIENCE, ..WriteOptions::default() };
+    let options = WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() };
     let write = async |numbers: &[usize]| {
         let put =
             |txn: Txn, n: &usize| txn.then(Op::put(&format!("many/{n:06}"), Value::Json(n.to_string())));
@@ -31,7 +31,7 @@ pub async fn pause() -> SystemTime {
     let between = SystemTime::now() + Duration::from_secs(1);
     let has_passed =
         || async { between.elapsed().ok().filter(|it| it.as_millis() > 1).ok_or("too early".to_owned()) };
-    eventually(PATIENCE, has_passed).await;
+    eventually(WAIT_TIMEOUT, has_passed).await;
     between
 }
 
@@ -56,12 +56,12 @@ async fn commands_read_and_revert_at_a_time() {
             ("ls app/ --count", "1\n"),
             ("export app/ --format jsonl", "{\"key\":\"color\",\"value\":\"red\"}\n"),
         ] {
-            let ran = user.done(&format!("{at}; bellwether {command} --at \"$T\"")).await;
+            let ran = user.run_ok(&format!("{at}; bellwether {command} --at \"$T\"")).await;
             assert!(ran.out == out && !ran.stderr.contains("not exact"), "{at}; {command}: {ran:?}");
         }
     }
-    assert_eq!(user.done("bellwether get app/color --at now").await.out, "\"blue\"\n");
-    let reverted = user.done(&format!("bellwether revert app/color --at {time}")).await;
+    assert_eq!(user.run_ok("bellwether get app/color --at now").await.out, "\"blue\"\n");
+    let reverted = user.run_ok(&format!("bellwether revert app/color --at {time}")).await;
     assert_eq!(reverted.out, "app/color has its value of revision 2 again\n");
 
     let in_berlin = |at| format!("TZ=CET-1CEST,M3.5.0,M10.5.0/3 bellwether ls --at '{at}'");
@@ -74,7 +74,7 @@ async fn commands_read_and_revert_at_a_time() {
             2,
             "is unknown",
         );
-        user.done(&format!("TZ={zone} bellwether ls --at {time}")).await;
+        user.run_ok(&format!("TZ={zone} bellwether ls --at {time}")).await;
     }
     is_refused(user.run("bellwether revert --prefix app/").await, 2, "needs a time");
     is_refused(user.run("bellwether revert --prefix '' --at 2").await, 2, "--all");
@@ -84,12 +84,12 @@ async fn commands_read_and_revert_at_a_time() {
 async fn a_time_among_revisions_with_one_recorded_time_is_called_inexact() {
     let user = User::new().await;
     // On a busy machine, two writes may be more than a second apart.
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         user.put("a", "1").await;
         let time = humantime::format_rfc3339_millis(SystemTime::now());
         let before = revision(&user.node).await;
         user.put("a", "2").await;
-        let ran = user.done(&format!("bellwether get a --at {time}")).await;
+        let ran = user.run_ok(&format!("bellwether get a --at {time}")).await;
         if ran.out == "1\n" {
             return Err("the second write has a time of its own".to_owned());
         }
@@ -115,7 +115,7 @@ async fn a_time_before_the_history_is_refused_with_the_oldest_time() {
         let oldest =
             ran.stderr.split("the oldest available time is ").nth(1).and_then(|it| it.split(',').next());
         let oldest = oldest.unwrap_or_else(|| panic!("{command}: {ran:?}"));
-        assert_eq!(user.done(&format!("bellwether get a --at {oldest}")).await.out, "2\n");
+        assert_eq!(user.run_ok(&format!("bellwether get a --at {oldest}")).await.out, "2\n");
         is_refused(ran, 1, "revision 3");
     }
 }
@@ -136,7 +136,7 @@ async fn a_prefix_comes_back_byte_for_byte_at_one_revision() {
         etcd.kv().put(put).await.expect("written");
     }
     let at = revision(&user.node).await;
-    user.done("bellwether del --prefix p/; bellwether put p/spaced 1.00; bellwether put p/new 1; bellwether put q 1").await;
+    user.run_ok("bellwether del --prefix p/; bellwether put p/spaced 1.00; bellwether put p/new 1; bellwether put q 1").await;
     let since = revision(&user.node).await;
 
     let preview = "\
@@ -149,26 +149,26 @@ async fn a_prefix_comes_back_byte_for_byte_at_one_revision() {
 4 to restore, 1 to change, 1 to delete
 ";
     let command = format!("bellwether revert --prefix p/ --at {at}");
-    assert_eq!(user.done(&format!("{command} --dry-run")).await.out, preview);
+    assert_eq!(user.run_ok(&format!("{command} --dry-run")).await.out, preview);
     assert_eq!(revision(&user.node).await, since, "a dry run writes nothing");
-    let ran = user.done(&command).await;
+    let ran = user.run_ok(&command).await;
     assert_eq!(ran.out, format!("{preview}4 restored, 1 changed, 1 deleted\n"));
     assert!(!ran.stderr.contains("transaction"), "{ran:?}");
 
     let mut found = etcd.by_age("p/", 0).await.expect("read");
     found.sort_by(|one, other| one.key.cmp(&other.key));
     assert_eq!(found.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect::<Vec<_>>(), old);
-    assert_eq!(user.done("bellwether get q").await.out, "1\n");
-    assert!(user.done(&command).await.out.starts_with("nothing to revert"));
+    assert_eq!(user.run_ok("bellwether get q").await.out, "1\n");
+    assert!(user.run_ok(&command).await.out.starts_with("nothing to revert"));
     assert_eq!(revision(&user.node).await, since + 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_after_the_preview_stay_and_are_named() {
     let user = User::new().await;
-    user.done("for key in calm changed deleted recreated; do bellwether put p/$key 1; done").await;
+    user.run_ok("for key in calm changed deleted recreated; do bellwether put p/$key 1; done").await;
     let command = format!("bellwether revert --prefix p/ --at {}", revision(&user.node).await);
-    user.done(
+    user.run_ok(
         "for key in calm changed deleted new; do bellwether put p/$key 2; done; bellwether del p/recreated",
     )
     .await;
@@ -180,7 +180,7 @@ async fn changes_after_the_preview_stay_and_are_named() {
 
     let mut terminal = user.terminal(&command);
     terminal.until("Revert 5 keys").await;
-    user.done("for key in changed new recreated; do bellwether put p/$key 3; done; bellwether del p/deleted")
+    user.run_ok("for key in changed new recreated; do bellwether put p/$key 3; done; bellwether del p/deleted")
         .await;
     terminal.press("y\n").await;
     let screen = terminal.until("0 restored, 1 changed, 0 deleted").await;
@@ -189,7 +189,7 @@ async fn changes_after_the_preview_stay_and_are_named() {
     }
     assert_eq!(terminal.exit_code().await, Some(4));
     assert_eq!(
-        user.done("bellwether ls p/").await.out,
+        user.run_ok("bellwether ls p/").await.out,
         "p/calm  1\np/changed  3\np/new  3\np/recreated  3\n"
     );
 }
@@ -204,7 +204,7 @@ async fn a_key_comes_back_with_its_lease_or_is_named() {
         etcd.put(key, "1", lease).await.expect("written");
     }
     let at = revision(&user.node).await;
-    user.done("bellwether del --prefix p/").await;
+    user.run_ok("bellwether del --prefix p/").await;
     etcd.put("p/plain", "1", alive).await.expect("written");
     etcd.revoke(gone).await.expect("revoked");
 
@@ -219,7 +219,7 @@ async fn a_key_comes_back_with_its_lease_or_is_named() {
     let leases: Vec<_> = found.iter().map(|kv| (&kv.key[..], kv.lease)).collect();
     assert_eq!(leases, [(&b"p/plain"[..], 0), (b"p/alive", alive)]);
 
-    let single = user.done(&format!("bellwether revert p/late --at {at}")).await;
+    let single = user.run_ok(&format!("bellwether revert p/late --at {at}")).await;
     assert!(single.stderr.contains("had a time to live"), "{single:?}");
 }
 
@@ -228,9 +228,9 @@ async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
     let user = User::new().await;
     fill(&user.node, 2500).await;
     let at = revision(&user.node).await;
-    user.done("bellwether export --file before.jsonl; bellwether del --prefix many/").await;
+    user.run_ok("bellwether export --file before.jsonl; bellwether del --prefix many/").await;
     let same = format!("--at {at} --since {}", at + 1);
-    let dry = user.done(&format!("bellwether revert --prefix many/ --at {at} --dry-run")).await;
+    let dry = user.run_ok(&format!("bellwether revert --prefix many/ --at {at} --dry-run")).await;
     assert!(dry.stderr.contains("takes 3.") && dry.stderr.contains(&same), "{}", dry.stderr);
     assert_eq!(dry.out.lines().count(), 2501);
 
@@ -239,23 +239,23 @@ async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
         .ask(0, Request::new(http::Method::POST, first))
         .await
         .expect_json(200, json!({"since": at + 1}));
-    assert_eq!(user.done("bellwether ls many/ --count").await.out, "1000\n");
+    assert_eq!(user.run_ok("bellwether ls many/ --count").await.out, "1000\n");
 
-    let ran = user.done(&format!("bellwether revert --prefix many/ {same}")).await;
+    let ran = user.run_ok(&format!("bellwether revert --prefix many/ {same}")).await;
     assert!(ran.out.contains("and 2480 more") && ran.out.ends_with("2500 restored, 0 changed, 0 deleted\n"));
     assert_eq!(revision(&user.node).await, at + 4, "the first part is not written twice");
-    user.done("bellwether export --format jsonl | cmp - before.jsonl").await;
+    user.run_ok("bellwether export --format jsonl | cmp - before.jsonl").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_was_restored_and_deleted_is_not_restored_again() {
     let user = User::new().await;
-    user.done("bellwether put p/taken 1; bellwether put p/left 1; bellwether del --prefix p/").await;
+    user.run_ok("bellwether put p/taken 1; bellwether put p/left 1; bellwether del --prefix p/").await;
     let revert = "bellwether revert --prefix p/ --at 3 --since 4";
-    user.done(&format!("{revert}; bellwether del p/taken")).await;
+    user.run_ok(&format!("{revert}; bellwether del p/taken")).await;
 
     is_refused(user.run(revert).await, 4, "conflict: p/taken ");
-    assert_eq!(user.done("bellwether ls p/").await.out, "p/left  1\n");
+    assert_eq!(user.run_ok("bellwether ls p/").await.out, "p/left  1\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -268,7 +268,7 @@ async fn a_revert_leaves_locks_as_they_are() {
     let token = post("/v1/locks/held?ttl=600s").await["fencingToken"].clone();
     user.put("mistake", "1").await;
 
-    let ran = user.done(&format!("bellwether revert --prefix '' --all --at {at}")).await;
+    let ran = user.run_ok(&format!("bellwether revert --prefix '' --all --at {at}")).await;
     assert!(ran.out.ends_with("0 restored, 0 changed, 1 deleted\n"), "{ran:?}");
     assert!(ran.stderr.contains("an election: 2 keys"), "{ran:?}");
     user.node.get(0, "/v1/locks/held").await.expect_json(200, json!({"fencingToken": token}));
@@ -288,11 +288,11 @@ async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
             .expect("written");
     }
     let at = revision(&user.node).await;
-    user.done("bellwether del --prefix p/").await;
+    user.run_ok("bellwether del --prefix p/").await;
 
     // The keys exist first only at the target, then only at the newest revision.
     for (at, done) in [(at, "22 restored, 0 changed, 0 deleted"), (1, "0 restored, 0 changed, 22 deleted")] {
-        let ran = user.done(&format!("bellwether revert --prefix p/ --at {at} | tail -1")).await;
+        let ran = user.run_ok(&format!("bellwether revert --prefix p/ --at {at} | tail -1")).await;
         assert!(ran.out.trim() == done && ran.stderr.contains("too much for one transaction"), "{ran:?}");
     }
 
@@ -300,7 +300,7 @@ async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
     for n in 0..130 {
         etcd.put(&format!("{folder}{n}"), "1", 0).await.expect("written");
     }
-    assert_eq!(user.done("bellwether ls f/ --output raw").await.out, format!("{folder}\n"));
+    assert_eq!(user.run_ok("bellwether ls f/ --output raw").await.out, format!("{folder}\n"));
 
     let then = ReadOptions { revision: Some(at), ..ReadOptions::default() };
     let mut pages = client(&user.node).pages(&bellwether_client::KeyRange::prefix("p/"), &then).with_rows(3);
@@ -323,7 +323,7 @@ async fn a_preview_shows_where_values_differ() {
     let lease = lease.as_str().expect("a lease");
     let expected =
         format!("~ p/long  …5678901234567892 -> …5678901234567891\n~ p/plain  1 (lease {lease}) -> 1\n");
-    let ran = user.done("bellwether revert --prefix p/ --at 3 --dry-run").await;
+    let ran = user.run_ok("bellwether revert --prefix p/ --at 3 --dry-run").await;
     assert!(ran.out.starts_with(&expected), "{ran:?}");
 }
 
@@ -355,7 +355,7 @@ async fn a_clock_that_was_ahead_selects_no_wrong_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let cluster = Cluster::started(3, &[]).await;
-    let (client, options) = (client(&cluster), WriteOptions { timeout: PATIENCE, ..WriteOptions::default() });
+    let (client, options) = (client(&cluster), WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() });
     let value = Value::bytes(vec![0xff; 1 << 20]);
     for key in ["p/a", "p/b"] {
         client.put(key, value.clone(), &options).await.expect("written");
@@ -371,7 +371,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let part = revert.next().await.expect("written").expect("a second part");
     assert_eq!((part[0].key.as_str(), part[0].action), (Some("p/b"), RevertAction::Restore));
     assert_eq!(revert.next().await, Ok(None));
-    let newest = ReadOptions { linearizable: true, raw: true, timeout: PATIENCE, ..ReadOptions::default() };
+    let newest = ReadOptions { linearizable: true, raw: true, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
     assert!(client.get("p/b", &newest).await.expect("read").is_some_and(|found| found.value == value));
 }
 
@@ -386,7 +386,7 @@ async fn a_revert_needs_the_permissions_for_the_whole_prefix() {
         bellwether role grant-permission reader read p/ --prefix
         bellwether role grant-permission reader write p/a/ --prefix
         bellwether auth enable < password";
-    user.done(prepare).await;
+    user.run_ok(prepare).await;
     let revert = |name: &str, prefix: &str| {
         format!("bellwether revert --prefix {prefix} --at 3 --user {name} --password-file password")
     };
@@ -397,7 +397,7 @@ async fn a_revert_needs_the_permissions_for_the_whole_prefix() {
     is_refused(stranger, 7, "permission denied");
     // The only difference is one that this user may write.
     is_refused(user.run(&revert("reader", "p/")).await, 7, "permission denied");
-    assert!(user.done(&revert("reader", "p/a/")).await.out.ends_with("1 restored, 0 changed, 0 deleted\n"));
+    assert!(user.run_ok(&revert("reader", "p/a/")).await.out.ends_with("1 restored, 0 changed, 0 deleted\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -409,26 +409,26 @@ async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
         bellwether put other 1 --lease $L; bellwether put many/z 1 --lease $L; bellwether del --prefix many/
         bellwether user add ann < password; bellwether role add ann; bellwether user grant-role ann ann
         bellwether role grant-permission ann readwrite many/ --prefix";
-    user.done(prepare).await;
+    user.run_ok(prepare).await;
     let at = revision(&user.node).await - 1;
-    user.done("bellwether auth enable < password").await;
+    user.run_ok("bellwether auth enable < password").await;
 
     let revert = "bellwether revert --prefix many/ --password-file password";
     let stopped = user.run(&format!("{revert} --at {at} --user ann")).await;
     let flags = stopped.stderr.rsplit("again with ").next().expect("a text").trim().to_owned();
     is_refused(stopped, 7, "hint: 1000 of 1001 keys are reverted; to finish");
-    let finished = user.done(&format!("{revert} {flags} --user root")).await;
+    let finished = user.run_ok(&format!("{revert} {flags} --user root")).await;
     assert!(finished.out.ends_with("1001 restored, 0 changed, 0 deleted\n"), "{finished:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn a_deleted_prefix_of_100_000_keys_comes_back() {
-    let _alone = crate::support::alone().await;
+    let _exclusive = crate::support::exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     fill(&cluster, 100_000).await;
     let endpoints = cluster.urls().join(",");
-    let run = |command: &[&str]| done(&[command, &["--endpoint", &endpoints]].concat());
+    let run = |command: &[&str]| run_ok(&[command, &["--endpoint", &endpoints]].concat());
     let export = ["export", "many/", "--format", "jsonl"];
     let before = run(&export);
     assert_eq!(before.lines().count(), 100_000);

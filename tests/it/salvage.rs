@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, eventually, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, eventually, output_text};
 
 const KEYS: usize = 300;
 
@@ -22,7 +22,7 @@ async fn a_corrupt_page_costs_at_most_its_own_keys() {
             .await
             .expect(200);
     }
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         (segments().min() != first).then_some(()).ok_or("not purged".to_owned())
     })
     .await;
@@ -49,7 +49,7 @@ async fn a_corrupt_page_costs_at_most_its_own_keys() {
     };
 
     let (saved, keys) = salvage(b"=");
-    expect_failure(&saved, 0, "no key of the table is lost");
+    expect_failure(&saved, 0, "no key of the database is lost");
     assert_eq!(keys, all);
 
     let (refused, keys) = salvage(b"\0\0\0\0\0");

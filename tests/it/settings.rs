@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde_json::json;
 
 use crate::support::repository::read;
-use crate::support::{Certs, Cluster, PATIENCE, Raw, Request, bare_command, eventually, free_ports};
+use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Raw, Request, bare_command, eventually, free_ports};
 
 /// The exit code and the messages of `bellwether` for settings that it cannot use.
 fn refused(arguments: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
@@ -45,7 +45,7 @@ async fn a_write_over_etcds_api_may_be_as_large_as_the_setting_says() {
     // A request that announces too many bytes is refused before its body is sent.
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999\r\n\r\n";
     let mut client = Raw::request(cluster.port(0), head.as_bytes()).await;
-    let heard = client.hear(|bytes| String::from_utf8_lossy(bytes).contains("too large")).await;
+    let heard = client.read_until(|bytes| String::from_utf8_lossy(bytes).contains("too large")).await;
     assert!(heard.text().starts_with("HTTP/1.1 400"), "{}", heard.text());
 }
 
@@ -58,7 +58,7 @@ async fn health_and_metrics_have_a_port_that_needs_no_certificate() {
     let cluster = Cluster::new(1, &[("LISTEN_METRICS_URLS", &url)]).with_tls(certs, Some("root"));
     cluster.start_all().await;
     let probe = async |path: &str| Request::get(path).send(port).await.expect("it listens");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let ready = probe("/readyz").await;
         if ready.status == 200 { Ok(()) } else { Err(ready.text()) }
     })

@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::SmallRng;
 
-use crate::support::{Certs, Cluster, PATIENCE, ProxiedCluster, Request, Route, eventually};
+use crate::support::{Certs, Cluster, WAIT_TIMEOUT, ProxiedCluster, Request, Route, eventually};
 
 fn far(round_trip_ms: u64) -> Route {
     Route { round_trip: Duration::from_millis(round_trip_ms), ..Route::default() }
@@ -28,7 +28,7 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
     eventually_writes(cluster, 1).await;
 
     // A follower measures the other follower, too.
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let status = cluster.status(1).await?;
         let round_trips = [0, 2].map(|i| status["members"][i]["roundTripMs"].as_f64());
         let measured = round_trips.iter().all(|ms| ms.is_some_and(|ms| (300.0..600.0).contains(&ms)));

@@ -11,7 +11,7 @@ use crate::backups::state_of;
 use crate::directory_validation::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
 use crate::support::{
-    self, Cluster, Files, PATIENCE, Request, as_user, bellwether, eventually, free_ports, output_text,
+    self, Cluster, Files, WAIT_TIMEOUT, Request, as_user, bellwether, eventually, free_ports, output_text,
 };
 
 fn path(file: &str) -> PathBuf {
@@ -43,7 +43,7 @@ async fn answers_like_etcd(cluster: &Cluster, name: &str) {
 async fn answers_like(cluster: &Cluster, questions: &Path) {
     let questions = std::fs::read(questions).expect("questions");
     let questions: Vec<Question> = serde_json::from_slice(&questions).expect("questions");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let wrong = wrong_replies(cluster, &questions).await;
         if wrong.is_empty() { Ok(()) } else { Err(wrong) }
     })
@@ -72,7 +72,7 @@ async fn data_of_each_version_is_complete_and_stays_as_it_was() {
         start(&cluster, 0).await;
         answers_like_etcd(&cluster, name).await;
         assert_eq!(state_of(&member), before, "{name}");
-        assert!(!cluster.told(0, "warn: cannot"), "{name}");
+        assert!(!cluster.has_logged(0, "warn: cannot"), "{name}");
     }
 }
 
@@ -88,7 +88,7 @@ async fn an_etcd_that_has_run_since_is_noticed() {
     unpack("etcd-3.4", &cluster);
     cluster.spawn_with(0, &settings(&cluster, 0));
     assert_eq!(cluster.wait_exit(0).await, Some(1));
-    assert!(cluster.told(0, "etcd has run in"));
+    assert!(cluster.has_logged(0, "etcd has run in"));
     std::fs::remove_dir_all(cluster.data_dir(0).join("member")).expect("removed");
     start(&cluster, 0).await;
     answers_like_etcd(&cluster, "etcd-3.7").await;
@@ -165,7 +165,7 @@ async fn pasts_are_taken_over(version: &str) {
 
         // The member that lacks the last writes is the first to start, and must not go on alone.
         start(&cluster, 0).await;
-        assert_eq!(cluster.told(0, "Took over"), members == 1, "{version} {past}");
+        assert_eq!(cluster.has_logged(0, "Took over"), members == 1, "{version} {past}");
         for i in 1..members {
             start(&cluster, i).await;
         }
@@ -174,11 +174,11 @@ async fn pasts_are_taken_over(version: &str) {
         let has_v2_keys = past == "replaced" && version != "3.7";
         let warning = r#"keys of its v2 API, such as "/old""#;
         assert_eq!(
-            (described.contains(warning), cluster.told(0, warning)),
+            (described.contains(warning), cluster.has_logged(0, warning)),
             (has_v2_keys, has_v2_keys),
             "{past}"
         );
-        assert!((0..members).all(|i| !cluster.told(i, "cannot prepare")), "{version} {past}");
+        assert!((0..members).all(|i| !cluster.has_logged(i, "cannot prepare")), "{version} {past}");
     }
 }
 
@@ -271,7 +271,7 @@ fn a_dry_run_and_the_version_take_nothing_over() {
             (&["--no-such-flag", "--dry-run"], None, 2, "no such flag"),
         ] {
             let mut command = Command::new("timeout");
-            command.arg(PATIENCE.as_secs().to_string()).args([env!("CARGO_BIN_EXE_bellwether"), "etcd"]);
+            command.arg(WAIT_TIMEOUT.as_secs().to_string()).args([env!("CARGO_BIN_EXE_bellwether"), "etcd"]);
             match as_flags {
                 true => command.args(given.iter().map(|(name, value)| format!("--{name}={value}"))),
                 false => command.envs(given.iter().map(|(name, value)| (variable(name), value))),

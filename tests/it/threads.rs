@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, PATIENCE, Request};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request};
 use crate::users::base64;
 
 /// Much longer than the election timeout of these clusters.
@@ -19,9 +19,9 @@ async fn stall_leader(thread: &str, env: &[(&str, &str)]) -> (u64, u64, u16) {
     // The first write opens the follower's connection to the leader. A new connection would have to wait.
     cluster.put(follower, "/key/a?forward=true", "0").await.expect(200);
     let stall = json!({"thread": thread, "ms": STALL_MS}).to_string();
-    let stalled = Request::post("/v1/lab/stall", stall).timeout(PATIENCE).send(cluster.port(leader));
+    let stalled = Request::post("/v1/lab/stall", stall).timeout(WAIT_TIMEOUT).send(cluster.port(leader));
     let stalled = tokio::spawn(stalled);
-    while !cluster.told(leader, "Lab: a thread computes") {
+    while !cluster.has_logged(leader, "Lab: a thread computes") {
         tokio::task::yield_now().await;
     }
     let written = cluster.put(follower, "/key/a?forward=true&timeout=1s", "1").await;
@@ -48,12 +48,12 @@ async fn a_busy_core_thread_loses_its_leadership() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_core_that_hangs_fails_the_liveness_check() {
     let cluster = Cluster::started(1, &[("LAB", "true")]).await;
-    let check = || cluster.ask(0, Request::get("/livez").timeout(PATIENCE));
+    let check = || cluster.ask(0, Request::get("/livez").timeout(WAIT_TIMEOUT));
     check().await.expect(200);
     // Longer than the check waits.
     let stall = Request::post("/v1/lab/stall", r#"{"thread": "core", "ms": 4000}"#);
-    let stalled = tokio::spawn(stall.timeout(PATIENCE).send(cluster.port(0)));
-    while !cluster.told(0, "Lab: a thread computes") {
+    let stalled = tokio::spawn(stall.timeout(WAIT_TIMEOUT).send(cluster.port(0)));
+    while !cluster.has_logged(0, "Lab: a thread computes") {
         tokio::task::yield_now().await;
     }
     let reply = check().await.expect(500);
@@ -80,7 +80,7 @@ async fn a_long_apply_elects_nobody_and_holds_up_no_reads() {
     }
     let before = cluster.current_term(leader).await;
     let all = json!({"key": base64("k"), "rangeEnd": base64("l")}).to_string();
-    let delete = Request::post("/v3/kv/deleterange", all).timeout(PATIENCE).send(cluster.port(leader));
+    let delete = Request::post("/v3/kv/deleterange", all).timeout(WAIT_TIMEOUT).send(cluster.port(leader));
     let deleted = tokio::spawn(delete);
     while !deleted.is_finished() {
         // Readers must see all of the change or nothing of it.

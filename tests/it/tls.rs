@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Certs, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, alone, bellwether, eventually, wait_count,
+    Certs, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, exclusive, bellwether, eventually, wait_count,
 };
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.
@@ -44,7 +44,7 @@ async fn a_cluster_that_speaks_tls_does_what_every_cluster_does() {
 async fn sighup_reloads_certificates_that_look_unchanged() {
     let cluster = Cluster::started_with_tls(1, &[]).await;
     cluster.wait_leader().await;
-    assert!(!cluster.told(0, "Certificates were reloaded"));
+    assert!(!cluster.has_logged(0, "Certificates were reloaded"));
 
     cluster.signal(0, rustix::process::Signal::HUP).expect("it runs");
     cluster.wait_logged(0, "Certificates were reloaded").await;
@@ -85,7 +85,7 @@ async fn doctor_names_an_expired_certificate_through_any_node() {
     (0..3).for_each(|node| cluster.spawn(node));
 
     for node in [0, 1] {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let output = bellwether(&["doctor", "--output=json", &ca, "--endpoint", &cluster.url(node)]);
             let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
             let first = &report["findings"][0];
@@ -260,7 +260,7 @@ async fn an_expired_crl_still_revokes_and_covers_intermediate_cas() {
     assert!(ask(&cluster, Some("revoked"), "h2").await.is_err());
     cluster.wait_logged(0, "revoked.crl is out of date").await;
     cluster.certs().replace("revoked.crl", revocations(cluster.certs(), &[77, 80], 2021).der());
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         match ask(&cluster, Some("client"), "h2").await {
             Ok(()) => Err("it is still accepted".to_owned()),
             Err(_) => Ok(()),
@@ -283,14 +283,14 @@ async fn a_connection_ends_when_its_certificate_is_revoked_and_others_stay() {
     stays.send(Request::get("/livez")).await.expect("answered");
     revoke(cluster.certs(), &[77, 78]);
     let until_ended = async { while revoked.send(Request::get("/livez")).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, until_ended).await.expect("the connection ends");
+    tokio::time::timeout(WAIT_TIMEOUT, until_ended).await.expect("the connection ends");
     assert!(ask(&cluster, Some("good"), "h2").await.is_err());
     stays.send(Request::get("/livez")).await.expect("the same connection");
 }
 
 /// Waits until every node has reloaded its certificates this many times since its start.
 async fn wait_reloaded(cluster: &Cluster, times: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let logs = cluster.logs().into_iter();
         let behind = logs.filter(|log| log.matches("Certificates were reloaded").count() < times).count();
         if behind == 0 { Ok(()) } else { Err(format!("{behind} nodes have not read them")) }
@@ -328,7 +328,7 @@ async fn certificates_are_renewed_under_load() {
         cluster.certs().issue(&[]);
         wait_reloaded(&cluster, round + 1).await;
         let goal = asked.load(Ordering::Relaxed) + 40;
-        wait_count(PATIENCE, goal, || asked.load(Ordering::Relaxed)).await;
+        wait_count(WAIT_TIMEOUT, goal, || asked.load(Ordering::Relaxed)).await;
     }
     done.store(true, Ordering::Relaxed);
     for client in clients {
@@ -355,7 +355,7 @@ impl Writers {
     async fn wait_answers(&self) {
         let count = || self.answered.iter().map(|answered| answered.load(Ordering::Relaxed));
         let goals: Vec<usize> = count().map(|answered| answered + 2).collect();
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             assert!(!self.clients.iter().any(JoinHandle::is_finished), "the outcome of a write is unknown");
             let waiting = count().zip(&goals).filter(|(answered, goal)| answered < goal).count();
             if waiting == 0 { Ok(()) } else { Err(format!("{waiting} clients wait for answers")) }
@@ -374,7 +374,7 @@ async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsi
     let (port, connector) = (cluster.port(client % 3), cluster.certs().client(None));
     let mut session = Session::open(port, Some(&connector)).await.expect("it listens");
     loop {
-        let put = Request::put(format!("/key/{client}?forward=true&timeout=60s"), "1").timeout(PATIENCE);
+        let put = Request::put(format!("/key/{client}?forward=true&timeout=60s"), "1").timeout(WAIT_TIMEOUT);
         let reply = session.send(put).await.expect("an answer");
         let is_known = reply.status == 200 || reply.json()["outcome"] == "not_applied";
         assert!(is_known, "{}: {}", reply.status, reply.text());
@@ -386,7 +386,7 @@ async fn write_on(cluster: Arc<Cluster>, client: usize, answered: Arc<[AtomicUsi
 /// CA. From then on, the nodes close connections that began with an old certificate.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_has_an_unknown_outcome_when_members_get_a_new_ca() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Arc::new(Cluster::started_with_tls(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let writers = Writers::start(&cluster);
     let read = |certs: &Certs, file: &str| fs::read_to_string(certs.path(file)).expect("a certificate");
@@ -431,7 +431,7 @@ async fn clients_do_not_pass_for_members_nor_members_for_clients() {
         let mut heard = Vec::new();
         // The connection may already be refused.
         let _ = stream.write_all(says).await;
-        let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut heard)).await.expect("an end");
+        let _ = tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut heard)).await.expect("an end");
         assert!(heard.is_empty(), "{description}: {}", String::from_utf8_lossy(&heard));
     }
     let mut plain = Raw::connect(cluster.port(0)).await.expect("it listens");
@@ -483,12 +483,12 @@ async fn a_node_makes_a_certificate_itself() {
     let certs = Certs::make();
     cluster.spawn_with(0, &env);
     let own = cluster.data_dir(0).join("auto-tls.crt");
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         fs::copy(&own, certs.path("auto.crt")).map_err(|error| error.to_string())
     })
     .await;
     let connector = certs.connector("auto.crt", None, &[]);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply = Request::get("/livez").send_over(cluster.port(0), Some(&connector)).await;
         reply.map(|reply| drop(reply.expect(200))).map_err(|error| error.to_string())
     })

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, Lab, PATIENCE, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, eventually, slow, output_text,
+    Cluster, Etcd, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, eventually, slow, output_text,
 };
 use crate::users::{enable_auth, base64, call};
 
@@ -26,7 +26,7 @@ async fn top_adds_up_all_members_and_protocols() {
     let etcd = Etcd::at(&cluster, 1);
 
     // The summary forgets after ten seconds, which a busy machine may need for one attempt.
-    let report = eventually(PATIENCE, || async {
+    let report = eventually(WAIT_TIMEOUT, || async {
         for number in 0..5 {
             cluster.put(0, &format!("/key/http/{number}?forward=true"), "1").await;
         }
@@ -68,7 +68,7 @@ async fn only_root_sees_clients_and_keys() {
     let denied = top_as("ann");
     assert_eq!(denied.status.code(), Some(7), "{}", output_text(&denied));
 
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         cluster.ask(0, as_user(Request::put("/key/ann/a", "1"), "ann")).await.expect(200);
         let table = output_text(&top_as("root"));
         if table.contains("127.0.0.1 (ann)") && table.contains("ann/a") { Ok(()) } else { Err(table) }
@@ -100,7 +100,7 @@ async fn slow_writes_are_logged_up_to_a_limit_and_the_others_are_counted() {
     let put =
         async |number| cluster.put(leader, &format!("/key/k{number}?timeout=60s"), "1").await.expect(200);
     join_all((1..WRITES).map(put)).await;
-    let logged = eventually(PATIENCE, || async {
+    let logged = eventually(WAIT_TIMEOUT, || async {
         let lines = slow_lines(cluster, leader);
         let left_out: u64 = lines.iter().filter_map(|line| line["left_out"].as_u64()).sum();
         let logged = lines.iter().filter(|line| line["operation"] == "put").count() as u64;
@@ -108,7 +108,7 @@ async fn slow_writes_are_logged_up_to_a_limit_and_the_others_are_counted() {
     })
     .await;
     assert!(logged <= 15, "{logged} lines");
-    assert!(!cluster.told(leader, "secret"));
+    assert!(!cluster.has_logged(leader, "secret"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,7 +138,7 @@ async fn a_long_range_is_slow_because_of_its_reading() {
     // The writes have used up the lines of this period.
     cluster.stop(0).await;
     cluster.start(0).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let _ = Etcd::at(&cluster, 0).by_age("a/", 0).await;
         let lines = slow_lines(&cluster, 0);
         let is_it = |line: &Value| line["operation"] == "range" && line["read_ms"].as_u64() >= Some(1);

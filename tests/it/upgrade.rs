@@ -7,7 +7,7 @@ use bellwether_client::{Client, Value, WriteOptions};
 use serde_json::json;
 
 use crate::released::data::opened;
-use crate::support::{Cluster, PATIENCE, Settings, Workload, bellwether, eventually, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, Settings, Workload, bellwether, eventually, output_text};
 
 /// Runs a command of the present version, which must succeed.
 fn run(cluster: &Cluster, command: &str) -> String {
@@ -68,7 +68,7 @@ async fn an_upgrade_is_not_finished_while_a_member_is_down() {
     cluster.kill9(2);
     cluster.wait_leader().await;
 
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let output = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.urls().join(","))]);
         let text = output_text(&output);
         assert!(!output.status.success(), "{text}");
@@ -99,7 +99,7 @@ async fn versions(cluster: &Cluster) -> Vec<String> {
 
 /// The command starts at the last member, which is upgraded last.
 async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let text = output_text(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
         let is_right =
             text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");

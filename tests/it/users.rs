@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{Cluster, Etcd, PATIENCE, Raw, Reply, Request, Watch, as_user, basic_login, eventually};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Raw, Reply, Request, Watch, as_user, basic_login, eventually};
 
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
@@ -88,7 +88,7 @@ impl Renewals {
     async fn renew(&mut self) -> Result<i64, Status> {
         // If the stream has ended, the next read reports it.
         let _ = self.requests.send(LeaseKeepAliveRequest { id: 7 });
-        let reply = tokio::time::timeout(PATIENCE, self.replies.message()).await.expect("in time");
+        let reply = tokio::time::timeout(WAIT_TIMEOUT, self.replies.message()).await.expect("in time");
         Ok(reply?.expect("a reply to each renewal").ttl)
     }
 }
@@ -112,14 +112,14 @@ async fn a_watch_ends_with_its_permission() {
     let cluster = Cluster::started(1, &[]).await;
     enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let mut watching = watch(&cluster, "alice", &base64("a"), &base64("b")).await;
-    watching.hear(has("created")).await;
+    watching.read_until(has("created")).await;
     cluster.ask(0, as_user(Request::put("/key/a", "1"), "alice")).await.expect(200);
-    let received = watching.hear(has("events")).await;
+    let received = watching.read_until(has("events")).await;
     assert!(!received.text().contains("canceled"), "{}", received.text());
     let revoked = json!({"role": "alice", "key": base64("a"), "range_end": base64("b")});
     call(&cluster, 0, "root", "auth/role/revoke", revoked).await.expect(200);
     cluster.ask(0, as_user(Request::put("/key/a", "\"hidden\""), "root")).await.expect(200);
-    let received = watching.hear(has("canceled")).await.text();
+    let received = watching.read_until(has("canceled")).await.text();
     assert!(received.contains("permission denied") && !received.contains("events"), "{received}");
 }
 
@@ -168,7 +168,7 @@ async fn an_expired_json_web_token_does_nothing_more_on_open_streams() {
     fs::write(secret.path(), "short").expect("written");
     let setting = format!("jwt,sign-method=HS256,priv-key={},ttl=5m", secret.path().display());
     let cluster = Cluster::started(1, &[("AUTH_TOKEN", &setting), ("LAB", "true")]).await;
-    assert!(cluster.told(0, "the secret in priv-key has 5 bytes"));
+    assert!(cluster.has_logged(0, "the secret in priv-key has 5 bytes"));
     enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
     let etcd = Etcd::connect(cluster.port(0)).await.expect("it listens");
     let token = log_in(&cluster, "alice").await;
@@ -240,7 +240,7 @@ async fn a_token_is_valid_on_every_node_until_its_user_changes() {
         .await
         .expect(200);
     for i in 0..3 {
-        let refused = eventually(PATIENCE, || async {
+        let refused = eventually(WAIT_TIMEOUT, || async {
             let reply = get(i).await;
             if reply.status.as_u16() == 200 { Err(reply.text()) } else { Ok(reply) }
         });
@@ -250,7 +250,7 @@ async fn a_token_is_valid_on_every_node_until_its_user_changes() {
     for (i, secret) in (0..3)
         .flat_map(|i| [&token, "$argon2", &base64("alice:alice"), "jabberwocky"].map(|it| (i, it.to_owned())))
     {
-        assert!(!cluster.told(i, &secret), "{} has {secret} in its log", cluster.name(i));
+        assert!(!cluster.has_logged(i, &secret), "{} has {secret} in its log", cluster.name(i));
     }
 }
 
@@ -305,7 +305,7 @@ async fn json_web_tokens_are_valid_until_their_key_changes() {
     }
     new_key();
     for (i, token) in (0..3).flat_map(|i| [(i, &ours), (i, &theirs)]) {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = ask(i, token, "/v1/keys?start=a&end=b").await;
             if reply.status.as_u16() == 401 { Ok(()) } else { Err(reply.text()) }
         })
@@ -341,7 +341,7 @@ async fn password_guessing_locks_nobody_out() {
         format!("GET /key/a HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: {login}\r\n\r\n");
     alice.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
-    tokio::time::timeout(PATIENCE, alice.read_to_string(&mut answer)).await.expect("in time").expect("read");
+    tokio::time::timeout(WAIT_TIMEOUT, alice.read_to_string(&mut answer)).await.expect("in time").expect("read");
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
 }
 
@@ -416,7 +416,7 @@ async fn a_limited_user_learns_nothing_indirectly() {
         assert_eq!(reply.json()["code"], 7, "{what}: {}", reply.text());
     }
     // GHSA-xg4h-6gfc-h4m8: a range without an end that begins with an allowed key.
-    let received = watch(&cluster, "mallory", &own, "AA==").await.hear(|bytes| bytes.contains(&b'}')).await;
+    let received = watch(&cluster, "mallory", &own, "AA==").await.read_until(|bytes| bytes.contains(&b'}')).await;
     assert!(received.text().contains("permission denied"), "{}", received.text());
     // A user who may write but not read must not see the previous value.
     let replace = json!({"key": secret, "value": base64("1"), "prev_kv": true});

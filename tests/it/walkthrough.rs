@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, PATIENCE, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, eventually};
+use crate::support::{Cluster, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, eventually};
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
 const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), LONGER_ELECTION_TIMEOUT];
@@ -23,7 +23,7 @@ async fn status_is(cluster: &Cluster, i: usize, role: &str, leader: &str) {
 }
 
 async fn value_is(cluster: &Cluster, i: usize, key: &str, value: serde_json::Value) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply = cluster.get(i, &format!("/key/{key}")).await;
         if reply.status == 200 && reply.json()["value"] == value { Ok(()) } else { Err(reply.text()) }
     })

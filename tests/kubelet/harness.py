@@ -19,14 +19,14 @@ CHART = "packaging/helm/bellwether"
 ALL_OPTIONS = "--values tests/kubelet/all-options.yaml"
 PASSWORD = "root-password"
 # Generous, because the machine may be busy and DNS answers are cached.
-PATIENCE_SECONDS = 180
+TIMEOUT_SECONDS = 180
 SCRATCH = Path.home()
 
-eventually = partial(testkit.eventually, seconds=PATIENCE_SECONDS, ignoring=(AssertionError, OSError), interval=0.5)
+eventually = partial(testkit.eventually, seconds=TIMEOUT_SECONDS, ignoring=(AssertionError, OSError), interval=0.5)
 
 
 def run(command: str) -> str:
-    done = subprocess.run(command, check=False, shell=True, text=True, capture_output=True, timeout=PATIENCE_SECONDS)
+    done = subprocess.run(command, check=False, shell=True, text=True, capture_output=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
 

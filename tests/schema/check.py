@@ -35,7 +35,7 @@ LEFT_OUT = {
     # The node would connect to the generated address.
     "AddMember",
     "UpdateMember",
-    # These end, freeze or damage a node on purpose.
+    # These end, freeze or corrupt a node on purpose.
     "LabCorrupt",
     "LabFailDisk",
     "LabNode",

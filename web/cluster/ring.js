@@ -9,7 +9,7 @@ import { sharedLength } from "../keys/names.js";
 import { makeMenus } from "./menu.js";
 import { beginWait, waitOf } from "./timers.js";
 import { makeTraffic } from "./traffic.js";
-import { judge } from "./verdict.js";
+import { leadershipVerdict } from "./verdict.js";
 
 const WIDTH = 450;
 const HEIGHT = 470;
@@ -108,7 +108,7 @@ export function makeRing() {
       "A ring around a member runs out while it hears no leader. Then it asks for votes. Links show their round trip.",
     ),
   );
-  /** Shows the second cluster of the laboratory beside this one, or removes it if `other` is null. */
+  /** Shows the second cluster of the lab beside this one, or removes it if `other` is null. */
   const showOtherCluster = (other) => {
     cities.show(other);
     if (!other) cities.picture.remove();
@@ -117,11 +117,11 @@ export function makeRing() {
   const ring = { element, picture, lines, update, showOtherCluster, repeat: traffic.repeat };
   /** True while a past election is drawn instead of the present messages. */
   ring.isReplaying = false;
-  /** The delay of log entries from one member to the other, in milliseconds. Only the laboratory knows that. */
+  /** The delay of log entries from one member to the other, in milliseconds. Only the lab knows that. */
   ring.delayOf = () => 0;
-  /** Whether the link from one member to the other is cut. Only the laboratory knows that. */
+  /** Whether the link from one member to the other is cut. Only the lab knows that. */
   ring.isCut = () => false;
-  /** The buttons of a member, as an element. Only the laboratory has some. */
+  /** The buttons of a member, as an element. Only the lab has some. */
   ring.buttonsOf = null;
   return ring;
 }
@@ -149,7 +149,7 @@ function describe(all) {
     const follows = leaderId ? `, follows ${leaderId}` : ", no leader";
     return `${node.name}: ${roleOf(node)}, term ${term}${role === "follower" ? follows : ""}`;
   });
-  return `${judge(all, all.filter(isReached)).title}. ${views.join("; ")}.`;
+  return `${leadershipVerdict(all, all.filter(isReached)).title}. ${views.join("; ")}.`;
 }
 
 /** A long name keeps the part in which it differs from the most similar one, such as the number of a pod. */
@@ -267,7 +267,7 @@ function updateRoundTrip(label, { from, to, start, end }, ring) {
   const angle = Math.atan2(y - HEIGHT / 2, x - WIDTH / 2) || Math.PI / 2;
   setAttribute(label, "x", x + 52 * Math.cos(angle));
   setAttribute(label, "y", y + 30 * Math.sin(angle));
-  // Pings pass the laboratory's delay, so the measured round trip does not show it.
+  // Pings pass the lab's delay, so the measured round trip does not show it.
   const delay = Math.max(ring.delayOf(from, to), ring.delayOf(to, from));
   setText(label, delay > 0 ? `${millis(delay)} delay` : time === null ? "" : millis(time));
   label.classList.toggle("slow", delay > 0);

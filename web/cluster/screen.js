@@ -9,7 +9,7 @@ import { makeFindings } from "./findings.js";
 import { makeLog } from "./log.js";
 import { CROWN } from "./ring.js";
 import { makeStory } from "./story.js";
-import { judge } from "./verdict.js";
+import { leadershipVerdict } from "./verdict.js";
 import { makeViews } from "./views.js";
 
 export function makeClusterScreen(section, ring, shared) {
@@ -78,12 +78,12 @@ export function makeHeading() {
   return { element, update };
 }
 
-/** Only the lab and recordings draw conclusions from the members' reports. Elsewhere, the diagnosis judges health. */
+/** Only the lab and recordings draw conclusions from the members' reports. Elsewhere, the diagnosis evaluates health. */
 function describeLeader() {
   const problem = contactProblem();
   if (problem) return { ...problem, tone: "waiting", leader: null };
 
-  const verdict = judge(members(), members().filter(isReached), members().filter(isOutOfSight));
+  const verdict = leadershipVerdict(members(), members().filter(isReached), members().filter(isOutOfSight));
   if (isLab() || isReplay()) return verdict;
   const leaderless = { title: "No leader is known", detail: "No member that this page hears names a leader." };
   return { ...verdict, ...(verdict.leader === null && leaderless), tone: "" };

@@ -9,7 +9,7 @@ function list(names) {
 }
 
 /** Returns {tone: "good" | "waiting" | "bad", title, detail, leader}. Only the page misses the members `outOfSight`. */
-export function judge(members, reached, outOfSight = []) {
+export function leadershipVerdict(members, reached, outOfSight = []) {
   if (members.length === 0) {
     return { tone: "waiting", title: "Connecting", detail: "Waiting for the first reply.", leader: null };
   }

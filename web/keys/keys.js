@@ -10,7 +10,7 @@ import { folderOf } from "./names.js";
 import { makeDesk } from "./requests.js";
 
 /** Lists are read again at most this often, and only when the member has applied something. */
-const LOOK_EVERY_MS = 1000;
+const POLL_INTERVAL_MS = 1000;
 
 export function makeKeysScreen(section) {
   /** {key, prefix, isFlat}. The key is undefined until the screen is opened. */
@@ -66,7 +66,7 @@ export function makeKeysScreen(section) {
     ),
   );
 
-  const look = async () => {
+  const refresh = async () => {
     const node = desk.node();
     const now = `${node?.name} ${node?.says?.revision}`;
     if (isBusy || section.hidden || document.hidden || !node?.says || now === looked) return;
@@ -74,7 +74,7 @@ export function makeKeysScreen(section) {
     looked = now;
     await Promise.all([browser.load(), editor.follow()]).finally(() => (isBusy = false));
   };
-  setInterval(look, LOOK_EVERY_MS);
+  setInterval(refresh, POLL_INTERVAL_MS);
 
   /** A user who may read only some keys begins where they are. */
   const findReadable = () => {
@@ -94,12 +94,12 @@ export function makeKeysScreen(section) {
       wasTyped = false;
       show(readAddress(location.hash));
       findReadable();
-      look();
+      refresh();
     },
     update() {
       desk.update();
       // The list is read as soon as a member has answered.
-      if (looked === "") look();
+      if (looked === "") refresh();
     },
   };
 }

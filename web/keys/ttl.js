@@ -4,7 +4,7 @@ import { el, plural, setText } from "../shared/dom.js";
 import { ask } from "../shared/http.js";
 
 /** Between these requests the page counts down by itself. A client may renew the lease at any time. */
-const LOOK_EVERY_MS = 5000;
+const POLL_INTERVAL_MS = 5000;
 
 /** `nodeOf()` returns the member to ask. */
 export function makeTimeToLive(nodeOf) {
@@ -23,7 +23,7 @@ export function makeTimeToLive(nodeOf) {
     seconds.disabled = time.hidden;
   };
 
-  const look = async () => {
+  const refresh = async () => {
     if (!lease || document.hidden || !element.checkVisibility()) return;
     const asked = lease;
     const reply = await ask(nodeOf(), `/v1/leases/${asked}`, { quiet: true });
@@ -38,7 +38,7 @@ export function makeTimeToLive(nodeOf) {
   };
 
   setInterval(draw, 1000);
-  setInterval(look, LOOK_EVERY_MS);
+  setInterval(refresh, POLL_INTERVAL_MS);
   return {
     element,
     /** `of` is the lease of the key that is shown, or null. */
@@ -51,7 +51,7 @@ export function makeTimeToLive(nodeOf) {
       choice.replaceChildren(...Object.entries(choices).map(([value, words]) => el("option", { value }, words)));
       showField();
       draw();
-      look();
+      refresh();
     },
     /** The parameters of the next write. */
     query() {

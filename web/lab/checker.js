@@ -1,4 +1,4 @@
-// The result of the laboratory's checker. Clients write and read all the time. If their history is not
+// The result of the lab's checker. Clients write and read all the time. If their history is not
 // linearizable, one sentence tells the contradiction, and the operations are drawn as bars in time.
 
 import { actionButton, group, perform } from "../shared/action.js";
@@ -35,10 +35,10 @@ export function makeChecker(showOtherCluster) {
     const reply = await setClientsAck(clients.checked ? "quorum" : "none");
     isSwitching = false;
     if (!reply.ok) tell(`Error: ${why(reply)}`, false);
-    look();
+    refresh();
   };
 
-  const look = async () => {
+  const refresh = async () => {
     const reply = await findings();
     if (!reply.ok) return;
     showOtherCluster(reply.json.otherCluster ?? null);
@@ -54,7 +54,7 @@ export function makeChecker(showOtherCluster) {
     shown = key;
     proof.replaceChildren(...(violation ? prove(violation) : []));
   };
-  return { element, look };
+  return { element, refresh };
 }
 
 /** One write that every voter has to store, so that all its messages can be seen. */

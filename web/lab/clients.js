@@ -1,4 +1,4 @@
-// The background clients of the laboratory, which write and read all the time. `bellwether up` runs them.
+// The background clients of the lab, which write and read all the time. `bellwether up` runs them.
 
 import { anyMember } from "../shared/cluster.js";
 import { ask } from "../shared/http.js";

@@ -14,7 +14,7 @@ import { healEverything } from "./repair.js";
 import { makeScissors } from "./scissors.js";
 import { makeSlowElection } from "./slow-election.js";
 
-const LOOK_EVERY_MS = 1000;
+const POLL_INTERVAL_MS = 1000;
 const STATES = { running: "running", paused: "paused", ended: "not running" };
 
 export function makeLabScreen(section, ring, shared) {
@@ -66,19 +66,19 @@ export function makeLabScreen(section, ring, shared) {
     ),
   );
 
-  const look = async () => {
+  const refresh = async () => {
     // The picture on the first screen shows cut links and the second cluster, too.
     if (document.hidden || !ring.picture.checkVisibility()) return;
     // A paused member does not answer. The states of the others do not wait for its links.
-    links.look();
-    checker.look();
+    links.refresh();
+    checker.refresh();
     const reply = await ask(anyMember(), "/v1/lab/nodes", { quiet: true });
     if (reply.ok) nodes = reply.json.nodes;
     draw();
   };
 
   const makeCard = ({ nodeId }) => {
-    const faults = makeFaultButtons(nodeId, links.isolate, look);
+    const faults = makeFaultButtons(nodeId, links.isolate, refresh);
     const card = el("li", {}, el("div", {}, el("b", {}, nodeId), " ", el("span")), faults.element);
     card.showFaults = faults.show;
     return card;
@@ -100,15 +100,15 @@ export function makeLabScreen(section, ring, shared) {
     );
 
   return {
-    /** To be called when the laboratory has answered with its nodes. */
+    /** To be called when the lab has answered with its nodes. */
     begin(found) {
       nodes = found;
       ring.buttonsOf = (name) => {
-        const faults = makeFaultButtons(name, links.isolate, look);
+        const faults = makeFaultButtons(name, links.isolate, refresh);
         faults.show(nodes.find(({ nodeId }) => nodeId === name)?.state);
         return faults.element;
       };
-      setInterval(look, LOOK_EVERY_MS);
+      setInterval(refresh, POLL_INTERVAL_MS);
       lessons.load();
     },
     open() {
@@ -116,7 +116,7 @@ export function makeLabScreen(section, ring, shared) {
       logPlace.append(shared.log);
       eventsPlace.append(shared.events);
       lessons.load();
-      look();
+      refresh();
     },
     update() {
       for (const part of [heading, ring, slowElection, shared, links, lessons]) part.update();

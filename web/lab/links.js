@@ -1,4 +1,4 @@
-// The faults of the network between the members, in the laboratory.
+// The faults of the network between the members, in the lab.
 // The sender has the rules for its messages, so the page asks the sender. Each request also repeats the rules
 // for received messages, because a member heals the direction that a request leaves out.
 
@@ -31,7 +31,7 @@ export function makeLinks() {
     ),
   );
 
-  const look = () =>
+  const refresh = () =>
     Promise.all(
       reached().map(async (node) => {
         const reply = await ask(node, "/v1/lab/network", { quiet: true });
@@ -52,7 +52,7 @@ export function makeLinks() {
   const report = async (changes, success) => {
     const failures = (await Promise.all(changes)).filter(Boolean);
     tell(failures.length > 0 ? `Some changes failed. ${failures.join(" ")}` : success, failures.length === 0);
-    await look();
+    await refresh();
     update();
   };
 
@@ -194,7 +194,7 @@ export function makeLinks() {
   const delayOf = (from, to) =>
     (known.get(from)?.get(to)?.send?.delayMs ?? 0) + (known.get(to)?.get(from)?.receive?.delayMs ?? 0);
 
-  return { element, look, update, isolate, cut, heal, isCut, delayOf };
+  return { element, refresh, update, isolate, cut, heal, isCut, delayOf };
 }
 
 /** Whether a link, as a member reports it, has faults in one of its directions. */

@@ -1,4 +1,4 @@
-// Ends all faults in the laboratory, so that each lesson begins on a whole cluster.
+// Ends all faults in the lab, so that each lesson begins on a whole cluster.
 
 import { clientsAck, setClientsAck } from "./clients.js";
 import { isReached, leader, members, reached } from "../shared/cluster.js";
@@ -9,8 +9,8 @@ import { lessonUnderWay } from "./progress.js";
 import { askAround, playStep } from "./supervisor.js";
 
 /** Longer than a member takes to start, and than an election on a busy machine. */
-const PATIENCE_MS = 30_000;
-const LOOK_EVERY_MS = 100;
+const TIMEOUT_MS = 30_000;
+const POLL_INTERVAL_MS = 100;
 /** The last step of lessons/_switches.toml. */
 const END_OTHER_CLUSTER = "_switches/3";
 
@@ -136,10 +136,10 @@ function isClusterWhole() {
 
 /** Waits until the condition holds. Returns false if it takes too long. */
 async function until(condition) {
-  const end = performance.now() + PATIENCE_MS;
+  const end = performance.now() + TIMEOUT_MS;
   while (!condition()) {
     if (performance.now() > end) return false;
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
   return true;
 }

@@ -1,4 +1,4 @@
-// Plays the last election again in the picture of the laboratory, one message at a time, with a sentence for each.
+// Plays the last election again in the picture of the lab, one message at a time, with a sentence for each.
 
 import { actionButton } from "../shared/action.js";
 import { on } from "../shared/cluster.js";

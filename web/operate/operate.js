@@ -100,7 +100,7 @@ function makeSpace() {
     if (!reply.ok) throw new Error(why(reply));
     const { parts, bytes: current, history } = reply.json;
     const total = current + (history?.bytes ?? 0);
-    const rows = parts.slice(0, MAX_PARTS).map((part) => makeShare(part, total, prefix, look));
+    const rows = parts.slice(0, MAX_PARTS).map((part) => makeShare(part, total, prefix, drillDown));
     if (parts.length > MAX_PARTS)
       rows.push(el("li", { class: "quiet" }, `and ${number(parts.length - MAX_PARTS)} more`));
     if (history?.bytes > 0) {
@@ -114,13 +114,13 @@ function makeSpace() {
           "li",
           {},
           el("code", {}, prefix),
-          actionButton("Back to all keys", () => look("")),
+          actionButton("Back to all keys", () => drillDown("")),
         ),
       );
     return rows;
   };
   const list = makeList(read, "No keys.", null);
-  const look = (into) => {
+  const drillDown = (into) => {
     prefix = into;
     return list.load();
   };
@@ -132,10 +132,10 @@ function makeSpace() {
   );
 }
 
-/** `look(prefix)` shows the parts of a part. */
-function makeShare({ prefix, keys, bytes: size }, total, shown, look) {
+/** `drillDown(prefix)` shows the parts of a part. */
+function makeShare({ prefix, keys, bytes: size }, total, shown, drillDown) {
   // Keys without another slash stand for themselves, as files do in a directory.
-  const name = prefix === shown ? el("span", {}, "other keys") : actionButton(prefix, () => look(prefix));
+  const name = prefix === shown ? el("span", {}, "other keys") : actionButton(prefix, () => drillDown(prefix));
   const meter = el("meter", { value: size / total, "aria-label": `Share of ${name.textContent}` });
   return el("li", { class: "share" }, name, meter, el("span", {}, `${bytes(size)}, ${plural(keys, "key")}`));
 }

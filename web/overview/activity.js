@@ -8,7 +8,7 @@ import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
 import { showClient, showLock, showRequest } from "./details.js";
 import { makeTable } from "./table.js";
 
-const LOOK_EVERY_MS = 5000;
+const POLL_INTERVAL_MS = 5000;
 /** The row limit for clients and slow requests. `bellwether top` and the members' logs show more. */
 const MAX_ROWS = 10;
 const MAX_LOCKS = 50;
@@ -70,10 +70,10 @@ export function makeActivity() {
 }
 
 /**
- * Polls only what the user may see, because each denied request is a line in the audit log. `look()` fills the
+ * Polls only what the user may see, because each denied request is a line in the audit log. `refresh()` fills the
  * panels, or resolves to the reply that failed.
  */
-function pollIfAllowed(panels, isAllowed, explanation, look) {
+function pollIfAllowed(panels, isAllowed, explanation, refresh) {
   /** Set after a 403 that the known permissions did not predict. Polling then stops until the next login. */
   let isDenied = false;
   addEventListener("bellwether-rights", () => (isDenied = false));
@@ -84,9 +84,9 @@ function pollIfAllowed(panels, isAllowed, explanation, look) {
     else if (!areRightsKnown()) explain("Reading your permissions…");
     return areRightsKnown() && reached().length > 0 && panels[0].element.checkVisibility();
   };
-  poll(LOOK_EVERY_MS, isWanted, async () => {
+  poll(POLL_INTERVAL_MS, isWanted, async () => {
     if (isAllowed() && !isDenied) {
-      const failure = await look();
+      const failure = await refresh();
       if (!failure) return;
       isDenied = failure.status === 403;
       if (!isDenied) return explain(`Not available: ${why(failure)}`);

@@ -89,7 +89,7 @@ export function makeLastHour() {
     histories.set(node.name, { points: [...older, ...points], events: withNew(known.events, dated(json.events ?? [])) });
   };
 
-  const look = async () => {
+  const refresh = async () => {
     // The first event of one member starts the poll, and those of the others follow within moments.
     if (histories.size === 0) await new Promise((resolve) => setTimeout(resolve, 300));
     await Promise.all(reached().map(lookAt));
@@ -99,7 +99,7 @@ export function makeLastHour() {
     draw();
   };
   draw();
-  poll(STEP_MS, () => element.checkVisibility() && reached().length > 0, look);
+  poll(STEP_MS, () => element.checkVisibility() && reached().length > 0, refresh);
   return [events.element, element];
 }
 

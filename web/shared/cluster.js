@@ -53,7 +53,7 @@ export function reached() {
   return members().filter(isReached);
 }
 
-/** Whether the members run in the laboratory. */
+/** Whether the members run in the lab. */
 export function isLab() {
   return members().some((node) => node.says?.lab);
 }

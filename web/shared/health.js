@@ -1,4 +1,4 @@
-// The health of the cluster, as GET /v1/diagnosis judges it. `doctor` and `status` use the same rules, so the page
+// The health of the cluster, as GET /v1/diagnosis evaluates it. `doctor` and `status` use the same rules, so the page
 // has none of its own. It only adds what no member can tell: that the page has no answer.
 
 import { contactProblem, isLab, nearestMember, reached } from "./cluster.js";
@@ -6,7 +6,7 @@ import { moment } from "./dom.js";
 import { ask, routeTo, why } from "./http.js";
 import { poll, POLLED } from "./poll.js";
 
-const LOOK_EVERY_MS = 2000;
+const POLL_INTERVAL_MS = 2000;
 /** A probe commits an empty log entry, so a healthy cluster gets only few. */
 const PROBE_EVERY_MS = 10_000;
 /** A reply takes up to this long after its facts were measured. */
@@ -25,12 +25,12 @@ let name = null;
 let silences = new Map();
 
 export function watchHealth() {
-  poll(LOOK_EVERY_MS, () => reached().length > 0, look);
+  poll(POLL_INTERVAL_MS, () => reached().length > 0, refresh);
   document.addEventListener("visibilitychange", () => (reply = null));
 }
 
-async function look() {
-  // Bad news that a probe has found must not be replaced by the good news of a look without one.
+async function refresh() {
+  // Bad news that a probe has found must not be replaced by the good news of a refresh without one.
   const isDue = reply?.json?.verdict !== "healthy" || performance.now() - probedAt >= PROBE_EVERY_MS;
   // In the lab, probes would clutter the lessons' picture of the log.
   const probe = isDue && !isLab();

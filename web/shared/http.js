@@ -156,8 +156,8 @@ async function askForLogin(node) {
     if (declined) return false;
     logOut();
     // The password is a login, too. It is never relayed, because the relay itself requires a login.
-    const judge = node?.isDirect && mayGoDirect(node.url, true) ? node : null;
-    const reply = await call(judge, "/v3/auth/authenticate", answer, { mayLogIn: false });
+    const authority = node?.isDirect && mayGoDirect(node.url, true) ? node : null;
+    const reply = await call(authority, "/v3/auth/authenticate", answer, { mayLogIn: false });
     if (reply.ok && reply.json?.token) {
       sessionStorage.setItem(TOKEN, reply.json.token);
       sessionStorage.setItem(USER, answer.name);

@@ -3,13 +3,13 @@
 /** How soon a poll notices that it is wanted again. */
 const CHECK_EVERY_MS = 200;
 
-/** Calls `look()` while `isWanted()`, with a pause of `everyMs` after each call, so that calls never pile up. */
-export function poll(everyMs, isWanted, look) {
+/** Calls `refresh()` while `isWanted()`, with a pause of `everyMs` after each call, so that calls never pile up. */
+export function poll(everyMs, isWanted, refresh) {
   let dueAt = 0;
   const check = async () => {
     try {
       if (document.hidden || !isWanted()) dueAt = 0;
-      else if (performance.now() >= dueAt) await look().finally(() => (dueAt = performance.now() + everyMs));
+      else if (performance.now() >= dueAt) await refresh().finally(() => (dueAt = performance.now() + everyMs));
     } finally {
       setTimeout(check, CHECK_EVERY_MS);
     }

@@ -43,15 +43,15 @@ export function watchTabs(isNeededWhileHidden) {
   });
 
   let leaving = null;
-  const look = () => {
+  const onActivity = () => {
     clearTimeout(leaving);
     if (!document.hidden) return announce(true);
     leaving = setTimeout(() => isNeededWhileHidden() || announce(false), HIDDEN_MS);
   };
-  document.addEventListener("visibilitychange", look);
-  for (const event of ["focus", "pointerdown", "keydown", "pageshow"]) addEventListener(event, look);
+  document.addEventListener("visibilitychange", onActivity);
+  for (const event of ["focus", "pointerdown", "keydown", "pageshow"]) addEventListener(event, onActivity);
   addEventListener("pagehide", () => announce(false));
-  look();
+  onActivity();
 }
 
 function notify() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use bellwether_base::clients::{Held, Resource};
+use bellwether_base::clients::{UsageGuard, Resource};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;
@@ -30,7 +30,7 @@ pub struct Admission {
 /// A slot within the limit. Dropping the permit frees the slot.
 pub struct Permit<'a> {
     admission: &'a Admission,
-    _share: Option<Held>,
+    _share: Option<UsageGuard>,
 }
 
 impl Admission {

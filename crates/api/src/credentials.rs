@@ -15,7 +15,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_node::session::{Credentials, ReadOptions, Session};
 
-use crate::terms::Right;
+use crate::policy::AccessLevel;
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
 const BASIC: &[u8] = b"Basic ";
@@ -55,13 +55,13 @@ impl<'a> Head<'a> {
 }
 
 /// An owned copy of a [`Head`], which can outlive its request.
-pub struct KeptHead {
+pub struct OwnedHead {
     pub headers: HeaderMap,
     pub extensions: Extensions,
     pub remote: Option<Arc<Remote>>,
 }
 
-impl KeptHead {
+impl OwnedHead {
     pub fn of<T>(request: &tonic::Request<T>) -> Self {
         let Head { headers, remote } = Head::of(request);
         Self { headers: headers.clone(), extensions: request.extensions().clone(), remote: remote.cloned() }
@@ -78,7 +78,7 @@ impl KeptHead {
 pub async fn identify(
     session: &Session,
     head: Head<'_>,
-    right: Right,
+    right: AccessLevel,
     (method, path): (&str, &str),
 ) -> Result<Session> {
     let session = session.on(head.remote);
@@ -86,19 +86,19 @@ pub async fn identify(
         return Ok(session);
     }
     let note_denial = |session: &Session, error: &Error| match right {
-        Right::Write => session.note_denied_write(method, path, error),
+        AccessLevel::Write => session.note_denied_write(method, path, error),
         _ => session.note_denial(method, path, error),
     };
     let session = match head.credentials().and_then(|sent| session.identified_before(sent)) {
         Some(known) => known,
         // Boxed, because otherwise the future of every request would carry the state of a login.
         None => match Box::pin(caller(&session, head)).await {
-            Err(_) if right == Right::None => session,
+            Err(_) if right == AccessLevel::None => session,
             caller => caller.inspect_err(|error| note_denial(&session, error))?,
         },
     };
     // The session checks which keys a user may read or write.
-    if matches!(right, Right::Root | Right::Member) && session.require_root().is_err() {
+    if matches!(right, AccessLevel::Root | AccessLevel::Member) && session.require_root().is_err() {
         // This member may not have the newest users and permissions yet.
         let newest = ReadOptions::newest(false, session.config().request_timeout);
         Box::pin(session.readable(newest)).await?;

@@ -10,7 +10,7 @@ use http::{HeaderValue, Method, Request, Response, header};
 const MEDIA_TYPE: &str = "text/event-stream";
 
 /// Whether the request is one that `EventSource` sends.
-pub fn has_sent<B>(request: &Request<B>) -> bool {
+pub fn is_event_source<B>(request: &Request<B>) -> bool {
     request.method() == Method::GET
         && request.headers().get(header::ACCEPT).is_some_and(|accept| accept == MEDIA_TYPE)
 }

@@ -4,7 +4,7 @@
 //! know the same users. For example, 1,000 requests over HTTP leave 1,000 fewer slots for calls over gRPC. Both
 //! protocols therefore take the same steps before their handler runs:
 //!
-//! 1. Look up the request's [`terms`] in the protocol's table.
+//! 1. Look up the request's [`policy`] in the protocol's table.
 //! 2. Take a slot from [`admission`], or refuse at once. Long work also queues in [`long_reads`].
 //! 3. Find the user in the [`credentials`], which gives the session for the handler.
 //!
@@ -19,7 +19,7 @@ pub mod credentials;
 pub mod event_source;
 pub mod limits;
 pub mod long_reads;
-pub mod terms;
+pub mod policy;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -32,7 +32,7 @@ pub fn unbuffered(headers: &mut HeaderMap) {
 
 /// Marks a header value that rarely repeats as "never indexed" in HPACK. Otherwise h2 keeps the last fifty or so values
 /// in its dynamic table, searches all of them for the next reply, and has no room for the headers that do repeat.
-pub fn passing(mut value: HeaderValue) -> HeaderValue {
+pub fn never_indexed(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value
 }

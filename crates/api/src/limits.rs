@@ -58,7 +58,7 @@ pub const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
 /// The time from a request's head to the last byte of its reply. It exceeds the longest wait that a client
 /// may ask for plus the time for a body, so only a client that does not read its reply reaches it. Transfers
 /// and endless replies have [`UNREAD_TIMEOUT`] instead.
-pub const REQUEST_LIFE: Duration = Duration::from_secs(120);
+pub const MAX_REQUEST_DURATION: Duration = Duration::from_secs(120);
 /// The time for which a transfer or an endless reply may stay unread. A client that reads at all, however
 /// slowly, reads something in this time. A client that was stopped can connect again later.
 pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ pub struct Limits {
     pub header_read_timeout: Duration,
     pub idle_timeout: Duration,
     pub idle_timeout_when_full: Duration,
-    pub request_life: Duration,
+    pub max_request_duration: Duration,
     pub unread_timeout: Duration,
     pub max_header_bytes: usize,
     pub max_headers: usize,
@@ -125,7 +125,7 @@ impl Default for Limits {
             header_read_timeout: HEADER_READ_TIMEOUT,
             idle_timeout: IDLE_TIMEOUT,
             idle_timeout_when_full: IDLE_TIMEOUT_WHEN_FULL,
-            request_life: REQUEST_LIFE,
+            max_request_duration: MAX_REQUEST_DURATION,
             unread_timeout: UNREAD_TIMEOUT,
             max_header_bytes: MAX_HEADER_BYTES,
             max_headers: MAX_HEADERS,
@@ -154,6 +154,6 @@ impl Limits {
     /// connection wakes up once per interval. The shorter idle timeout of a full server is not checked more often.
     pub fn check_interval(&self) -> Duration {
         let shortest = self.first_byte_timeout.min(self.header_read_timeout);
-        shortest.min(self.idle_timeout).min(self.request_life).min(self.unread_timeout) / 2
+        shortest.min(self.idle_timeout).min(self.max_request_duration).min(self.unread_timeout) / 2
     }
 }

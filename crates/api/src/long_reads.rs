@@ -31,7 +31,7 @@ pub struct LongReadQueue {
 }
 
 /// Permission to build a long page. The next one begins when this permit is dropped.
-pub type Turn<'a> = SemaphorePermit<'a>;
+pub type PagePermit<'a> = SemaphorePermit<'a>;
 
 /// Permission to run one piece of work. The next request gets the permission when this permit is dropped.
 pub struct Permit<'a>(#[expect(dead_code, reason = "held, never looked at")] SemaphorePermit<'a>);
@@ -57,7 +57,7 @@ impl LongReadQueue {
     }
 
     /// Waits until another long page may be built.
-    pub async fn begin_page(&self) -> Turn<'_> {
+    pub async fn begin_page(&self) -> PagePermit<'_> {
         self.pages.acquire().await.expect("nobody closes it")
     }
 

@@ -25,7 +25,7 @@ advice! {
         make a new directory with `bellwether recover`, which salvages the remaining data, or from a backup";
 
     /// For a node whose database is corrupt, and that knows other members.
-    START_A_SOUND_MEMBER = "The repair needs a running member that has an intact database and this version: start or \
+    START_A_HEALTHY_MEMBER = "The repair needs a running member that has an intact database and this version: start or \
         upgrade one, and then start this node again";
 
     /// For a node that has repaired its database.

@@ -70,7 +70,7 @@ pub struct Usage {
 
 /// Holds some units of a resource, and releases them when it is dropped.
 #[derive(Debug)]
-pub struct Held(Arc<Usage>, Resource, usize);
+pub struct UsageGuard(Arc<Usage>, Resource, usize);
 
 impl Usage {
     fn new(used: &Arc<Counts>) -> Arc<Self> {
@@ -78,7 +78,7 @@ impl Usage {
     }
 
     /// Takes one unit of a resource. `limit` applies to all clients together.
-    pub fn take(self: Arc<Self>, resource: Resource, limit: usize) -> Result<Held, Exhausted> {
+    pub fn take(self: Arc<Self>, resource: Resource, limit: usize) -> Result<UsageGuard, Exhausted> {
         self.take_many(resource, 1, limit)
     }
 
@@ -87,17 +87,17 @@ impl Usage {
         resource: Resource,
         units: usize,
         limit: usize,
-    ) -> Result<Held, Exhausted> {
+    ) -> Result<UsageGuard, Exhausted> {
         // Counting first keeps two threads from taking the last unit. The guard undoes it after a refusal.
         let (guard, held, used) = self.count(resource, units);
         check(held, used, limit).map(|()| guard)
     }
 
     /// Also returns the client's count and the total, as they were before.
-    fn count(self: Arc<Self>, resource: Resource, units: usize) -> (Held, usize, usize) {
+    fn count(self: Arc<Self>, resource: Resource, units: usize) -> (UsageGuard, usize, usize) {
         let held = self.held.of(resource).fetch_add(units, Ordering::Relaxed);
         let used = self.used.of(resource).fetch_add(units, Ordering::Relaxed);
-        (Held(self, resource, units), held, used)
+        (UsageGuard(self, resource, units), held, used)
     }
 
     /// The result that [`Usage::take`] would return, without taking anything.
@@ -110,7 +110,7 @@ impl Usage {
     }
 }
 
-impl Drop for Held {
+impl Drop for UsageGuard {
     fn drop(&mut self) {
         let Self(usage, resource, units) = self;
         let held = usage.held.of(*resource).fetch_sub(*units, Ordering::Relaxed);
@@ -176,7 +176,7 @@ impl Clients {
     }
 
     /// Takes a unit that belongs to no client, whatever the limit.
-    pub fn take_for_member(&self, resource: Resource) -> Held {
+    pub fn take_for_member(&self, resource: Resource) -> UsageGuard {
         Usage::new(&self.used).count(resource, 1).0
     }
 
@@ -230,7 +230,7 @@ mod tests {
     fn each_client_that_leaks_leaves_room_for_the_next() {
         let clients = Clients::default();
         let take = |client| usage(&clients, client).take(Resource::Connections, 800);
-        let mut leaked: Vec<Vec<Held>> =
+        let mut leaked: Vec<Vec<UsageGuard>> =
             (1..=4).map(|client| std::iter::from_fn(|| take(client).ok()).collect()).collect();
         assert_eq!(leaked.iter().map(Vec::len).collect::<Vec<_>>(), [700, 88, 11, 1]);
         assert_eq!(take(5).err(), Some(Exhausted::Node));

@@ -10,7 +10,7 @@ use crate::{Revision, ValueId};
 
 /// A response, with the times at which its request was sent and its reply had arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Observation {
     pub began: Duration,
     pub ended: Duration,
     pub fact: Fact,
@@ -81,7 +81,7 @@ pub enum Fact {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contradiction {
     pub guarantee: &'static str,
-    pub answers: Vec<Answer>,
+    pub answers: Vec<Observation>,
 }
 
 impl Display for Contradiction {
@@ -94,7 +94,7 @@ impl Display for Contradiction {
 }
 
 /// Compares each response with each other one, which is quick enough for some thousands.
-pub fn check_coordination(history: &[Answer]) -> Result<(), Contradiction> {
+pub fn check_coordination(history: &[Observation]) -> Result<(), Contradiction> {
     for (i, one) in history.iter().enumerate() {
         if let Some(guarantee) = broken_by(&one.fact) {
             return Err(Contradiction { guarantee, answers: vec![one.clone()] });
@@ -117,7 +117,7 @@ fn broken_by(fact: &Fact) -> Option<&'static str> {
 }
 
 /// Each pair is tried in both orders.
-fn broken_by_both(one: &Answer, other: &Answer) -> Option<&'static str> {
+fn broken_by_both(one: &Observation, other: &Observation) -> Option<&'static str> {
     use Fact::*;
     let is_earlier = one.ended < other.began;
     let (is_broken, guarantee) = match (&one.fact, &other.fact) {
@@ -185,7 +185,7 @@ mod tests {
     fn broken(apart_s: u64, facts: &[Fact]) -> Option<&'static str> {
         let answer = |(n, fact): (u64, &Fact)| {
             let began = Duration::from_secs(n * apart_s);
-            Answer { began, ended: began + Duration::from_secs(1), fact: fact.clone() }
+            Observation { began, ended: began + Duration::from_secs(1), fact: fact.clone() }
         };
         check_coordination(&(0..).zip(facts).map(answer).collect::<Vec<_>>()).err().map(|it| it.guarantee)
     }

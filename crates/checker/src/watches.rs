@@ -21,7 +21,7 @@ pub struct Event {
 
 /// One response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum WatchMessage {
     Created,
     Events(Vec<Event>),
     /// No other event exists up to this revision.
@@ -32,7 +32,7 @@ pub enum Told {
 
 /// One watch of one stream. A client that resumes creates a new watch.
 #[derive(Clone, Debug)]
-pub struct Watched {
+pub struct WatchHistory {
     /// The client and the node, for messages.
     pub name: String,
     /// The watch reports only keys with this prefix.
@@ -42,7 +42,7 @@ pub struct Watched {
     pub previous: bool,
     /// The first revision that the watch reports.
     pub start: Revision,
-    pub told: Vec<Told>,
+    pub messages: Vec<WatchMessage>,
 }
 
 /// The guarantee that was violated.
@@ -82,9 +82,9 @@ type Changes = BTreeMap<(Revision, String), Option<String>>;
 
 /// Checks watches of one store. Every revision of the store must change something. `compacted` is the newest
 /// revision that was ever compacted.
-pub fn check_watches(watches: &[Watched], compacted: Revision) -> Result<(), WatchViolation> {
+pub fn check_watches(watches: &[WatchHistory], compacted: Revision) -> Result<(), WatchViolation> {
     let mut changes = Changes::new();
-    for event in watches.iter().filter(|watched| watched.is_unfiltered()).flat_map(Watched::events) {
+    for event in watches.iter().filter(|watched| watched.is_unfiltered()).flat_map(WatchHistory::events) {
         changes.entry((event.revision, event.key.clone())).or_insert_with(|| event.value.clone());
     }
     for watched in watches {
@@ -101,10 +101,10 @@ pub fn check_watches(watches: &[Watched], compacted: Revision) -> Result<(), Wat
     watches.iter().try_for_each(|watched| WatchChecker::new(watched, &changes, compacted).check())
 }
 
-impl Watched {
+impl WatchHistory {
     fn events(&self) -> impl Iterator<Item = &Event> {
-        self.told.iter().flat_map(|message| match message {
-            Told::Events(events) => &events[..],
+        self.messages.iter().flat_map(|message| match message {
+            WatchMessage::Events(events) => &events[..],
             _ => &[],
         })
     }
@@ -119,7 +119,7 @@ impl Watched {
 }
 
 struct WatchChecker<'a> {
-    watched: &'a Watched,
+    watched: &'a WatchHistory,
     changes: &'a Changes,
     compacted: Revision,
     /// Every event up to this revision has been reported.
@@ -130,40 +130,40 @@ struct WatchChecker<'a> {
 }
 
 impl<'a> WatchChecker<'a> {
-    fn new(watched: &'a Watched, changes: &'a Changes, compacted: Revision) -> Self {
+    fn new(watched: &'a WatchHistory, changes: &'a Changes, compacted: Revision) -> Self {
         let complete = watched.start.saturating_sub(1);
         Self { watched, changes, compacted, complete, last: 0, bookmark: 0 }
     }
 
     fn broken<T>(&self, guarantee: Guarantee, why: impl fmt::Display) -> Result<T, WatchViolation> {
-        let Watched { name, start, .. } = self.watched;
+        let WatchHistory { name, start, .. } = self.watched;
         Err(WatchViolation { guarantee, why: format!("{name}, from {start}: {why}") })
     }
 
     fn check(mut self) -> Result<(), WatchViolation> {
-        for (place, message) in self.watched.told.iter().enumerate() {
+        for (place, message) in self.watched.messages.iter().enumerate() {
             match message {
-                _ if (place == 0) != (*message == Told::Created) => {
+                _ if (place == 0) != (*message == WatchMessage::Created) => {
                     return self.broken(Guarantee::CreatedOnce, format!("response {place} is {message:?}"));
                 }
-                Told::Created => {}
-                Told::Events(events) => self.check_events(events)?,
-                Told::Progress(revision) if revision + 1 < self.watched.start => {
+                WatchMessage::Created => {}
+                WatchMessage::Events(events) => self.check_events(events)?,
+                WatchMessage::Progress(revision) if revision + 1 < self.watched.start => {
                     return self.broken(
                         Guarantee::Resumable,
                         format!("progress notification {revision} is before the start"),
                     );
                 }
-                Told::Progress(revision) => {
+                WatchMessage::Progress(revision) => {
                     self.require_all_before(revision + 1, Guarantee::Bookmarkable)?;
                     self.bookmark = *revision;
                     self.complete = self.complete.max(*revision);
                 }
-                Told::Compacted(oldest) if *oldest <= self.complete + 1 => {
+                WatchMessage::Compacted(oldest) if *oldest <= self.complete + 1 => {
                     let why = format!("cancelled at {oldest}, though it had {}", self.complete);
                     return self.broken(Guarantee::Reliable, why);
                 }
-                Told::Compacted(_) => {}
+                WatchMessage::Compacted(_) => {}
             }
         }
         Ok(())

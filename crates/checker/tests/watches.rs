@@ -1,7 +1,7 @@
 //! Tests of the watch checker: one history that keeps all guarantees, and for each guarantee a history that
 //! violates it.
 
-use bellwether_check::{Event, Guarantee, Told, Watched, check_watches};
+use bellwether_check::{Event, Guarantee, WatchMessage, WatchHistory, check_watches};
 
 fn event(revision: u64, key: &str, value: Option<&str>, previous: Option<&str>) -> Event {
     let own = |text: &str| text.to_owned();
@@ -19,20 +19,20 @@ fn everything() -> Vec<Event> {
     ]
 }
 
-fn watched(start: u64, told: Vec<Told>) -> Watched {
+fn watched(start: u64, messages: Vec<WatchMessage>) -> WatchHistory {
     let (name, prefix) = ("a client".to_owned(), String::new());
-    let told = std::iter::once(Told::Created).chain(told).collect();
-    Watched { name, prefix, puts: true, deletes: true, previous: true, start, told }
+    let messages = std::iter::once(WatchMessage::Created).chain(messages).collect();
+    WatchHistory { name, prefix, puts: true, deletes: true, previous: true, start, messages }
 }
 
 /// Splits the events into responses, one for each revision.
-fn responses(events: Vec<Event>) -> Vec<Told> {
-    events.chunk_by(|a, b| a.revision == b.revision).map(|events| Told::Events(events.to_vec())).collect()
+fn responses(events: Vec<Event>) -> Vec<WatchMessage> {
+    events.chunk_by(|a, b| a.revision == b.revision).map(|events| WatchMessage::Events(events.to_vec())).collect()
 }
 
 /// Checks `other` together with a watch that reports everything.
 #[track_caller]
-fn breaks(guarantee: Guarantee, other: Watched) {
+fn breaks(guarantee: Guarantee, other: WatchHistory) {
     let whole = watched(2, responses(everything()));
     let broken = check_watches(&[whole, other], 0).expect_err("a promise is broken");
     assert_eq!(broken.guarantee, guarantee, "{broken}");
@@ -41,27 +41,27 @@ fn breaks(guarantee: Guarantee, other: Watched) {
 #[test]
 fn watches_that_keep_all_promises_pass() {
     let mut all = responses(everything());
-    all.insert(2, Told::Progress(3));
-    let deletes = Watched { puts: false, ..watched(1, responses(vec![everything().remove(2)])) };
+    all.insert(2, WatchMessage::Progress(3));
+    let deletes = WatchHistory { puts: false, ..watched(1, responses(vec![everything().remove(2)])) };
     let late = watched(4, responses(everything().split_off(2)));
-    let compacted = watched(2, vec![Told::Compacted(4)]);
-    let future = watched(9, vec![Told::Progress(8)]);
+    let compacted = watched(2, vec![WatchMessage::Compacted(4)]);
+    let future = watched(9, vec![WatchMessage::Progress(8)]);
     check_watches(&[watched(2, all), deletes, late, compacted, future], 0).expect("all is well");
 }
 
 #[test]
 fn watches_are_bookmarkable() {
     let mut early = responses(everything());
-    early.insert(1, Told::Progress(3));
+    early.insert(1, WatchMessage::Progress(3));
     breaks(Guarantee::Bookmarkable, watched(2, early));
-    breaks(Guarantee::Bookmarkable, watched(2, vec![Told::Progress(2)]));
+    breaks(Guarantee::Bookmarkable, watched(2, vec![WatchMessage::Progress(2)]));
 }
 
 #[test]
 fn watches_are_ordered() {
     let mut events = everything();
     events.swap(0, 1);
-    breaks(Guarantee::Ordered, watched(2, vec![Told::Events(events)]));
+    breaks(Guarantee::Ordered, watched(2, vec![WatchMessage::Events(events)]));
 }
 
 #[test]
@@ -70,12 +70,12 @@ fn watches_are_unique() {
     again.push(again[3].clone());
     breaks(Guarantee::Unique, watched(2, again));
     let event = everything().remove(0);
-    breaks(Guarantee::Unique, watched(2, vec![Told::Events(vec![event.clone(), event])]));
+    breaks(Guarantee::Unique, watched(2, vec![WatchMessage::Events(vec![event.clone(), event])]));
 }
 
 #[test]
 fn watches_are_atomic() {
-    let one_by_one = everything().into_iter().map(|event| Told::Events(vec![event]));
+    let one_by_one = everything().into_iter().map(|event| WatchMessage::Events(vec![event]));
     breaks(Guarantee::Atomic, watched(2, one_by_one.collect()));
 }
 
@@ -86,20 +86,20 @@ fn watches_are_reliable() {
     breaks(Guarantee::Reliable, watched(2, responses(events)));
     // A watch that has reported everything must not report a compaction.
     let mut cancelled = responses(everything());
-    cancelled.push(Told::Compacted(6));
+    cancelled.push(WatchMessage::Compacted(6));
     breaks(Guarantee::Reliable, watched(2, cancelled));
-    breaks(Guarantee::Reliable, watched(2, vec![Told::Events(vec![event(2, "a", Some("other"), None)])]));
+    breaks(Guarantee::Reliable, watched(2, vec![WatchMessage::Events(vec![event(2, "a", Some("other"), None)])]));
 }
 
 #[test]
 fn watches_are_resumable() {
     breaks(Guarantee::Resumable, watched(3, responses(everything().split_off(2))));
     breaks(Guarantee::Resumable, watched(4, responses(everything().split_off(1))));
-    breaks(Guarantee::Resumable, watched(9, vec![Told::Progress(5)]));
+    breaks(Guarantee::Resumable, watched(9, vec![WatchMessage::Progress(5)]));
 }
 
 #[test]
-fn watches_tell_what_was_there_before() {
+fn watches_report_the_previous_value() {
     let mut events = everything();
     events[1].previous = Some("0".to_owned());
     breaks(Guarantee::Previous, watched(2, responses(events.clone())));
@@ -110,12 +110,12 @@ fn watches_tell_what_was_there_before() {
 
 #[test]
 fn watches_are_created_once() {
-    breaks(Guarantee::CreatedOnce, watched(2, vec![Told::Created]));
-    breaks(Guarantee::CreatedOnce, Watched { told: responses(everything()), ..watched(2, vec![]) });
+    breaks(Guarantee::CreatedOnce, watched(2, vec![WatchMessage::Created]));
+    breaks(Guarantee::CreatedOnce, WatchHistory { messages: responses(everything()), ..watched(2, vec![]) });
 }
 
 #[test]
 fn watches_are_filtered() {
-    breaks(Guarantee::Filtered, Watched { puts: false, ..watched(2, responses(everything())) });
-    breaks(Guarantee::Filtered, Watched { prefix: "b".to_owned(), ..watched(2, responses(everything())) });
+    breaks(Guarantee::Filtered, WatchHistory { puts: false, ..watched(2, responses(everything())) });
+    breaks(Guarantee::Filtered, WatchHistory { prefix: "b".to_owned(), ..watched(2, responses(everything())) });
 }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{Extensions, Request, Response};
 use tonic::Status;
 
-use bellwether_api::terms::{Call, Life, Limit, Right, call, long, open, read, root, terms, transfer, write};
+use bellwether_api::policy::{Call, DeadlineClass, Limit, AccessLevel, call, long, open, read, root, policy, transfer, write};
 
 /// The prefix of every path in the JSON gateway, and the prefix that older clients use instead.
 pub const JSON_PREFIX: &str = "/v3/";
@@ -25,13 +25,13 @@ pub static CALLS: &[Call] = &[
     call(
         "etcdserverpb.KV/Compact",
         &["/v3/kv/compaction"],
-        transfer(Right::Root, "deletes the history up to a revision (compaction)"),
+        transfer(AccessLevel::Root, "deletes the history up to a revision (compaction)"),
     ),
-    call("etcdserverpb.KV/RangeStream", &[], transfer(Right::Read, "reads a range of keys, in parts")),
+    call("etcdserverpb.KV/RangeStream", &[], transfer(AccessLevel::Read, "reads a range of keys, in parts")),
     call(
         "etcdserverpb.Watch/Watch",
         &["/v3/watch"],
-        long(Right::Read, "a stream of all changes of a range of keys"),
+        long(AccessLevel::Read, "a stream of all changes of a range of keys"),
     ),
     call("etcdserverpb.Lease/LeaseGrant", &["/v3/lease/grant"], write("grants a lease")),
     call(
@@ -39,7 +39,7 @@ pub static CALLS: &[Call] = &[
         &["/v3/lease/revoke", "/v3/kv/lease/revoke"],
         write("revokes a lease and deletes its keys"),
     ),
-    call("etcdserverpb.Lease/LeaseKeepAlive", &["/v3/lease/keepalive"], long(Right::Write, "renews leases")),
+    call("etcdserverpb.Lease/LeaseKeepAlive", &["/v3/lease/keepalive"], long(AccessLevel::Write, "renews leases")),
     call(
         "etcdserverpb.Lease/LeaseTimeToLive",
         &["/v3/lease/timetolive", "/v3/kv/lease/timetolive"],
@@ -53,13 +53,13 @@ pub static CALLS: &[Call] = &[
     call(
         "v3lockpb.Lock/Lock",
         &["/v3/lock/lock"],
-        long(Right::Write, "acquires a lock, and waits while another client holds it"),
+        long(AccessLevel::Write, "acquires a lock, and waits while another client holds it"),
     ),
     call("v3lockpb.Lock/Unlock", &["/v3/lock/unlock"], write("releases a lock")),
     call(
         "v3electionpb.Election/Campaign",
         &["/v3/election/campaign"],
-        long(Right::Write, "takes part in an election, and waits to become its leader"),
+        long(AccessLevel::Write, "takes part in an election, and waits to become its leader"),
     ),
     call(
         "v3electionpb.Election/Proclaim",
@@ -70,7 +70,7 @@ pub static CALLS: &[Call] = &[
     call(
         "v3electionpb.Election/Observe",
         &["/v3/election/observe"],
-        long(Right::Read, "a stream of the elected leaders"),
+        long(AccessLevel::Read, "a stream of the elected leaders"),
     ),
     call(
         "v3electionpb.Election/Resign",
@@ -93,13 +93,13 @@ pub static CALLS: &[Call] = &[
     call(
         "etcdserverpb.Maintenance/Alarm",
         &["/v3/maintenance/alarm"],
-        terms(Right::RootToChange, Life::Bounded, Limit::Requests, "lists, raises or clears alarms"),
+        policy(AccessLevel::RootToChange, DeadlineClass::Bounded, Limit::Requests, "lists, raises or clears alarms"),
     ),
     call("etcdserverpb.Maintenance/Status", &["/v3/maintenance/status"], read("the status of a member")),
     call(
         "etcdserverpb.Maintenance/Defragment",
         &["/v3/maintenance/defragment"],
-        transfer(Right::Root, "reduces the size of the database file"),
+        transfer(AccessLevel::Root, "reduces the size of the database file"),
     ),
     call(
         "etcdserverpb.Maintenance/Hash",
@@ -110,7 +110,7 @@ pub static CALLS: &[Call] = &[
     call(
         "etcdserverpb.Maintenance/Snapshot",
         &["/v3/maintenance/snapshot"],
-        transfer(Right::Root, "a backup of all data"),
+        transfer(AccessLevel::Root, "a backup of all data"),
     ),
     call(
         "etcdserverpb.Maintenance/MoveLeader",
@@ -161,16 +161,16 @@ pub static CALLS: &[Call] = &[
     ),
     call("grpc.health.v1.Health/Check", &[], open("readiness: whether the member should get requests")),
     call("grpc.health.v1.Health/List", &[], open("the readiness of all services")),
-    call("grpc.health.v1.Health/Watch", &[], long(Right::None, "a stream of the changes of the readiness")),
+    call("grpc.health.v1.Health/Watch", &[], long(AccessLevel::None, "a stream of the changes of the readiness")),
     call(
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         &[],
-        terms(Right::None, Life::Client, Limit::None, "the schema of etcd's services (reflection)"),
+        policy(AccessLevel::None, DeadlineClass::Client, Limit::None, "the schema of etcd's services (reflection)"),
     ),
     call(
         "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
         &[],
-        terms(Right::None, Life::Client, Limit::None, "the same for older tools"),
+        policy(AccessLevel::None, DeadlineClass::Client, Limit::None, "the same for older tools"),
     ),
 ];
 
@@ -234,7 +234,7 @@ mod tests {
             assert_eq!(call.labels().grpc_type != "unary", is_stream, "{name}");
             // A stream may be longer than any other reply.
             assert!(!is_stream || call.terms.limit == Limit::LongCalls, "{name} is a stream");
-            assert!(!is_stream || call.terms.life != Life::Bounded, "{name} is a stream");
+            assert!(!is_stream || call.terms.life != DeadlineClass::Bounded, "{name} is a stream");
         }
     }
 

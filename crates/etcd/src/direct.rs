@@ -22,8 +22,8 @@ use tower::ServiceExt;
 use super::range::RangeReply;
 use super::{Api, Result};
 use crate::calls;
-use bellwether_api::credentials::KeptHead;
-use bellwether_api::terms::Call;
+use bellwether_api::credentials::OwnedHead;
+use bellwether_api::policy::Call;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::Remote;
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
@@ -93,7 +93,7 @@ impl Direct {
         };
         let remote = self.remote.or_else(|| parts.extensions.get().cloned());
         let (api, kept) =
-            (&self.api, KeptHead { headers: parts.headers, extensions: parts.extensions, remote });
+            (&self.api, OwnedHead { headers: parts.headers, extensions: parts.extensions, remote });
         match call.label() {
             RANGE => range(api, call, kept, message).await,
             PUT => unary(api, call, kept, message, async |api, it| api.put(it).await).await,
@@ -148,7 +148,7 @@ fn plain_message(body: &Bytes, max_bytes: usize) -> Option<Bytes> {
 async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
     api: &Api,
     call: &'static Call,
-    kept: KeptHead,
+    kept: OwnedHead,
     message: Bytes,
     work: impl FnOnce(Api, Q) -> F,
 ) -> Response<ReplyBody> {
@@ -160,7 +160,7 @@ async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
 }
 
 /// Answers a range, whose reply may be sent while it is read.
-async fn range(api: &Api, call: &'static Call, kept: KeptHead, message: Bytes) -> Response<ReplyBody> {
+async fn range(api: &Api, call: &'static Call, kept: OwnedHead, message: Bytes) -> Response<ReplyBody> {
     let answer = match RangeRequest::decode(message) {
         Ok(message) => {
             api.handle_call(call, kept.head(), message, async |api: Api, it| api.range_reply(it).await).await

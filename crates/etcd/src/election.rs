@@ -12,7 +12,7 @@ use bellwether_etcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
-use bellwether_node::session::LinedUp;
+use bellwether_node::session::QueueEntry;
 use bellwether_node::session::ops::TxnDone;
 
 pub struct Election(pub Api);
@@ -66,8 +66,8 @@ impl Service for Election {
 impl Api {
     /// Replies to a candidate that has won. If the candidate was already queued with another value, its new value is
     /// proclaimed.
-    async fn campaign_response(self, name: Bytes, value: Bytes, lined_up: LinedUp) -> Result<CampaignResponse> {
-        let LinedUp { place, first, found, revision, at } = lined_up;
+    async fn campaign_response(self, name: Bytes, value: Bytes, lined_up: QueueEntry) -> Result<CampaignResponse> {
+        let QueueEntry { place, first, found, revision, at } = lined_up;
         if !first && !self.session.holds(&place, self.timeout()).await? {
             return Err(Refused::NotElected);
         }

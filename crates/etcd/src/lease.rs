@@ -7,7 +7,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
 use super::{RpcResult, Api, Refused, Result};
-use bellwether_api::credentials::KeptHead;
+use bellwether_api::credentials::OwnedHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_etcd_api::etcdserverpb::lease_server::Lease as Service;
@@ -39,7 +39,7 @@ impl Service for Lease {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
-        let (api, head) = (self.0.clone(), Arc::new(KeptHead::of(&request)));
+        let (api, head) = (self.0.clone(), Arc::new(OwnedHead::of(&request)));
         let renewals = |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
             let renew = move |request: Result<LeaseKeepAliveRequest, Status>| {
                 let (api, head) = (api.clone(), head.clone());

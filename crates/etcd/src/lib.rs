@@ -54,9 +54,9 @@ use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
 use bellwether_api::admission::{Admission, LongCalls, Permit};
-use bellwether_api::credentials::{self, Head, KeptHead};
+use bellwether_api::credentials::{self, Head, OwnedHead};
 use bellwether_api::long_reads::LongReadQueue;
-use bellwether_api::terms::Call;
+use bellwether_api::policy::Call;
 use bellwether_base::metrics::RequestLabels;
 use bellwether_etcd_api::etcdserverpb::auth_server::AuthServer;
 use bellwether_etcd_api::etcdserverpb::cluster_server::ClusterServer;
@@ -261,7 +261,7 @@ impl Api {
 
     /// Authenticates again for each further request on an open stream. The client's token may have expired since the
     /// stream was opened, and its password may have changed.
-    async fn reidentify(&self, head: &KeptHead) -> Result<Api> {
+    async fn reidentify(&self, head: &OwnedHead) -> Result<Api> {
         self.identify(calls::call_of(&head.extensions), head.head()).await
     }
 

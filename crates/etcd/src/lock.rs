@@ -8,7 +8,7 @@ use super::{RpcResult, Api, Refused, Result};
 use bellwether_etcd_api::etcdserverpb::DeleteRangeRequest;
 use bellwether_etcd_api::v3lockpb::lock_server::Lock as Service;
 use bellwether_etcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use bellwether_node::session::LinedUp;
+use bellwether_node::session::QueueEntry;
 
 pub struct Lock(pub Api);
 
@@ -34,7 +34,7 @@ impl Api {
         name: Bytes,
         lease: i64,
         value: Bytes,
-        served: impl FnOnce(Api, LinedUp) -> F,
+        served: impl FnOnce(Api, QueueEntry) -> F,
         mut waiter: Waiter<T>,
     ) where
         F: Future<Output = Result<T>>,
@@ -72,8 +72,8 @@ impl Api {
 
     /// Replies to a client whose turn has come. Checks its queue entry again after a wait, because the lease may have
     /// expired meanwhile.
-    async fn lock_response(self, lined_up: LinedUp) -> Result<LockResponse> {
-        let LinedUp { place, first, revision, at, .. } = lined_up;
+    async fn lock_response(self, lined_up: QueueEntry) -> Result<LockResponse> {
+        let QueueEntry { place, first, revision, at, .. } = lined_up;
         if first {
             return Ok(LockResponse { header: self.header_in_term(revision, at.term), key: place.key });
         }

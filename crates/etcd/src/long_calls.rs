@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::{RpcResult, Api, Refused, Result, requires_leader, timeout_of, within};
 use crate::calls;
 use bellwether_api::credentials::Head;
-use bellwether_api::terms::Call;
+use bellwether_api::policy::Call;
 use bellwether_base::error::Error;
 
 /// The call whose requests are checked one by one: see `watch.rs`.

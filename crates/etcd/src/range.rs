@@ -30,7 +30,7 @@ use tonic::Status;
 
 use super::direct::begin_frame;
 use super::{Api, Refused, Result, check, convert};
-use bellwether_api::limits::REQUEST_LIFE;
+use bellwether_api::limits::MAX_REQUEST_DURATION;
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
@@ -248,7 +248,7 @@ impl StreamedRange {
         let frames: Frames = Box::pin(async_stream::try_stream! {
             let _permit = permit;
             // Compaction waits for this read as long as for any other request. After that it may end the read.
-            let mut waited_for = Some(Instant::now() + REQUEST_LIFE);
+            let mut waited_for = Some(Instant::now() + MAX_REQUEST_DURATION);
             yield Frame::data(first);
             let mut has_more = true;
             while has_more {

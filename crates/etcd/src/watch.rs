@@ -22,7 +22,7 @@ use tower::Service;
 use super::error::code_name;
 use super::long_calls::ResponseStream;
 use super::{RpcResult, Api, GZIP, Refused};
-use bellwether_api::credentials::KeptHead;
+use bellwether_api::credentials::OwnedHead;
 use bellwether_base::error::Error;
 use bellwether_base::types::Revision;
 use bellwether_etcd_api::etcdserverpb::watch_create_request::FilterType;
@@ -30,7 +30,7 @@ use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use bellwether_etcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
 use bellwether_node::session::ops::KeyRange;
 use bellwether_node::session::{WatchEvent, Watches};
-use bellwether_node::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+use bellwether_node::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
 
 /// A response with more bytes is cut into fragments if its client can join them. This is the size that etcd
 /// allows a request.
@@ -83,7 +83,7 @@ pub fn service(
 async fn open(api: Api, request: Request<Streaming<WatchRequest>>) -> RpcResult<ResponseStream<Response>> {
     // A refusal at this point is an error of the call, not of the stream.
     let watches = api.session.watch(api.timeout()).await.map_err(|error| Refused::from(error).in_stream())?;
-    let head = KeptHead::of(&request);
+    let head = OwnedHead::of(&request);
     let call = |api, requests| WatchCall { api, head, watches, requests, fragmented: BTreeSet::new() }.run();
     api.stream(request, call).await
 }
@@ -92,7 +92,7 @@ async fn open(api: Api, request: Request<Streaming<WatchRequest>>) -> RpcResult<
 struct WatchCall {
     api: Api,
     /// The client's credentials.
-    head: KeptHead,
+    head: OwnedHead,
     watches: Watches,
     requests: Streaming<WatchRequest>,
     /// Watches whose responses may be cut into fragments.
@@ -210,14 +210,14 @@ impl WatchCall {
     }
 }
 
-fn ended(why: Ended) -> Status {
+fn ended(why: WatchEndReason) -> Status {
     match why {
-        Ended::Stopping => Refused::Other(Error::Stopping).into(),
+        WatchEndReason::Stopping => Refused::Other(Error::Stopping).into(),
         // Not data loss, as in other calls: clients would give up, although another member can continue this
         // watch.
-        Ended::StateDiffers => Status::unavailable("etcdserver: corrupt cluster"),
+        WatchEndReason::StateDiffers => Status::unavailable("etcdserver: corrupt cluster"),
         // Clients open the stream again with their credentials, and miss no event.
-        Ended::LoggedOut => Status::unavailable("etcdserver: authentication was turned on: log in"),
+        WatchEndReason::LoggedOut => Status::unavailable("etcdserver: authentication was turned on: log in"),
     }
 }
 

@@ -13,10 +13,10 @@ use crate::relay;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::{self, memory};
 use crate::request::{Request, Shared, conditions};
-use crate::routes::{self, Found, HTTP, HttpSurface};
+use crate::routes::{self, RouteMatch, HTTP, RouteSpec};
 use bellwether_api::admission::Admission;
 use bellwether_api::credentials::{self, Head};
-use bellwether_api::terms::{Limit, Right};
+use bellwether_api::policy::{Limit, AccessLevel};
 use bellwether_api::{RequestBody, cors};
 use bellwether_base::env::net::Remote;
 use bellwether_base::metrics::RequestLabels;
@@ -46,16 +46,16 @@ impl Dispatcher {
     ) -> Response<Body> {
         let (began, method) = (Instant::now(), request.method().clone());
         let found = routes::find_http(&method, request.uri().path());
-        let spec = if let Found::Surface(spec) = found { Some(spec) } else { None };
+        let spec = if let RouteMatch::Surface(spec) = found { Some(spec) } else { None };
         let event_source = EventSource::of(&request);
 
         let answer = match found {
-            Found::Surface(spec) => self.admit_and_handle(spec, remote, request).await,
-            Found::Preflight => Ok(cors::preflight()),
-            Found::OtherMethod => {
+            RouteMatch::Surface(spec) => self.admit_and_handle(spec, remote, request).await,
+            RouteMatch::Preflight => Ok(cors::preflight()),
+            RouteMatch::OtherMethod => {
                 Err(ApiError::method_not_allowed(&routes::methods_of(request.uri().path())))
             }
-            Found::Nothing => Err(ApiError::not_found()),
+            RouteMatch::Nothing => Err(ApiError::not_found()),
         };
         let mut response = answer.unwrap_or_else(|error| {
             let as_stream = event_source.and_then(|client| client.refusal(&error));
@@ -66,7 +66,7 @@ impl Dispatcher {
             reply::strip_body(&mut response);
         }
         // The reply to a change is never refused for its size, because the change has been made.
-        let may_refuse = !spec.is_some_and(HttpSurface::changes_cluster);
+        let may_refuse = !spec.is_some_and(RouteSpec::changes_cluster);
         let held = memory::hold(&self.shared.replies, response, may_refuse);
         let mut response = held.unwrap_or_else(|error| self.refuse(spec, error));
         cors::allow(response.headers_mut());
@@ -93,7 +93,7 @@ impl Dispatcher {
         let relaying = async {
             let route = (head.method.as_str(), head.uri.path());
             let sender = Head { headers: &head.headers, remote };
-            let session = credentials::identify(&self.session, sender, Right::Read, route).await?;
+            let session = credentials::identify(&self.session, sender, AccessLevel::Read, route).await?;
             relay::forward(&session, &self.shared, member, http::Request::from_parts(head, body)).await
         };
         let mut response = relaying.await.unwrap_or_else(|error| error.into_response(may_write, is_v1));
@@ -106,7 +106,7 @@ impl Dispatcher {
     /// Admits the request, authenticates its sender, and calls its handler.
     async fn admit_and_handle<B: RequestBody>(
         &self,
-        spec: &HttpSurface,
+        spec: &RouteSpec,
         remote: Option<&Arc<Remote>>,
         request: http::Request<B>,
     ) -> ApiResult {
@@ -120,7 +120,7 @@ impl Dispatcher {
         let route = (parts.method.as_str(), parts.uri.path());
         let session = credentials::identify(&self.session, head, spec.terms.right, route).await?;
         // The id helps to impersonate a member, so routes without a login neither show nor confirm it.
-        let names_cluster = spec.terms.right != Right::None;
+        let names_cluster = spec.terms.right != AccessLevel::None;
         if names_cluster {
             conditions::check_cluster(&parts.headers, self.cluster())?;
         }
@@ -147,9 +147,9 @@ impl Dispatcher {
 
     /// Builds the reply for a refusal. Refusals also say which node answered, except after an overload, when a
     /// refusal must cost next to nothing. Under `/v1`, refusals are `application/problem+json`.
-    fn refuse(&self, spec: Option<&HttpSurface>, error: ApiError) -> Response<Body> {
+    fn refuse(&self, spec: Option<&RouteSpec>, error: ApiError) -> Response<Body> {
         let is_v1 = spec.is_some_and(|spec| spec.path.starts_with("/v1/"));
-        let response = error.into_response(spec.is_some_and(HttpSurface::changes_cluster), is_v1);
+        let response = error.into_response(spec.is_some_and(RouteSpec::changes_cluster), is_v1);
         if response.status() == StatusCode::GATEWAY_TIMEOUT {
             self.session.metrics().request_timeouts.inc();
         }
@@ -164,7 +164,7 @@ impl Dispatcher {
     fn measure(
         &self,
         method: &Method,
-        spec: Option<&HttpSurface>,
+        spec: Option<&RouteSpec>,
         response: &Response<Body>,
         began: Instant,
     ) {

@@ -55,7 +55,7 @@ fn errors() -> Vec<String> {
     let of_api = of_api.filter_map(|line| Some(line.split_once("\", \"")?.1));
     let of_server = [
         include_str!("../../server/src/transport/connection.rs"),
-        include_str!("../../server/src/transport/greeting.rs"),
+        include_str!("../../server/src/transport/preface.rs"),
     ];
     let of_server = of_server.concat().replace('\\', "");
     let texts = of_api.chain(of_server.split("\"error\":\"").skip(1));
@@ -118,7 +118,7 @@ fn every_limit() {
     says(&["| first byte", &seconds(limits.first_byte_timeout)]);
     says(&["| request head, from", &seconds(limits.header_read_timeout)]);
     says(&["| request body", &seconds(BODY_TIMEOUT)]);
-    says(&["| whole request", &seconds(limits.request_life)]);
+    says(&["| whole request", &seconds(limits.max_request_duration)]);
     says(&["| connection without", &seconds(limits.idle_timeout)]);
     says(&["| stopping", &seconds(limits.drain_timeout)]);
     says(&["strike up to", &seconds(limits.check_interval())]);

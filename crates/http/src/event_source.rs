@@ -22,7 +22,7 @@ impl EventSource {
     pub fn of<B>(request: &Request<B>) -> Option<Self> {
         let is_stream =
             [Route::Watch, Route::Events].iter().any(|route| route.surface().path == request.uri().path());
-        if !is_stream || !event_source::has_sent(request) {
+        if !is_stream || !event_source::is_event_source(request) {
             return None;
         }
 

@@ -52,10 +52,10 @@ pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;
 use reply::error::ApiError;
 use reply::memory::Budget;
-pub use reply::value::without_mark;
+pub use reply::value::strip_bom;
 pub use reply::value::{excerpt, excerpts, parse_json, show};
 use request::{Shared, media};
-use routes::{Found, KEY_PREFIX};
+use routes::{RouteMatch, KEY_PREFIX};
 
 /// The media type of gRPC calls.
 const GRPC: &str = "application/grpc";
@@ -110,7 +110,7 @@ impl Api {
     /// Whether the request is a gRPC call at a path that is no route.
     pub fn is_call<B>(request: &Request<B>) -> bool {
         media::has_type(request.headers(), GRPC)
-            && matches!(routes::find_http(request.method(), request.uri().path()), Found::Nothing)
+            && matches!(routes::find_http(request.method(), request.uri().path()), RouteMatch::Nothing)
     }
 
     /// The member that the request names in `X-Bellwether-Member`, unless that is this node.

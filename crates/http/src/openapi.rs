@@ -10,11 +10,11 @@ use serde_json::{Map, Value, json};
 
 use crate::reply::error::{ApiResult, ErrorBody, Problem};
 use crate::request::{Idempotency, Request};
-use crate::routes::params::{Param, Takes};
+use crate::routes::params::{Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};
-use crate::routes::{HTTP, HttpSurface, LAB_PREFIX};
+use crate::routes::{HTTP, RouteSpec, LAB_PREFIX};
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
-use bellwether_api::terms::{Limit, Right};
+use bellwether_api::policy::{Limit, AccessLevel};
 
 const PROBLEM: &str = "application/problem+json";
 
@@ -53,7 +53,7 @@ pub fn document(lab: bool) -> Value {
     })
 }
 
-fn operation(spec: &HttpSurface) -> Value {
+fn operation(spec: &RouteSpec) -> Value {
     let schema = spec.route.schema();
     let mut operation = json!({
         "operationId": format!("{:?}", spec.route),
@@ -64,14 +64,14 @@ fn operation(spec: &HttpSurface) -> Value {
     if let Some(body) = schema.body {
         operation["requestBody"] = body;
     }
-    if spec.terms.right != Right::None {
+    if spec.terms.right != AccessLevel::None {
         // Authentication may be off, so a request without a login is described, too.
         operation["security"] = json!([{}, {"password": []}, {"token": []}]);
     }
     operation
 }
 
-fn parameters(spec: &HttpSurface, schema: &Schema) -> Vec<Value> {
+fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
     let in_path = spec.parameter().map(|name| {
         let schema = match name {
             "lease" => lease(),
@@ -80,11 +80,11 @@ fn parameters(spec: &HttpSurface, schema: &Schema) -> Vec<Value> {
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
     let in_query = spec.query.iter().map(|Param { name, takes, about }| {
-        let is_time = matches!(takes, Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep);
+        let is_time = matches!(takes, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
         let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
         let mut parameter =
             json!({"name": name, "in": "query", "description": about, "schema": values(*takes)});
-        if *takes == Takes::Flag {
+        if *takes == ParamType::Flag {
             // The name alone means `true`.
             parameter["allowEmptyValue"] = json!(true);
         }
@@ -96,7 +96,7 @@ fn parameters(spec: &HttpSurface, schema: &Schema) -> Vec<Value> {
     in_path.into_iter().chain(in_query).chain(in_head).collect()
 }
 
-fn headers(spec: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static str)> {
+fn headers(spec: &RouteSpec, schema: &Schema) -> Vec<(&'static str, &'static str)> {
     let supports = spec.route.contract().supports;
     let supported = [
         (supports.conditions, "If-Match", "the key must have this ETag"),
@@ -113,17 +113,17 @@ fn headers(spec: &HttpSurface, schema: &Schema) -> Vec<(&'static str, &'static s
 }
 
 /// The schema of a parameter. Times may also have a unit, as in `2s`.
-fn values(takes: Takes) -> Value {
+fn values(takes: ParamType) -> Value {
     let (least, most) = takes.bounds();
     let number = json!({"type": "integer", "minimum": least, "maximum": most});
     match takes {
-        Takes::Text => json!({"type": "string"}),
-        Takes::Flag => json!({"type": "boolean"}),
-        Takes::Integer => json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX}),
-        Takes::Number(..) | Takes::Time(..) | Takes::TimeToLive => number,
-        Takes::TimeToLiveOrKeep => json!({"anyOf": [number, {"const": "keep"}]}),
-        Takes::Lease => lease(),
-        Takes::OneOf(values) => json!({"type": "string", "enum": values}),
+        ParamType::Text => json!({"type": "string"}),
+        ParamType::Flag => json!({"type": "boolean"}),
+        ParamType::Integer => json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX}),
+        ParamType::Number(..) | ParamType::Time(..) | ParamType::TimeToLive => number,
+        ParamType::TimeToLiveOrKeep => json!({"anyOf": [number, {"const": "keep"}]}),
+        ParamType::Lease => lease(),
+        ParamType::OneOf(values) => json!({"type": "string", "enum": values}),
     }
 }
 
@@ -187,7 +187,7 @@ pub fn txn_body() -> Value {
     form(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
 }
 
-fn responses(spec: &HttpSurface, schema: &Schema) -> Value {
+fn responses(spec: &RouteSpec, schema: &Schema) -> Value {
     let content = Value::Object(schema.reply.clone());
     let refusal = match spec.path.starts_with("/v1/") {
         true => json!({PROBLEM: {"schema": {"$ref": "#/components/schemas/Problem"}}}),
@@ -217,13 +217,13 @@ fn merged(mut content: Value, other: Value) -> Value {
 }
 
 /// The refusals that this request is likely to get, and what they mean.
-fn errors(spec: &HttpSurface, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
+fn errors(spec: &RouteSpec, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
     let has = |name: &str| spec.query.iter().any(|param| param.name == name);
     let is_served_always = spec.terms.limit == Limit::None;
     let all = [
         (true, StatusCode::BAD_REQUEST, "The request is invalid"),
-        (spec.terms.right != Right::None, StatusCode::UNAUTHORIZED, "A login is required"),
-        (spec.terms.right != Right::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
+        (spec.terms.right != AccessLevel::None, StatusCode::UNAUTHORIZED, "A login is required"),
+        (spec.terms.right != AccessLevel::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
         (spec.parameter().is_some(), StatusCode::NOT_FOUND, "Nothing has this name"),
         (
             schema.may_conflict,

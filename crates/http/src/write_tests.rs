@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::Api;
 use crate::reply::body_of;
 use crate::request::Idempotency;
-use crate::routes::{HTTP, HttpSurface, Route};
+use crate::routes::{HTTP, RouteSpec, Route};
 use bellwether_node::session::ops::{Put, UserChange};
 use bellwether_node::session::{Session, WriteOptions};
 use bellwether_node::testing::leading_node;
@@ -26,7 +26,7 @@ struct Fixture {
     api: Api,
 }
 
-fn writes() -> impl Iterator<Item = &'static HttpSurface> {
+fn writes() -> impl Iterator<Item = &'static RouteSpec> {
     HTTP.iter().filter(|spec| !spec.method.is_safe())
 }
 
@@ -49,7 +49,7 @@ impl Fixture {
         self.node.session(Caller::Anybody)
     }
 
-    async fn send(&self, spec: &HttpSurface, header: (&str, &str)) -> (StatusCode, HeaderMap, Value) {
+    async fn send(&self, spec: &RouteSpec, header: (&str, &str)) -> (StatusCode, HeaderMap, Value) {
         let name = match spec.parameter() {
             None => "",
             Some("lease") => "77",
@@ -82,7 +82,7 @@ impl Fixture {
     }
 
     /// Sends a request that must be refused with this status, and must change nothing.
-    async fn is_refused(&self, spec: &HttpSurface, header: (&str, &str), status: u16) {
+    async fn is_refused(&self, spec: &RouteSpec, header: (&str, &str), status: u16) {
         let before = self.state().await;
         let (got, _, body) = self.send(spec, header).await;
         assert_eq!(

@@ -79,7 +79,7 @@ pub trait Audience {
 
 struct Adapter<'a>(&'a dyn Audience);
 
-impl grader::Audience for Adapter<'_> {
+impl grader::ProgressListener for Adapter<'_> {
     fn waits(&self, stage: &grader::Stage, what: &str) {
         self.0.waits(STAGES[stage.number() - 1], what);
     }

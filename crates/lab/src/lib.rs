@@ -3,7 +3,7 @@
 //! A lesson ([`lessons`]) says what to look at, what to break, and what must happen then. [`player`] plays its steps,
 //! and [`explain`] says what their results mean. Meanwhile, [`workload`] writes and reads, and checks the responses.
 //!
-//! `bellwether up --lab` runs both for its web page ([`Laboratory`]). `bellwether lab` (`cli::commands::lab`) starts a
+//! `bellwether up --lab` runs both for its web page ([`Lab`]). `bellwether lab` (`cli::commands::lab`) starts a
 //! separate [`cluster`] for each lesson, and can [`record`] the lesson. The faults are in the nodes
 //! (`session::lab`), and their requests in the HTTP API (`lab`).
 //!
@@ -42,7 +42,7 @@ use self::workload::Workload;
 pub use bellwether_lessons as lessons;
 
 /// The parts that `up --lab` runs in addition to its nodes.
-pub struct Laboratory {
+pub struct Lab {
     player: Arc<Mutex<PlayerState>>,
     roles: RoleResolver,
     election: Arc<ElectionSwitch>,
@@ -81,8 +81,8 @@ impl Command {
     }
 }
 
-impl Laboratory {
-    /// Like [`Laboratory::start_under`], for nodes with the default election policy.
+impl Lab {
+    /// Like [`Lab::start_under`], for nodes with the default election policy.
     pub fn start(socket: &Path, client: Client) -> Self {
         Self::start_under(socket, client, ElectionPolicy::default())
     }

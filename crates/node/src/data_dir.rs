@@ -20,7 +20,7 @@ use prost::Message;
 use bellwether_base::env::Disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::data::{Addresses, Identity, Peers};
-use bellwether_store::repair::DAMAGED_FILE;
+use bellwether_store::repair::CORRUPT_FILE;
 
 /// The newest format that this version can read, and the format that it writes.
 pub const FORMAT: u32 = 1;
@@ -64,8 +64,8 @@ fn is_segment(name: &str) -> bool {
 }
 
 /// The files that a node writes only after its identity. Without an identity, they are leftovers of an earlier node.
-pub fn remains(disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let names = [DATABASE, DAMAGED_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path];
+pub fn leftover_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let names = [DATABASE, CORRUPT_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path];
     let mut found = disk.list("")?;
     found.retain(|name| names.contains(&name.as_str()));
 
@@ -119,7 +119,7 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
 
 /// Removes the log and the database. The caller must have proof that they hold no data (`membership/directory`).
 /// Unrelated files stay.
-pub fn forget_log_and_store(disk: &dyn Disk) -> io::Result<()> {
+pub fn delete_log_and_database(disk: &dyn Disk) -> io::Result<()> {
     let in_log = disk.list(LOG)?;
     // Delete the last segment first, so that a crash leaves a log without gaps.
     for name in in_log.iter().rev().filter(|name| bellwether_wal::is_own_file(name)) {
@@ -147,8 +147,8 @@ fn is_state_file(name: &str) -> bool {
 }
 
 /// Deletes the files of a member, except its identity. The caller must have proof that they hold no data.
-pub fn forget_member(disk: &dyn Disk) -> io::Result<()> {
-    forget_log_and_store(disk)?;
+pub fn delete_member_files(disk: &dyn Disk) -> io::Result<()> {
+    delete_log_and_database(disk)?;
     for file in member_files(disk)? {
         disk.remove(&file)?;
     }

@@ -29,7 +29,7 @@ const ALARM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The initiator of a transfer. An operator's choice of leader stands, whereas the cluster may later revise its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Mover {
+pub enum TransferInitiator {
     Operator,
     Cluster,
 }
@@ -54,7 +54,7 @@ impl LeaderTransfer {
     /// Carries out the leader transfers that the election module plans.
     pub async fn run_planned_transfers(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
         while let Some((to, advantage)) = moves.recv().await {
-            if let Err(error) = self.catch_up_and_transfer(to, &advantage.to_string(), Mover::Cluster).await {
+            if let Err(error) = self.catch_up_and_transfer(to, &advantage.to_string(), TransferInitiator::Cluster).await {
                 let view = self.consensus.view();
                 tracing::info!("cannot transfer leadership to {}: {error}", view.name_of(to));
             }
@@ -66,10 +66,10 @@ impl LeaderTransfer {
     /// or when no other member can take over.
     pub async fn step_down(&self, why: &str) {
         let timing = self.consensus.timing();
-        soon(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0).await;
+        wait_until(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0).await;
         let deadline = Instant::now() + timing.allow(TRANSFER_TIMEOUT, 6);
         while self.leads() && Instant::now() < deadline {
-            let Some(to) = self.consensus.successor() else {
+            let Some(to) = self.consensus.transferee() else {
                 if self.consensus.view().voters().count() <= 1 {
                     return;
                 }
@@ -77,7 +77,7 @@ impl LeaderTransfer {
                 tokio::time::sleep(POLL_INTERVAL * 5).await;
                 continue;
             };
-            self.transfer(to, why, Mover::Cluster).await;
+            self.transfer(to, why, TransferInitiator::Cluster).await;
         }
         if self.leads() {
             tracing::warn!("no other voter could take over {why}");
@@ -88,7 +88,7 @@ impl LeaderTransfer {
     pub async fn move_leader(
         &self,
         to: Option<MemberId>,
-        initiator: Mover,
+        initiator: TransferInitiator,
         timeout: Duration,
     ) -> Result<MemberName> {
         if !self.leads() {
@@ -97,11 +97,11 @@ impl LeaderTransfer {
         let deadline = Instant::now() + timeout;
         let to = self.choose_transferee(to)?;
         if to == self.consensus.me() {
-            self.consensus.transfer(to, initiator == Mover::Operator).await;
+            self.consensus.transfer(to, initiator == TransferInitiator::Operator).await;
         } else {
             self.catch_up_and_transfer(to, "as requested", initiator).await?;
         }
-        soon(deadline, || self.consensus.view().leader.is_some()).await;
+        wait_until(deadline, || self.consensus.view().leader.is_some()).await;
         let view = self.consensus.view();
         let why = match view.leading_member() {
             Some(leader) if leader.id == to => return Ok(leader.name.clone()),
@@ -122,7 +122,7 @@ impl LeaderTransfer {
         }
 
         let has_new_leader = || self.consensus.view().leader.is_some_and(|leader| leader != me);
-        if soon(Instant::now() + timing.prompt(), has_new_leader).await {
+        if wait_until(Instant::now() + timing.catch_up_timeout(), has_new_leader).await {
             // The new leader's first message is on its way to the others, too.
             tokio::time::sleep(timing.allow(FORWARD_GRACE_PERIOD, 2)).await;
         }
@@ -142,7 +142,7 @@ impl LeaderTransfer {
             |member: &&MemberView| !member.draining && member.answered_within(lease) && member.id != me;
         let Some(asked) = asked else {
             // A voter that is far behind may still catch up while the writes pause.
-            let best = self.consensus.best_heir().or_else(|| view.voters().find(is_available).map(|voter| voter.id));
+            let best = self.consensus.transferee_after_pause().or_else(|| view.voters().find(is_available).map(|voter| voter.id));
             return best.ok_or_else(|| transferee_unavailable("no other voter"));
         };
         let voter = view.voters().find(|voter| voter.id == asked);
@@ -152,18 +152,18 @@ impl LeaderTransfer {
 
     /// Transfers leadership to `to`. First `to` must respond: a frozen node would take the
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
-    async fn catch_up_and_transfer(&self, to: MemberId, why: &str, initiator: Mover) -> Result<()> {
-        let (asked, prompt) = (Instant::now(), self.consensus.timing().prompt());
+    async fn catch_up_and_transfer(&self, to: MemberId, why: &str, initiator: TransferInitiator) -> Result<()> {
+        let (asked, prompt) = (Instant::now(), self.consensus.timing().catch_up_timeout());
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
         let has_everything = || self.consensus.is_caught_up(to);
         let missing = || transferee_unavailable("that voter");
-        if !soon(asked + prompt, answers).await {
+        if !wait_until(asked + prompt, answers).await {
             return Err(missing());
         }
         let paused = tokio::time::timeout(prompt, self.writes.queue.pause()).await;
         let _paused = paused.map_err(|_| missing())??;
-        if !soon(Instant::now() + prompt, has_everything).await {
+        if !wait_until(Instant::now() + prompt, has_everything).await {
             return Err(missing());
         }
         self.transfer(to, why, initiator).await;
@@ -174,12 +174,12 @@ impl LeaderTransfer {
         self.consensus.leadership() == Leadership::Confirmed
     }
 
-    async fn transfer(&self, to: MemberId, why: &str, initiator: Mover) {
+    async fn transfer(&self, to: MemberId, why: &str, initiator: TransferInitiator) {
         let view = self.consensus.view();
         let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
-        self.consensus.transfer(to, initiator == Mover::Operator).await;
-        soon(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads()).await;
+        self.consensus.transfer(to, initiator == TransferInitiator::Operator).await;
+        wait_until(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads()).await;
     }
 }
 
@@ -190,7 +190,7 @@ fn transferee_unavailable(who: &str) -> Error {
 }
 
 /// Waits until `holds` returns true. Returns false if that does not happen before `deadline`.
-pub async fn soon(deadline: Instant, holds: impl Fn() -> bool) -> bool {
+pub async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) -> bool {
     while !holds() {
         if Instant::now() >= deadline {
             return false;

@@ -86,18 +86,18 @@ pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::health::{Alarm, Exit};
 pub use self::lifecycle::scaling::VoterState;
 pub use self::membership::changes::MemberStatus;
-pub use self::membership::directory::restore::{REVISIONS_AHEAD, found_with};
+pub use self::membership::directory::restore::{REVISIONS_AHEAD, bootstrap_from};
 pub use self::membership::directory::survivors::Survivor;
 pub use self::membership::takeover;
 pub use self::peers::still_opening;
 pub use self::relay::{RelayError, RelayHandler, RelayedBody};
 pub use self::requests::SLOW_LOG_TARGET;
-pub use self::session::{Caller, Leadership, Session, Status};
-pub use self::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+pub use self::session::{Caller, RoleStatus, Session, Status};
+pub use self::watch::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
 pub use self::writes::formats::LogFormats;
 pub use bellwether_bolt::ReadAt;
 pub use bellwether_raft::ENGINE_LOG_TARGET;
-pub use bellwether_store::{BackupFile, ChangePage, HashCheck, Later, Restored, RevisionTime, queue_of};
+pub use bellwether_store::{BackupFile, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime, queue_of};
 
 /// A running node; clones share it.
 #[derive(Clone)]

@@ -24,7 +24,7 @@ use super::maintenance::scrub;
 use super::membership::bootstrap::run::Bootstrap;
 use super::membership::directory::departure;
 use super::membership::directory::identity::Identity;
-use super::membership::directory::repair::repair_table;
+use super::membership::directory::repair::repair_database;
 use super::membership::directory::{Directory, NeedsRepair, State};
 use super::membership::discovery::hello::LocalNode;
 use super::membership::guard::{Guard, evidence};
@@ -33,9 +33,9 @@ use super::reads::Reads;
 use super::requests::Requests;
 use super::session::{Backups, LeaseOwners, Logins};
 use super::vitals::Vitals;
-use super::watch::Ended;
+use super::watch::WatchEndReason;
 use super::{Node, Shared, watch};
-use crate::data_dir::{clean_shutdown, forget_log_and_store};
+use crate::data_dir::{clean_shutdown, delete_log_and_database};
 use bellwether_base::advice::FREE_SPACE;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
 use bellwether_base::env::fenced_disk::FencedDisk;
@@ -75,10 +75,10 @@ fn start_storage(
     metrics: &Arc<Metrics>,
 ) -> io::Result<(Identity, Log, Store)> {
     let World { disk, workers, .. } = world;
-    directory.tidy(disk.as_ref())?;
-    let Directory { state, mut identity, log, table } = directory;
+    directory.discard_unfinished(disk.as_ref())?;
+    let Directory { state, mut identity, log, database } = directory;
 
-    if identity.begun().is_none() {
+    if identity.member_ids().is_none() {
         identity.first_format = config.newest_format;
     }
     if matches!(state, State::Empty) {
@@ -88,15 +88,15 @@ fn start_storage(
 
     let log = Log::start(log, disk.clone(), workers, config.into(), metrics.clone())?;
     let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
-    let store = Store::start(table, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
+    let store = Store::start(database, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
 
     // A killed process may have renamed the database without a sync.
     disk.sync_dir("")?;
     identity.table_index = Some(table_index(&store));
-    if let Some(restore) = identity.restore.filter(|it| it.revision == 0 && identity.founders().is_some()) {
+    if let Some(restore) = identity.restore.filter(|it| it.revision == 0 && identity.initial_cluster().is_some()) {
         identity.restore = Some(evidence::restore_point(&store, restore.digest));
     }
-    identity.count_start(disk.as_ref())?;
+    identity.count_boot(disk.as_ref())?;
     Ok((identity, log, store))
 }
 
@@ -132,7 +132,7 @@ impl Node {
     /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
     /// has the data of a member.
     pub fn check_directory(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<bool> {
-        Directory::inspect(disk, name, workers).usable().map(|found| found.identity.begun().is_some())
+        Directory::inspect(disk, name, workers).usable().map(|found| found.identity.member_ids().is_some())
     }
 
     /// Reads the directory, and refuses it unchanged unless its parts belong together. Then the workers of the
@@ -232,7 +232,7 @@ impl Node {
             let Some(NeedsRepair(cause)) = error.get_ref().and_then(|inner| inner.downcast_ref()) else {
                 return Err(error);
             };
-            let repaired = repair_table(&config, &world, cause).await;
+            let repaired = repair_database(&config, &world, cause).await;
             repaired.map_err(|error| error_with_advice(&error, world.disk.as_ref()))?;
 
             open().await?.inspect(|node| node.shared.vitals.note_repair())
@@ -262,7 +262,7 @@ impl Node {
                 exit = as_member => exit,
             };
 
-            let has_cluster = self.shared.local.identity.lock().begun().is_some();
+            let has_cluster = self.shared.local.identity.lock().member_ids().is_some();
             let abandoned_bootstrap = matches!(exit, Exit::StartAfresh) && !has_cluster;
 
             let exit = self.exit_for_storage().unwrap_or(exit);
@@ -281,7 +281,7 @@ impl Node {
                 // The log and the database hold no data. The next boot must not read them while this node's workers
                 // close them.
                 Exit::StartAfresh if abandoned_bootstrap => {
-                    forget_log_and_store(world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
+                    delete_log_and_database(world.disk.as_ref()).map_or_else(Exit::failed, |()| exit)
                 }
                 exit => exit,
             }
@@ -310,7 +310,7 @@ impl Node {
             return Some(storage_failure(&error, world.disk.as_ref()));
         }
         // Corruption is not fatal, because the next boot checks and repairs the database.
-        if store.damage_found().is_some() && !is_planted(Bug::DamageIgnored) {
+        if store.corruption_found().is_some() && !is_planted(Bug::DamageIgnored) {
             return Some(Exit::StartAfresh);
         }
         store.failure().map(|error| storage_failure(&error, world.disk.as_ref()))
@@ -326,7 +326,7 @@ impl Node {
     /// Returns when this node has found corruption in its database. The caller should then drain it, stop it,
     /// [close](Node::close) it and open the directory again.
     pub async fn until_damaged(&self) {
-        let why = self.shared.store.until_damaged().await;
+        let why = self.shared.store.until_corrupt().await;
         if self.shared.directory.loss().is_some() || is_planted(Bug::DamageIgnored) {
             // `run` ends this node for good.
             return std::future::pending().await;
@@ -345,7 +345,7 @@ impl Node {
     /// under way are answered, and another member becomes the leader.
     pub async fn drain(&self) {
         self.shared.health.drain();
-        self.shared.watching.end(Ended::Stopping);
+        self.shared.watching.end(WatchEndReason::Stopping);
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.set_condition(Condition::Stopping, true);
         running.leader_transfer.step_down_for_shutdown("before the stop").await;
@@ -380,7 +380,7 @@ impl Node {
         // The directory check comes first, because nothing may be written into a directory that has just been replaced.
         let is_lost = self.shared.directory.check().is_some();
         running.consensus.shutdown().await;
-        if is_lost || self.shared.store.damage_found().is_some() {
+        if is_lost || self.shared.store.corruption_found().is_some() {
             return;
         }
 

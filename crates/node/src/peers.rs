@@ -17,7 +17,7 @@ use crate::membership::boots::BootRecord;
 use crate::membership::boots::register::Registration;
 use crate::membership::changes::Members;
 use crate::membership::changes::join;
-use crate::membership::discovery::addresses::SenderPlace;
+use crate::membership::discovery::addresses::SenderAddress;
 use crate::membership::discovery::hello::{LocalNode, log_id};
 use crate::membership::guard::Guard;
 use crate::reads::{ClusterReads, ReadIndex};
@@ -163,7 +163,7 @@ impl PeerService {
         admitted.running.registration.admit_boot(admitted.from, boot).await?;
         admitted.applied = self.guard.boots.applied_by(admitted.from, run);
 
-        let place = SenderPlace { url, ip: sender.ip };
+        let place = SenderAddress { url, ip: sender.ip };
         let (registration, from) = (admitted.running.registration.clone(), admitted.from);
         // With a high RTT, this may outlast the sender's timeout. The task continues, so that the sender's retry
         // benefits.
@@ -183,7 +183,7 @@ impl PeerService {
         let header = header.ok_or_else(|| Status::invalid_argument("a peer message without its header"))?;
         self.note_if_unknown_sender(sender, header, false);
         let Some(running) = self.running.get() else {
-            let is_member = self.local.identity.lock().begun().is_some();
+            let is_member = self.local.identity.lock().member_ids().is_some();
             return Err(refusal(
                 RefusalKind::NotReady,
                 if is_member { NOT_IN_CONSENSUS } else { NO_CLUSTER_YET },
@@ -310,7 +310,7 @@ impl Peer for PeerService {
         if let Some(header) = &message.header {
             self.note_if_unknown_sender(&sender, header, message.is_in_settings);
         }
-        let reply = self.guard.answer(self.running.get().map(|running| &running.consensus), &message).await;
+        let reply = self.guard.handle_hello(self.running.get().map(|running| &running.consensus), &message).await;
         let is_leaving = || refusal(RefusalKind::NotReady, "it is leaving its cluster".to_owned());
         reply.map(Response::new).ok_or_else(is_leaving)
     }
@@ -323,13 +323,13 @@ impl Peer for PeerService {
             sender.check_certificate(&name, &message.url, &members)?;
         }
         let members = running.map(|running| &*running.members);
-        Ok(Response::new(join::let_in(members, message, sender.ip).await))
+        Ok(Response::new(join::handle_join(members, message, sender.ip).await))
     }
 
     async fn check_start(&self, request: Request<pb::RegisterRequest>) -> Reply<pb::Done> {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let (Admitted { running, from, .. }, last) = self.identify(&sender, message.header.as_ref())?;
-        running.registration.check_peer_start(from, &last, &message).await?;
+        running.registration.check_peer_boot(from, &last, &message).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -439,7 +439,7 @@ impl Peer for PeerService {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let members = &admitted.running.members;
-        admitted.send_reply(async { Ok(members.change_for(message.change).await) }).await
+        admitted.send_reply(async { Ok(members.handle_forwarded_change(message.change).await) }).await
     }
 
     type RelayStream = Pin<Box<dyn Stream<Item = Result<pb::RelayPart, Status>> + Send>>;

@@ -29,7 +29,7 @@ use bellwether_base::proto::peer as pb;
 use bellwether_raft::network::connection::{Client, root_cause};
 use bellwether_raft::network::pool::Peer;
 use bellwether_raft::network::{refusal_kind, was_never_sent};
-use bellwether_store::{Access, Store, Who};
+use bellwether_store::{Access, Store, Principal};
 
 /// The core sends the reply, so it does that in pieces between its other work.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -170,7 +170,7 @@ pub fn answer(
     // The sender may be behind, and still accept a password that has been changed.
     let user = match message.caller {
         Some(Caller { who: Some(caller::Who::User(name)), auth_revision: revision }) => {
-            let allowed = store.authorize_access(Who::User { name: &name, revision }, Access::Login);
+            let allowed = store.authorize_access(Principal::User { name: &name, revision }, Access::Login);
             allowed.map_err(|_| Status::unauthenticated("the user was changed since the login"))?;
             Some(name.into())
         }

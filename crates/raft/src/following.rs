@@ -33,18 +33,18 @@ impl Consensus {
 
     /// Whether the leader of this term or a later one has begun a leader transfer, so that the next election was
     /// intentional.
-    pub fn was_handed_over(&self, term: Term) -> bool {
+    pub fn was_transferred(&self, term: Term) -> bool {
         self.inner.transfer_started.lock().is_some_and(|(transfer_started, _)| transfer_started >= term)
     }
 
     /// Whether a leader has begun a leader transfer a moment ago, so that there will be a leader again very soon.
-    pub fn is_handing_over(&self) -> bool {
+    pub fn is_transferring(&self) -> bool {
         let since = self.inner.transfer_started.lock().map(|(_, at)| at.elapsed());
         since.is_some_and(|since| since < self.timing().allow(TRANSFER_DURATION, 4))
     }
 
     /// Notes that the leader is stopping. It transfers leadership before it exits.
-    pub fn expect_handover(&self) {
+    pub fn expect_transfer(&self) {
         self.note_transfer_started(self.term());
     }
 

@@ -49,7 +49,7 @@ impl Consensus {
                 (committed, progress_at) = (view.committed, Instant::now());
             }
             let was_lost = self.has_condition(Condition::LosesLargePackets);
-            if !was_lost && progress_at.elapsed() < self.timing().answer() {
+            if !was_lost && progress_at.elapsed() < self.timing().response_timeout() {
                 continue;
             }
 

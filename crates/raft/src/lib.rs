@@ -79,7 +79,7 @@ pub use self::options::Options;
 pub use self::read_index::ConfirmError;
 use self::state_machine::StateMachine;
 use self::timing::Timing;
-use self::types::{Aim, Member, Raft, RaftMembership, RaftMetrics, encode_membership};
+use self::types::{PromotionPlan, Member, Raft, RaftMembership, RaftMetrics, encode_membership};
 use self::view::{MemberView, Summary, View};
 
 /// The target of the engine's log messages.
@@ -141,7 +141,7 @@ struct Inner {
 }
 
 /// The initial membership, in the form in which the log and the state machine store it.
-pub fn founding_membership(initial_members: &BTreeMap<MemberId, Member>) -> io::Result<Bytes> {
+pub fn initial_membership(initial_members: &BTreeMap<MemberId, Member>) -> io::Result<Bytes> {
     let voters: BTreeSet<u64> = initial_members.keys().map(|id| id.0).collect();
     let nodes: BTreeMap<u64, Member> = initial_members.iter().map(|(id, member)| (id.0, member.clone())).collect();
     let membership = RaftMembership::new(vec![voters], nodes).map_err(io::Error::other)?;
@@ -151,7 +151,7 @@ pub fn founding_membership(initial_members: &BTreeMap<MemberId, Member>) -> io::
 /// Writes the initial membership as entry 0 of an empty log. Every initial member writes the same entry, so none has
 /// to propose it.
 pub async fn seed(log: &Log, initial_members: &BTreeMap<MemberId, Member>) -> io::Result<()> {
-    let payload = founding_membership(initial_members)?;
+    let payload = initial_membership(initial_members)?;
     let entry = Entry { id: LogId { term: 0, index: 0 }, kind: EntryKind::Membership, payload };
     let (flushed, done) = oneshot::channel();
     log.append(vec![entry], Box::new(move |result| drop(flushed.send(result))))?;
@@ -264,7 +264,7 @@ impl Consensus {
 
     /// The current leader, without the cost of a whole view.
     pub fn leadership(&self) -> Leadership {
-        self.inner.election.standing().leadership(Instant::now(), &self.engine())
+        self.inner.election.published().leadership(Instant::now(), &self.engine())
     }
 
     /// The leader that this node names, which may be itself.
@@ -273,19 +273,19 @@ impl Consensus {
     }
 
     pub fn role(&self) -> Role {
-        self.inner.election.standing().role(Instant::now(), &self.engine())
+        self.inner.election.published().role(Instant::now(), &self.engine())
     }
 
     /// The role, the term and the leader's name, without the cost of a whole view.
     pub fn summary(&self) -> Summary {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (standing, engine, now) =
-            (self.inner.election.standing(), self.engine_of(&metrics), Instant::now());
-        let leader = standing.leadership(now, &engine).leader(self.me());
+        let (published, engine, now) =
+            (self.inner.election.published(), self.engine_of(&metrics), Instant::now());
+        let leader = published.leadership(now, &engine).leader(self.me());
         let membership = metrics.membership_config.membership();
         let leader = leader.and_then(|id| membership.get_node(&id.0)).map(|member| member.name.clone());
-        Summary { role: standing.role(now, &engine), term: engine.term, leader }
+        Summary { role: published.role(now, &engine), term: engine.term, leader }
     }
 
     /// Whether only an operator can make this learner a voter. Each request over etcd's API asks for it.
@@ -294,7 +294,7 @@ impl Consensus {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let me = self.inner.options.me.0;
-        membership.get_node(&me).is_some_and(|member| member.aim == Aim::Learn)
+        membership.get_node(&me).is_some_and(|member| member.promotion == PromotionPlan::StayLearner)
             && !membership.get_joint_config().iter().any(|voters| voters.contains(&me))
     }
 
@@ -306,8 +306,8 @@ impl Consensus {
     pub fn view(&self) -> View {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched().clone();
-        let (standing, engine, now) =
-            (self.inner.election.standing(), self.engine_of(&metrics), Instant::now());
+        let (published, engine, now) =
+            (self.inner.election.published(), self.engine_of(&metrics), Instant::now());
         let membership = metrics.membership_config.membership();
         let mut members: Vec<MemberView> = membership
             .nodes()
@@ -315,16 +315,16 @@ impl Consensus {
             .collect();
         members.sort_by(|a, b| a.name.cmp(&b.name).then(a.id.cmp(&b.id)));
         View {
-            role: standing.role(now, &engine),
-            leader: standing.leadership(now, &engine).leader(self.me()),
+            role: published.role(now, &engine),
+            leader: published.leadership(now, &engine).leader(self.me()),
             term: engine.term,
             vote: engine.vote,
             engine_leads: engine.leads,
             quorum_acked_ago: engine.quorum_acked_ago,
             alone: engine.is_alone,
-            silent_for: now - standing.heard_at(),
-            gone_leader: standing.gone_leader(),
-            disk_stalled: standing.conditions.holds(Condition::DiskStalled),
+            silent_for: now - published.heard_at(),
+            gone_leader: published.gone_leader(),
+            disk_stalled: published.conditions.holds(Condition::DiskStalled),
             last_log: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: self.inner.store.applied().last.map(|id| id.index),
@@ -348,7 +348,7 @@ impl Consensus {
             client_urls: self.client_urls(id, &url),
             url,
             incarnation: member.incarnation,
-            aim: member.aim,
+            promotion: member.promotion,
             voter: metrics.membership_config.membership().voter_ids().any(|voter| voter == id.0),
             matched: matched.map(|id| id.index),
             answered_ago: follower.and_then(|peer| peer.followed_ago(metrics.current_term)),
@@ -430,7 +430,7 @@ impl Consensus {
         let _ = self.inner.raft.shutdown().await;
         // A corrupt database gets no more writes, and the node has already logged that.
         if let Err(error) = self.inner.machine.flush().await
-            && self.inner.store.damage_found().is_none()
+            && self.inner.store.corruption_found().is_none()
         {
             tracing::warn!(%error, "cannot write the state to disk while stopping");
         }
@@ -442,8 +442,8 @@ impl Consensus {
     }
 
     /// Tells the store how far the log is on disk, so that the store can write these changes to its database.
-    pub fn tell_durable(&self) {
-        self.inner.machine.tell_durable();
+    pub fn report_durable(&self) {
+        self.inner.machine.report_durable();
     }
 
     /// Returns when every voter has the entry at `index` on disk. The caller sets a deadline.

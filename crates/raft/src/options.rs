@@ -40,7 +40,7 @@ pub struct Options {
     /// `LEADER_PRIORITY`
     pub priority: u32,
     /// True if this node transfers leadership to a voter that is clearly nearer to a majority.
-    pub moves_by_distance: bool,
+    pub moves_by_rtt: bool,
     /// True if this node does not wait for a leader whose process has ended.
     pub early_election: bool,
     pub snapshot_every: u64,

@@ -116,7 +116,7 @@ impl StateMachine {
     }
 
     /// Tells the store how far the log is on disk. Later changes must not reach the database.
-    pub fn tell_durable(&self) {
+    pub fn report_durable(&self) {
         if let Some(durable) = self.log.durable_id() {
             self.store.log_is_durable_upto(durable.index);
         }
@@ -125,7 +125,7 @@ impl StateMachine {
     /// Writes everything applied to disk: first the log, then the database.
     pub async fn flush(&self) -> io::Result<()> {
         self.log.flush().await?;
-        self.tell_durable();
+        self.report_durable();
         self.store.flush().await
     }
 
@@ -183,7 +183,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         // This also happens before the apply, because truncated entries are no longer durable.
-        self.tell_durable();
+        self.report_durable();
         while let Some((entry, responder)) = entries.try_next().await? {
             let at = from_raft_id(entry.log_id);
             // A majority may have the entry before this node's own disk has it. If this node showed it and
@@ -197,7 +197,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(replies);
             }
         }
-        self.tell_durable();
+        self.report_durable();
         Ok(())
     }
 

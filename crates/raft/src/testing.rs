@@ -52,7 +52,7 @@ pub fn options() -> Options {
         },
         policy: ElectionPolicy::Raft,
         priority: 1,
-        moves_by_distance: true,
+        moves_by_rtt: true,
         early_election: true,
         snapshot_every: 1000,
         log_keep: 1000,

@@ -26,10 +26,10 @@ impl Consensus {
     /// Sleeps until the next tick, for a check of the current leader. A follower sleeps longer while its leader's
     /// lease outlasts that, so the caller must also wait for [`Consensus::changes`].
     pub fn next_check(&self, period: Duration) -> Sleep {
-        let (timing, standing) = (self.timing(), self.inner.election.standing());
+        let (timing, published) = (self.timing(), self.inner.election.published());
         let long = timing.heartbeat * 2;
         let follows = self.leader().is_some_and(|leader| leader != self.me());
-        let is_settled = follows && standing.heard_at().elapsed() + long < timing.lease();
+        let is_settled = follows && published.heard_at().elapsed() + long < timing.lease();
         self.next_tick(if is_settled { long } else { period })
     }
 

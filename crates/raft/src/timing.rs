@@ -217,7 +217,7 @@ impl Timing {
 
     /// The time in which a live member answers a short message. The base is longer than the slowest sync of
     /// a healthy disk, and the round trips cover two retransmissions.
-    pub fn answer(&self) -> Duration {
+    pub fn response_timeout(&self) -> Duration {
         self.allow(Duration::from_millis(700).max(self.election_timeout), 4)
     }
 
@@ -229,12 +229,12 @@ impl Timing {
 
     /// The time in which a live voter answers a heartbeat that has not been sent yet. If writes are paused,
     /// it also catches up in this time.
-    pub fn prompt(&self) -> Duration {
+    pub fn catch_up_timeout(&self) -> Duration {
         self.allow(Duration::from_millis(500), 3)
     }
 
     /// The time in which a leader is confirmed for a read, or replaced.
-    pub fn read_round(&self) -> Duration {
+    pub fn read_index_timeout(&self) -> Duration {
         self.allow(Duration::from_secs(2), 6)
     }
 
@@ -257,7 +257,7 @@ impl Timing {
     }
 
     /// The time for a call on a new connection whose receiver calls back before it answers, up to three times.
-    pub fn introduction(&self) -> Duration {
+    pub fn callback_timeout(&self) -> Duration {
         self.handshake() * 4
     }
 }
@@ -275,7 +275,7 @@ pub(super) mod tests {
 
     #[test]
     fn the_defaults_follow_the_round_trip() {
-        let row = |timing: Timing| [timing.lease(), timing.step(), timing.answer(), timing.idle_timeout()];
+        let row = |timing: Timing| [timing.lease(), timing.step(), timing.response_timeout(), timing.idle_timeout()];
         assert_eq!(row(DEFAULTS), [350, 60, 700, 1500].map(ms));
         assert_eq!(row(DEFAULTS.at(Some(ms(300)))), [650, 660, 1900, 2700].map(ms));
         assert_eq!(DEFAULTS.handshake(), DEFAULTS.at(None).handshake());

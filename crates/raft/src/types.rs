@@ -26,17 +26,17 @@ pub struct Member {
     pub name: MemberName,
     pub url: String,
     pub incarnation: Incarnation,
-    pub aim: Aim,
+    pub promotion: PromotionPlan,
 }
 
 /// Specifies whether a learner is promoted once it has caught up. It has no meaning for a voter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Aim {
+pub enum PromotionPlan {
     /// The learner stays a learner until an operator promotes it.
     #[default]
-    Learn,
+    StayLearner,
     /// The learner becomes a voter.
-    Vote,
+    Promote,
     /// The learner becomes a voter and replaces this member, which is removed.
     Replace(MemberId),
 }
@@ -46,7 +46,7 @@ pub enum Aim {
 impl Default for Member {
     fn default() -> Self {
         let name = MemberName::parse("node").expect("a valid name");
-        Self { name, url: String::new(), incarnation: Incarnation::NONE, aim: Aim::Learn }
+        Self { name, url: String::new(), incarnation: Incarnation::NONE, promotion: PromotionPlan::StayLearner }
     }
 }
 
@@ -149,10 +149,10 @@ pub fn encode_member(id: u64, member: &Member) -> log_pb::Member {
         name: member.name.to_string(),
         url: member.url.clone(),
         incarnation: member.incarnation.to_bytes(),
-        aim: match member.aim {
-            Aim::Learn => None,
-            Aim::Vote => Some(log_pb::member::Aim::Vote(true)),
-            Aim::Replace(MemberId(old)) => Some(log_pb::member::Aim::Replace(old)),
+        aim: match member.promotion {
+            PromotionPlan::StayLearner => None,
+            PromotionPlan::Promote => Some(log_pb::member::Aim::Vote(true)),
+            PromotionPlan::Replace(MemberId(old)) => Some(log_pb::member::Aim::Replace(old)),
         },
     }
 }
@@ -161,12 +161,12 @@ pub fn decode_member(member: &log_pb::Member) -> io::Result<(MemberId, Member)> 
     let name = MemberName::parse(&member.name).map_err(invalid)?;
     let incarnation = Incarnation::from_slice(&member.incarnation)
         .ok_or_else(|| invalid("a member's incarnation is not 16 bytes"))?;
-    let aim = match member.aim {
-        None => Aim::Learn,
-        Some(log_pb::member::Aim::Vote(_)) => Aim::Vote,
-        Some(log_pb::member::Aim::Replace(old)) => Aim::Replace(MemberId(old)),
+    let promotion = match member.aim {
+        None => PromotionPlan::StayLearner,
+        Some(log_pb::member::Aim::Vote(_)) => PromotionPlan::Promote,
+        Some(log_pb::member::Aim::Replace(old)) => PromotionPlan::Replace(MemberId(old)),
     };
-    Ok((MemberId(member.id), Member { name, url: member.url.clone(), incarnation, aim }))
+    Ok((MemberId(member.id), Member { name, url: member.url.clone(), incarnation, promotion }))
 }
 
 pub fn encode_membership(membership: &RaftMembership) -> log_pb::Membership {
@@ -279,7 +279,7 @@ mod tests {
             name: MemberName::parse(name).expect("name"),
             url: format!("http://{name}:4000"),
             incarnation: Incarnation(uuid::Uuid::from_u128(7)),
-            aim: Aim::Replace(MemberId(9)),
+            promotion: PromotionPlan::Replace(MemberId(9)),
         }
     }
 

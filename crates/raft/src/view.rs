@@ -6,7 +6,7 @@ use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName, Role, 
 use bellwether_wal::Vote;
 
 use super::network::progress::SnapshotProgress;
-use super::types::{Aim, Member};
+use super::types::{PromotionPlan, Member};
 
 /// A member, as the engine knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub struct MemberView {
     /// The addresses for clients. Empty as long as this node does not know them.
     pub client_urls: Vec<String>,
     pub incarnation: Incarnation,
-    pub aim: Aim,
+    pub promotion: PromotionPlan,
     pub voter: bool,
     /// On the leader: the last entry that the member is known to have.
     pub matched: Option<LogIndex>,
@@ -68,8 +68,8 @@ impl MemberView {
 
     /// The member, as it is in the membership.
     pub fn member(&self) -> Member {
-        let Self { name, url, incarnation, aim, .. } = self.clone();
-        Member { name, url, incarnation, aim }
+        let Self { name, url, incarnation, promotion, .. } = self.clone();
+        Member { name, url, incarnation, promotion }
     }
 }
 
@@ -77,7 +77,7 @@ impl MemberView {
 #[cfg(any(test, feature = "testing"))]
 impl Default for MemberView {
     fn default() -> Self {
-        let Member { name, url, incarnation, aim } = Member::default();
+        let Member { name, url, incarnation, promotion } = Member::default();
         let (client_urls, matched, answered_ago) = (vec![url.clone()], None, None);
         let (voter, unreachable, draining) = (true, false, false);
         let id = MemberId(1);
@@ -87,7 +87,7 @@ impl Default for MemberView {
             url,
             client_urls,
             incarnation,
-            aim,
+            promotion,
             voter,
             matched,
             answered_ago,

@@ -13,7 +13,7 @@ use tower::ServiceExt;
 use crate::protocols::{Protocols, while_opening};
 use crate::routes;
 use crate::transport::Application;
-use bellwether_api::terms::Life;
+use bellwether_api::policy::DeadlineClass;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::{Audience, Remote};
 use bellwether_http::routes::{KEY_PREFIX, awaits_revision, is_for_diagnosis, is_on_peer_port, is_probe};
@@ -116,8 +116,8 @@ impl Application for MainApplication {
         }
     }
 
-    fn life(&self, path: &str) -> Life {
-        routes::life(path)
+    fn deadline_class(&self, path: &str) -> DeadlineClass {
+        routes::deadline_class(path)
     }
 
     /// A supervisor must not mistake a node at its connection limit for a dead one, and `doctor` must be able to report
@@ -173,8 +173,8 @@ impl Application for Probes {
         Either::Right(ready(refused.map(ReplyBody::from)))
     }
 
-    fn life(&self, _path: &str) -> Life {
-        Life::Bounded
+    fn deadline_class(&self, _path: &str) -> DeadlineClass {
+        DeadlineClass::Bounded
     }
 
     fn handle_member<B: RequestBody>(

@@ -3,12 +3,12 @@
 
 use tonic::Status;
 
-use bellwether_api::terms::{Call, Life, Limit, Right, Terms, call, open, terms};
+use bellwether_api::policy::{Call, DeadlineClass, Limit, AccessLevel, RequestPolicy, call, open, policy};
 use bellwether_etcd::calls::{self, find_json};
 use bellwether_http::routes::{HTTP, KEY_PREFIX};
 
-const fn member(life: Life, about: &'static str) -> Terms {
-    terms(Right::Member, life, Limit::None, about)
+const fn member(life: DeadlineClass, about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::Member, life, Limit::None, about)
 }
 
 const PEER_CALLS: &[Call] = &[
@@ -17,39 +17,39 @@ const PEER_CALLS: &[Call] = &[
     call(
         "bellwether.peer.v1.Peer/CheckStart",
         &[],
-        member(Life::Bounded, "asks whether a boot would be accepted"),
+        member(DeadlineClass::Bounded, "asks whether a boot would be accepted"),
     ),
-    call("bellwether.peer.v1.Peer/Register", &[], member(Life::Bounded, "a member reports its boot")),
-    call("bellwether.peer.v1.Peer/Append", &[], member(Life::Client, "log entries, in order")),
+    call("bellwether.peer.v1.Peer/Register", &[], member(DeadlineClass::Bounded, "a member reports its boot")),
+    call("bellwether.peer.v1.Peer/Append", &[], member(DeadlineClass::Client, "log entries, in order")),
     call(
         "bellwether.peer.v1.Peer/Ask",
         &[],
-        member(Life::Client, "heartbeats, read indexes, forwarded writes"),
+        member(DeadlineClass::Client, "heartbeats, read indexes, forwarded writes"),
     ),
-    call("bellwether.peer.v1.Peer/Vote", &[], member(Life::Bounded, "requests a vote")),
+    call("bellwether.peer.v1.Peer/Vote", &[], member(DeadlineClass::Bounded, "requests a vote")),
     call(
         "bellwether.peer.v1.Peer/PreVote",
         &[],
-        member(Life::Bounded, "asks whether a vote would be granted (pre-vote)"),
+        member(DeadlineClass::Bounded, "asks whether a vote would be granted (pre-vote)"),
     ),
-    call("bellwether.peer.v1.Peer/TransferLeader", &[], member(Life::Bounded, "transfers the leadership")),
+    call("bellwether.peer.v1.Peer/TransferLeader", &[], member(DeadlineClass::Bounded, "transfers the leadership")),
     call(
         "bellwether.peer.v1.Peer/InstallSnapshot",
         &[],
-        member(Life::Client, "sends a snapshot of all data"),
+        member(DeadlineClass::Client, "sends a snapshot of all data"),
     ),
     call(
         "bellwether.peer.v1.Peer/FetchSnapshot",
         &[],
-        member(Life::Client, "asks for a snapshot, to repair a corrupt database"),
+        member(DeadlineClass::Client, "asks for a snapshot, to repair a corrupt database"),
     ),
-    call("bellwether.peer.v1.Peer/StateHash", &[], member(Life::Bounded, "compares the data of two members")),
+    call("bellwether.peer.v1.Peer/StateHash", &[], member(DeadlineClass::Bounded, "compares the data of two members")),
     call(
         "bellwether.peer.v1.Peer/ChangeMembers",
         &[],
-        member(Life::Bounded, "forwards a change of the membership to the leader"),
+        member(DeadlineClass::Bounded, "forwards a change of the membership to the leader"),
     ),
-    call("bellwether.peer.v1.Peer/Relay", &[], member(Life::Client, "passes on an HTTP request of a client")),
+    call("bellwether.peer.v1.Peer/Relay", &[], member(DeadlineClass::Client, "passes on an HTTP request of a client")),
 ];
 
 /// All gRPC calls: etcd's, then those between members.
@@ -73,13 +73,13 @@ pub fn unknown_call(path: &str) -> Status {
 
 /// How long a request to this path may last. The server calls this function for every request, without the HTTP method,
 /// so all methods of a path get the longest class among them. Those that do not wait end by themselves.
-pub fn life(path: &str) -> Life {
+pub fn deadline_class(path: &str) -> DeadlineClass {
     if path.starts_with(KEY_PREFIX) {
-        return Life::Bounded;
+        return DeadlineClass::Bounded;
     }
     let call = || find_json(path).or_else(|| find_call(path)).map(|call| call.terms.life);
     let plain = HTTP.iter().filter(|surface| surface.is_at(path)).map(|surface| surface.terms.life).max();
-    plain.or_else(call).unwrap_or(Life::Bounded)
+    plain.or_else(call).unwrap_or(DeadlineClass::Bounded)
 }
 
 #[cfg(test)]
@@ -106,10 +106,10 @@ mod tests {
             "/v1/watch",
             "/v1/locks/jobs",
         ] {
-            assert_eq!(life(path), Life::Client, "{path}");
+            assert_eq!(deadline_class(path), DeadlineClass::Client, "{path}");
         }
         for path in ["/v3/kv/range", "/v3", "/key/etcdserverpb.Watch/Watch", "/etcdserverpb.KV/Range"] {
-            assert_eq!(life(path), Life::Bounded, "{path}");
+            assert_eq!(deadline_class(path), DeadlineClass::Bounded, "{path}");
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
             "/etcdserverpb.KV/RangeStream",
             "/etcdserverpb.KV/Compact",
         ] {
-            assert_eq!(life(path), Life::Transfer, "{path}");
+            assert_eq!(deadline_class(path), DeadlineClass::Transfer, "{path}");
         }
     }
 }

@@ -33,7 +33,7 @@
 //! On open, the index is rebuilt from the database, or from a `checkpoint` and the rows after it.
 //!
 //! Every page that is read from the database is `verified`, and a `scrub` reads the pages that no request touches.
-//! A store that has found [corruption](Store::damage_found) stops writing, and the next boot can [`repair`] the
+//! A store that has found [corruption](Store::corruption_found) stops writing, and the next boot can [`repair`] the
 //! database.
 //!
 //! `times` records when each revision was created, and `timeline` maps a time to a revision.
@@ -115,26 +115,26 @@ use tokio::time::Instant;
 
 pub use alarms::{RaisedAlarm, grows};
 pub use backup::{
-    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, Later, Restored, RevisionTime,
+    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime,
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use leases::implicit_lease_id;
-pub use preflight::{DamagedTable, FoundTable};
+pub use preflight::{CorruptDatabase, CheckedDatabase};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use salvage::{LostRows, Salvaged, salvage};
 pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
-pub use timeline::{CLOCKS_DIFFER_MS, NoRevision, Present};
+pub use timeline::{MAX_CLOCK_SKEW_MS, NoRevision, TimelineContext};
 pub use times::Times;
 pub use types::{
     AppliedMembership, AppliedState, Change, HistoryPage, HistoryRow, KeyHistory, KeyRange, KeyValue,
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,
     StoreStats,
 };
-pub use users::{Access, ROOT, Users, Who};
+pub use users::{Access, ROOT, Users, Principal};
 
 use apply::Applier;
 use bellwether_base::env::workers::Worker;
@@ -179,12 +179,12 @@ impl Store {
         recent_bytes: u64,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
-        Self::start(FoundTable::read(&*disk, workers)?, disk, workers, recent_bytes, metrics)
+        Self::start(CheckedDatabase::read(&*disk, workers)?, disk, workers, recent_bytes, metrics)
     }
 
     /// Like [`Store::open`], for a database that was already read from this disk.
     pub fn start(
-        found: Option<FoundTable>,
+        found: Option<CheckedDatabase>,
         disk: Arc<dyn Disk>,
         workers: &Workers,
         recent_bytes: u64,
@@ -413,7 +413,7 @@ impl Store {
     }
 
     /// Whether the caller has the permission, by the current users and roles.
-    pub fn authorize_access(&self, principal: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+    pub fn authorize_access(&self, principal: Principal<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
         if self.auth_enabled() {
             self.inner.shared.state.read().applied.users.authorize(principal, access)
         } else {
@@ -547,7 +547,7 @@ impl Store {
 
     /// Flips a bit of the key's value in this node's database, leaving all checksums valid. Meant for the
     /// lab. Returns `NotFound` if the key is not in the database.
-    pub async fn damage(&self, key: Bytes) -> io::Result<()> {
+    pub async fn inject_corruption(&self, key: Bytes) -> io::Result<()> {
         self.ask_worker(|done| Job::InjectCorruption(key, done)).await
     }
 

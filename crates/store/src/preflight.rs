@@ -11,7 +11,7 @@ use super::verified::VerifiedFile;
 use bellwether_base::env::{Disk, File, Workers};
 use bellwether_base::types::Revision;
 
-pub struct FoundTable {
+pub struct CheckedDatabase {
     pub applied: AppliedState,
     pub revision: Revision,
     /// Whether this state came as a snapshot from a leader, and no entry was applied since.
@@ -25,15 +25,15 @@ pub struct FoundTable {
 /// Unlike other errors, such as a missing permission or a newer format, it can be fixed by replacing the database.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct DamagedTable(pub String);
+pub struct CorruptDatabase(pub String);
 
-impl DamagedTable {
+impl CorruptDatabase {
     pub fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|inner| inner.is::<Self>())
     }
 }
 
-impl FoundTable {
+impl CheckedDatabase {
     /// Returns `None` if the directory has no database. Fails if the database is corrupt.
     pub fn read(disk: &dyn Disk, workers: &Workers) -> io::Result<Option<Self>> {
         if !disk.list("")?.iter().any(|name| name == STATE_FILE) {
@@ -48,7 +48,7 @@ impl FoundTable {
         // A newer format is not corruption, so that error must not lead to a repair.
         let meta = meta.map_err(|error| match error.kind() {
             io::ErrorKind::Unsupported => error,
-            kind => io::Error::new(kind, DamagedTable(error.to_string())),
+            kind => io::Error::new(kind, CorruptDatabase(error.to_string())),
         })?;
         Ok(Some(Self {
             applied: meta.applied(),

@@ -13,11 +13,11 @@ use super::snapshot::{INCOMING_FILE, ReceivedSnapshot, SnapshotWriter};
 use bellwether_base::env::Disk;
 
 /// The most recent corrupt database file. Each repair replaces it, so that a bad disk does not also become full.
-pub const DAMAGED_FILE: &str = "state.redb.damaged";
+pub const CORRUPT_FILE: &str = "state.redb.damaged";
 
 /// Whether the directory has a corrupt database from an earlier repair.
-pub fn has_damaged_file(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(disk.list("")?.iter().any(|name| name == DAMAGED_FILE))
+pub fn has_corrupt_file(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(disk.list("")?.iter().any(|name| name == CORRUPT_FILE))
 }
 
 /// Begins to receive a snapshot for [`replace`].
@@ -33,7 +33,7 @@ pub fn replace(disk: &Arc<dyn Disk>, snapshot: &ReceivedSnapshot) -> io::Result<
 
     checkpoint::remove(&**disk)?;
     if disk.list("")?.iter().any(|name| name == STATE_FILE) {
-        disk.rename(STATE_FILE, DAMAGED_FILE)?;
+        disk.rename(STATE_FILE, CORRUPT_FILE)?;
         // The first rename must be durable before the new database takes over the name.
         disk.sync_dir("")?;
     }
@@ -41,7 +41,7 @@ pub fn replace(disk: &Arc<dyn Disk>, snapshot: &ReceivedSnapshot) -> io::Result<
 }
 
 /// Removes the temporary files of a repair, whether it has succeeded or not.
-pub fn tidy(disk: &dyn Disk) -> io::Result<()> {
+pub fn clean_up(disk: &dyn Disk) -> io::Result<()> {
     disk.remove(INCOMING_FILE)?;
     disk.remove(NEW_STATE_FILE)
 }

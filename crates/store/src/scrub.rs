@@ -12,12 +12,12 @@ impl Store {
     /// The first sign that the database cannot be trusted. From then on, nothing is flushed, and whatever needs the
     /// database's file fails. Entries that do not need it are still applied, so that the node can transfer
     /// leadership gracefully.
-    pub fn damage_found(&self) -> Option<String> {
+    pub fn corruption_found(&self) -> Option<String> {
         self.inner.shared.corruption.get()
     }
 
-    /// Returns as soon as [`Store::damage_found`] has a result.
-    pub async fn until_damaged(&self) -> String {
+    /// Returns as soon as [`Store::corruption_found`] has a result.
+    pub async fn until_corrupt(&self) -> String {
         self.inner.shared.corruption.wait().await
     }
 
@@ -53,7 +53,7 @@ pub struct Scrub {
 
 impl Scrub {
     /// Reads some pages from the disk. Returns their size in bytes, or `None` at the end. An error means
-    /// [corruption](Store::damage_found).
+    /// [corruption](Store::corruption_found).
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         // No view is held, because it would keep redb from reusing pages. If a new database has replaced the old one,
         // the pass simply continues there.

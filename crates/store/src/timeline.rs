@@ -12,7 +12,7 @@ use super::times::{TimeSample, Times};
 use bellwether_base::types::Revision;
 
 /// Correctly synchronized clocks differ by up to this much. That makes a time inexact, but not ambiguous.
-pub const CLOCKS_DIFFER_MS: u64 = 5000;
+pub const MAX_CLOCK_SKEW_MS: u64 = 5000;
 
 /// The reason why a time has no revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub enum NoRevision {
 
 /// The readable part of a store's history, and the two clocks now.
 #[derive(Clone, Copy)]
-pub struct Present {
+pub struct TimelineContext {
     pub oldest: Revision,
     pub newest: Revision,
     pub time_ms: u64,
@@ -38,7 +38,7 @@ struct Span(i128, i128);
 
 impl Times {
     /// The first and the last revision that the store can have had at this time.
-    pub fn revisions_at(&self, time_ms: u64, present: Present) -> Result<(Revision, Revision), NoRevision> {
+    pub fn revisions_at(&self, time_ms: u64, present: TimelineContext) -> Result<(Revision, Revision), NoRevision> {
         let samples = self.between(present.oldest, present.newest);
         let spans = spans(samples, present);
 
@@ -55,7 +55,7 @@ impl Times {
             samples.get(count).map_or(present.newest, |next| present.oldest.max(next.revision - 1))
         };
         let (first, last) = (revision_after(certain), revision_after(possible));
-        let tolerated_ms = CLOCKS_DIFFER_MS + Times::precision_ms(present.time_ms.saturating_sub(time_ms));
+        let tolerated_ms = MAX_CLOCK_SKEW_MS + Times::precision_ms(present.time_ms.saturating_sub(time_ms));
         match spans[certain..possible].iter().all(|Span(from, to)| to - from <= tolerated_ms.into()) {
             true => Ok((first, last)),
             false => Err(NoRevision::Ambiguous(first, last)),
@@ -63,7 +63,7 @@ impl Times {
     }
 }
 
-fn spans(samples: &[TimeSample], present: Present) -> Vec<Span> {
+fn spans(samples: &[TimeSample], present: TimelineContext) -> Vec<Span> {
     let offset = |time_ms: u64, clock_ms: u64| i128::from(time_ms) - i128::from(clock_ms);
     let now = offset(present.time_ms, present.clock_ms);
     // The two clocks are not read at the same instant, and times are exact only to a second anyway.
@@ -75,7 +75,7 @@ fn spans(samples: &[TimeSample], present: Present) -> Vec<Span> {
     let mut spans = Vec::with_capacity(samples.len());
     for sample in samples {
         let (time, own) = (i128::from(sample.time_ms), offset(sample.time_ms, sample.clock_ms));
-        if own > now + i128::from(CLOCKS_DIFFER_MS) {
+        if own > now + i128::from(MAX_CLOCK_SKEW_MS) {
             spans.push(Span(time - (own - highest.unwrap_or(now)), time));
         } else {
             let before = *highest.insert(highest.map_or(own, |highest| highest.max(own)));
@@ -118,7 +118,7 @@ mod tests {
             times.note(revision, ms(START_S + second + ahead_s), ms(second), 0);
         }
         let present =
-            Present { oldest, newest: 7, time_ms: ms(START_S + 2000 + node_ahead_s), clock_ms: ms(2000) };
+            TimelineContext { oldest, newest: 7, time_ms: ms(START_S + 2000 + node_ahead_s), clock_ms: ms(2000) };
         times.revisions_at(ms(START_S + at_s), present)
     }
 

@@ -55,9 +55,9 @@ use bellwether_base::env::{Disk, Worker, Workers};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Term};
 use flush::{Flusher, MakeSpare, Wake};
-pub use read::Landmark;
+pub use read::EntryOffset;
 use read::ReadPlan;
-pub use recover::FoundLog;
+pub use recover::CheckedLog;
 pub use segment::is_own_file;
 use segment::{Preallocation, SpareSlot};
 use state::{Failure, LogState};
@@ -130,12 +130,12 @@ impl Log {
         options: LogOptions,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
-        Self::start(FoundLog::read(&*disk)?, disk, workers, options, metrics)
+        Self::start(CheckedLog::read(&*disk)?, disk, workers, options, metrics)
     }
 
     /// Continues a log that was read from this disk.
     pub fn start(
-        found: FoundLog,
+        found: CheckedLog,
         disk: Arc<dyn Disk>,
         workers: &Workers,
         options: LogOptions,
@@ -262,8 +262,8 @@ impl Log {
     }
 
     /// The offset of the last durable entry, which lets a later check detect whether the log was overwritten.
-    pub fn landmark(&self) -> Option<Landmark> {
-        Landmark::newest(&self.0.state.lock())
+    pub fn entry_offset(&self) -> Option<EntryOffset> {
+        EntryOffset::newest(&self.0.state.lock())
     }
 
     /// The heads of the last `count` entries, or of all entries if the log holds fewer.

@@ -103,14 +103,14 @@ impl ReadPlan {
 }
 
 /// The location on disk of an entry that was synced.
-pub struct Landmark {
+pub struct EntryOffset {
     id: LogId,
     segment: u64,
     file: Arc<dyn File>,
     offset: u64,
 }
 
-impl Landmark {
+impl EntryOffset {
     /// The location of the last durable entry, if the log holds one.
     pub(super) fn newest(state: &LogState) -> Option<Self> {
         let id = state.durable_id()?;

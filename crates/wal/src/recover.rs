@@ -1,5 +1,5 @@
-//! Reads the log from disk when the node starts. [`FoundLog::read`] changes nothing, so that the node can still
-//! refuse its directory. [`FoundLog::recover`] then makes the log ready for appends.
+//! Reads the log from disk when the node starts. [`CheckedLog::read`] changes nothing, so that the node can still
+//! refuse its directory. [`CheckedLog::recover`] then makes the log ready for appends.
 //!
 //! Every frame was synced before the next one was written, and a segment gets its name only after
 //! its header and checkpoint are on disk. So a crash can leave one bad frame at most: the last one.
@@ -41,13 +41,13 @@ pub(super) struct Recovered {
 
 /// A log that was read and checked, and whose files are as they were.
 #[derive(Default)]
-pub struct FoundLog {
+pub struct CheckedLog {
     scanner: Scanner,
     /// The last segment. `None` if the directory has no log.
     active: Option<ActiveSegment>,
 }
 
-impl FoundLog {
+impl CheckedLog {
     /// Corruption is an error.
     pub fn read(disk: &dyn Disk) -> io::Result<Self> {
         let Listing { segments, marks, .. } = Listing::read(disk)?;

@@ -15,9 +15,9 @@ use super::state::LogState;
 use bellwether_base::env::Disk;
 use bellwether_base::types::LogIndex;
 
-pub struct Stretch(LogState);
+pub struct EntryRange(LogState);
 
-impl Stretch {
+impl EntryRange {
     pub fn indexes(&self) -> Range<LogIndex> {
         self.0.contents.first()..self.0.contents.end()
     }
@@ -29,9 +29,9 @@ impl Stretch {
 }
 
 /// The ranges that have entries, oldest first.
-pub fn stretches(disk: &dyn Disk) -> io::Result<Vec<Stretch>> {
+pub fn entry_ranges(disk: &dyn Disk) -> io::Result<Vec<EntryRange>> {
     let numbers = Listing::read(disk)?.segments;
-    let mut stretches = Vec::new();
+    let mut entry_ranges = Vec::new();
     let mut scanner = Scanner::with_purged_entries();
 
     for (position, number) in numbers.iter().enumerate() {
@@ -41,9 +41,9 @@ pub fn stretches(disk: &dyn Disk) -> io::Result<Vec<Stretch>> {
         if !is_whole || numbers.get(position + 1) != Some(&(number + 1)) {
             let Scanner { contents, frames, segments, .. } =
                 std::mem::replace(&mut scanner, Scanner::with_purged_entries());
-            stretches.push(Stretch(LogState::new(contents, frames, segments, 0)));
+            entry_ranges.push(EntryRange(LogState::new(contents, frames, segments, 0)));
         }
     }
-    stretches.retain(|stretch| !stretch.indexes().is_empty());
-    Ok(stretches)
+    entry_ranges.retain(|entry_range| !entry_range.indexes().is_empty());
+    Ok(entry_ranges)
 }

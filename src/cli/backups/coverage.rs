@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use bellwether_base::types::Revision;
-use bellwether_node::{BackupFile, ChangePage, Later};
+use bellwether_node::{BackupFile, ChangePage, IncrementalChanges};
 
 use super::changes::{ChangesFile, Check, RecordHeader};
 use super::series::{FullBackup, Listing, Series, has_label};
@@ -131,7 +131,7 @@ impl Span {
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
             records.for_each(&|header| header.last > header.after.max(after), &is_last, each)
         });
-        let file = open_full(&self.series, full)?.continued(Later { after, pages, users }).until(revision);
+        let file = open_full(&self.series, full)?.continued(IncrementalChanges { after, pages, users }).until(revision);
         Ok(Backup { file: file.map_err(cannot("read", &full.path))?, path: full.path.clone() })
     }
 }

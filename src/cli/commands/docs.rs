@@ -6,7 +6,7 @@ use clap::{Args, Command, ValueEnum};
 
 use crate::cli::Failure;
 use crate::cli::ui::output;
-use bellwether_api::terms::{Life, Limit, Right, Terms};
+use bellwether_api::policy::{DeadlineClass, Limit, AccessLevel, RequestPolicy};
 use bellwether_http::routes::HTTP;
 use bellwether_node::config::WrittenSettings;
 use bellwether_server::routes::CALLS;
@@ -89,7 +89,7 @@ fn surfaces() -> String {
     page += "| request | purpose | parameters | access | duration | limit |\n|---|---|---|---|---|---|\n";
     for http in HTTP {
         let query: Vec<_> = http.query.iter().map(|param| format!("`{}`", param.name)).collect();
-        let Terms { about, .. } = http.terms;
+        let RequestPolicy { about, .. } = http.terms;
         let about = format!("{about} | {}", query.join(" "));
         page += &surface_row(&format!("`{} {}`", http.method, http.path), &about, &http.terms);
     }
@@ -104,19 +104,19 @@ fn surfaces() -> String {
     page
 }
 
-fn surface_row(name: &str, about: &str, terms: &Terms) -> String {
+fn surface_row(name: &str, about: &str, terms: &RequestPolicy) -> String {
     let right = match terms.right {
-        Right::None => "none",
-        Right::Read => "read",
-        Right::Write => "write",
-        Right::Root => "root",
-        Right::RootToChange => "read, or root to change",
-        Right::Member => "member",
+        AccessLevel::None => "none",
+        AccessLevel::Read => "read",
+        AccessLevel::Write => "write",
+        AccessLevel::Root => "root",
+        AccessLevel::RootToChange => "read, or root to change",
+        AccessLevel::Member => "member",
     };
     let lasts = match terms.life {
-        Life::Bounded => "bounded",
-        Life::Transfer => "transfer",
-        Life::Client => "open",
+        DeadlineClass::Bounded => "bounded",
+        DeadlineClass::Transfer => "transfer",
+        DeadlineClass::Client => "open",
     };
     let limit = match terms.limit {
         Limit::None => "none",

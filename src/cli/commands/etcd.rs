@@ -9,7 +9,7 @@ use crate::cli::formats::{self, FileFormat};
 use crate::cli::local::dry_run;
 use crate::cli::local::start::Start;
 use crate::cli::ui::output;
-use bellwether_etcd::flags::written::Written;
+use bellwether_etcd::flags::parsed::ParsedFlags;
 use bellwether_etcd::flags::{settings, table};
 use bellwether_etcd_api::ETCD_VERSION;
 use bellwether_node::config::WrittenSettings;
@@ -38,14 +38,14 @@ impl Etcd {
             let failure = Failure::usage(format!("there is no {}", self.arguments[0]));
             return Err(failure.hint("clients can connect to any node, which forwards their writes"));
         }
-        let written = Written::read(&self.arguments, variables(), read_yaml);
-        if written.is_on("version") {
+        let parsed = ParsedFlags::read(&self.arguments, variables(), read_yaml);
+        if parsed.is_on("version") {
             let own = crate::cli::LONG_VERSION.as_str();
             return output::line(format_args!("etcd Version: {ETCD_VERSION}\nBellwether Version: {own}"));
         }
         let mut settings = WrittenSettings::default();
-        let remarks = settings::translate(&written, &mut settings);
-        if written.is_on("dry-run") {
+        let remarks = settings::translate(&parsed, &mut settings);
+        if parsed.is_on("dry-run") {
             describe(settings, &remarks)
         } else {
             Start::with(settings).run(remarks)
@@ -80,10 +80,10 @@ fn variables() -> impl Iterator<Item = (String, String)> {
 mod tests {
     use super::*;
 
-    fn read(arguments: &[&str], variables: &[(&str, &str)]) -> Written {
+    fn read(arguments: &[&str], variables: &[(&str, &str)]) -> ParsedFlags {
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Written::read(&arguments, variables.iter().map(own), read_yaml)
+        ParsedFlags::read(&arguments, variables.iter().map(own), read_yaml)
     }
 
     /// The form of a file that an editor on Windows has saved.
@@ -96,11 +96,11 @@ mod tests {
                     peer-transport-security:\r\n  cert-file: p.crt\r\n  allowed-cn: [n]\r\n";
         std::fs::write(file.path(), text).expect("written");
         let path = file.path().to_str().expect("text");
-        for written in [
+        for parsed in [
             read(&["--config-file", path, "--name=b"], &[("ETCD_LOG_LEVEL", "debug")]),
             read(&["--name=b"], &[("ETCD_CONFIG_FILE", path), ("ETCD_LOG_LEVEL", "debug")]),
         ] {
-            assert!(written.problems.is_empty() && written.is_file, "{written:?}");
+            assert!(parsed.problems.is_empty() && parsed.is_file, "{parsed:?}");
             for (name, value) in [
                 ("name", "a"),
                 ("election-timeout", "2000"),
@@ -113,9 +113,9 @@ mod tests {
                 ("peer-cert-file", "p.crt"),
                 ("peer-cert-allowed-cn", "n"),
             ] {
-                assert_eq!(written.text(name), value, "{name}");
+                assert_eq!(parsed.text(name), value, "{name}");
             }
-            assert_eq!(written.unknown.len(), 1, "{written:?}");
+            assert_eq!(parsed.unknown.len(), 1, "{parsed:?}");
         }
         assert_eq!(read(&["--config-file=/no/such/file"], &[]).problems.len(), 1);
     }

@@ -4,7 +4,7 @@ use bellwether_client::{Client, Entry, KeyValue, Value};
 
 use crate::cli::Failure;
 use crate::cli::backups::KeyFilter;
-use crate::cli::connect::aside::ExpiringKeys;
+use crate::cli::connect::best_effort::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::source::{Pages, Source};
 use crate::cli::formats::PAGE_ROWS;

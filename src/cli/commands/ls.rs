@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::backups::KeyFilter;
-use crate::cli::connect::aside::ExpiringKeys;
+use crate::cli::connect::best_effort::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::source::{Selection, Source};
 use crate::cli::formats::PAGE_ROWS;

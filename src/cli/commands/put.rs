@@ -3,12 +3,12 @@
 use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
 
 use crate::cli::Failure;
-use crate::cli::connect::aside;
+use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
 use crate::cli::formats::json;
 use crate::cli::ui::{complete, input, output};
 use bellwether_api::limits::MAX_VALUE_BYTES;
-use bellwether_http::without_mark;
+use bellwether_http::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -68,7 +68,7 @@ impl Put {
             let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
             output::written(&written, &self.key, self.write.json)?;
             if options.ttl == Ttl::Forever && !self.if_absent {
-                aside::note_removed_ttl(&client, &self.key, &written).await;
+                best_effort::note_removed_ttl(&client, &self.key, &written).await;
             }
             Ok(())
         })
@@ -93,7 +93,7 @@ impl Put {
         if self.raw {
             return Ok(Value::bytes(bytes));
         }
-        let text = String::from_utf8(without_mark(bytes.into()).into())
+        let text = String::from_utf8(strip_bom(bytes.into()).into())
             .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
         match self.string {
             true => Ok(Value::string(&text)),

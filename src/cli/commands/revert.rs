@@ -12,7 +12,7 @@ use self::prefix::PrefixRevert;
 use crate::cli::Failure;
 use crate::cli::backups::{FromArgs, History, Keys, KeyFilter};
 use crate::cli::child::Signals;
-use crate::cli::connect::aside;
+use crate::cli::connect::best_effort;
 use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::{complete, output};
@@ -169,7 +169,7 @@ impl Revert {
             (None, None) => self.before_deletion(client).await?,
         };
         let old = client.get(&self.key, &ReadOptions { revision: Some(revision), ..newest() }).await?;
-        let had_ttl = old.is_some() && aside::had_ttl(client, &self.key, revision + 1).await;
+        let had_ttl = old.is_some() && best_effort::had_ttl(client, &self.key, revision + 1).await;
 
         // The revision before the last change is mostly that of another key, which `history` does not list.
         let (when, revision) = match named {
@@ -200,7 +200,7 @@ impl Revert {
         let shown = output::cell(key);
         let loses_lease = had_ttl
             && match present.as_ref().and_then(|present| present.revision) {
-                Some(present) => !aside::had_ttl(client, key, present + 1).await,
+                Some(present) => !best_effort::had_ttl(client, key, present + 1).await,
                 None => true,
             };
         match (old, present) {
@@ -218,7 +218,7 @@ impl Revert {
                 let ttl = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
                 client.put(key, old, &WriteOptions { ttl, ..options }).await?;
                 if loses_lease {
-                    output::note(aside::removed_ttl(key));
+                    output::note(best_effort::removed_ttl(key));
                 }
                 Ok(format!("{shown} has its value of revision {revision} again"))
             }

@@ -4,7 +4,7 @@ use std::env;
 
 use crate::cli::Failure;
 use crate::cli::local::start::Start;
-use bellwether_etcd::flags::written;
+use bellwether_etcd::flags::parsed;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Sizes and times accept units, such as 8GiB or 7d. -h prints a shorter list.")]
@@ -22,7 +22,7 @@ impl Serve {
 
 /// `serve` does not read the variables of etcd, which somebody who has set them may expect.
 fn warning_about(names: impl Iterator<Item = String>) -> Option<String> {
-    let names: Vec<String> = names.filter(|name| written::flag_of(name).is_some()).collect();
+    let names: Vec<String> = names.filter(|name| parsed::flag_of(name).is_some()).collect();
     let warning =
         || format!("{} have no effect here: start the node with `bellwether etcd`", names.join(", "));
     (!names.is_empty()).then(warning)

@@ -14,12 +14,12 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::cli::connect::aside;
+use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::{Exit, Failure, cannot, formats};
-use bellwether_http::without_mark;
+use bellwether_http::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -202,7 +202,7 @@ fn read(file: &Path) -> Result<String, Failure> {
         true => read_stdin()?,
         false => std::fs::read(file).map_err(cannot("read", file))?,
     };
-    let bytes = without_mark(bytes.into());
+    let bytes = strip_bom(bytes.into());
     let json = formats::decode_file(&bytes).and_then(formats::json::check);
     Ok(json
         .map_err(|why| Failure::usage(format!("the transaction is not valid JSON: {why}")))?
@@ -235,7 +235,7 @@ async fn explain(client: &Client, request: &TxnRequest, reply: &TxnReply) {
     let branch = if reply.succeeded { &request.then } else { &request.r#else };
     let lost_ttl = async |operation: &Operation| {
         let key = operation.put.as_ref().filter(|_| operation.lease.is_none() && operation.ttl.is_none())?;
-        aside::had_ttl(client, key, reply.revision?).await.then(|| aside::removed_ttl(key))
+        best_effort::had_ttl(client, key, reply.revision?).await.then(|| best_effort::removed_ttl(key))
     };
     join_all(branch.iter().map(lost_ttl)).await.iter().flatten().for_each(output::note);
 }

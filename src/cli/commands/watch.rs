@@ -9,7 +9,7 @@ use bellwether_client::{Change, Client, Error, KeyRange, ReadOptions};
 
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
-use crate::cli::connect::aside;
+use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER};
 use crate::cli::ui::complete;
@@ -147,7 +147,7 @@ impl Watch {
         }
 
         let below = format!("{key}/");
-        if !is_prefix && let Some(keys @ 1..) = aside::count(client, &below).await {
+        if !is_prefix && let Some(keys @ 1..) = best_effort::count(client, &below).await {
             let (keys, below) = (output::keys(keys), shell::word(&below));
             output::note(format_args!(
                 "hint: this watches only the key {key:?}; for the {keys} below it, watch {below}"

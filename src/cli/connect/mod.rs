@@ -1,6 +1,6 @@
 //! Finds the cluster, logs in, and reads from it in the ways that several commands share.
 
-pub mod aside;
+pub mod best_effort;
 pub mod at;
 pub mod context;
 pub mod endpoints;

@@ -91,7 +91,7 @@ impl Restore {
     ) -> Result<(), Failure> {
         let dir = &config.data_dir;
         let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
-        let restored = bellwether_node::found_with(
+        let restored = bellwether_node::bootstrap_from(
             config,
             &world,
             &backup,

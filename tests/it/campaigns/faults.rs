@@ -12,7 +12,7 @@ use crate::disk_faults;
 use crate::disk_rollback::{FENCED, keep_copy, roll_back_disk};
 use crate::support::advice::wait_unready;
 use crate::support::{
-    Cluster, Lab, Observer, PATIENCE, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
+    Cluster, Lab, Observer, WAIT_TIMEOUT, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
 };
 
 const ROUNDS_PER_EPISODE: usize = 4;
@@ -275,7 +275,7 @@ impl Episode {
         let victim = self.victim().await;
         let [first, second] = others(victim);
         // The leader refuses as long as the others have not answered it.
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = cluster.delete(first, &format!("/v1/members/{}", cluster.name(victim))).await;
             if reply.status == 409 { Err(reply.text()) } else { Ok(reply) }
         })

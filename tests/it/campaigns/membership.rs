@@ -22,7 +22,7 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::support::{
-    Certs, Cluster, PATIENCE, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_per_term,
+    Certs, Cluster, WAIT_TIMEOUT, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_per_term,
 };
 
 const MAX_MEMBERS: usize = 5;
@@ -254,7 +254,7 @@ impl Episode {
     /// Repeats a request until the members have changed. If an earlier attempt succeeded and its response was lost, the
     /// next one is refused for a reason that contains `done`.
     async fn ask_for(&self, change: &Request, done: Option<&str>) {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = self.cluster.send(self.members[0], change.clone()).await;
             let reply = reply.map_err(|error| error.to_string())?;
             let text = reply.text();
@@ -265,7 +265,7 @@ impl Episode {
     }
 
     async fn member_id(&self, i: usize) -> String {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let status = self.cluster.status(i).await?;
             status["memberId"].as_str().map(str::to_owned).ok_or_else(|| status.to_string())
         })
@@ -338,7 +338,7 @@ impl Episode {
             step.iter().for_each(|(file, content)| certs.replace(file, content));
             let outages = choose_outages(&mut self.rng, &self.members);
             self.kill_and_restart(outages, None).await;
-            eventually(PATIENCE, || async {
+            eventually(WAIT_TIMEOUT, || async {
                 let now = self.times_read();
                 let have_all = now.iter().zip(&before).all(|(now, before)| now > before);
                 if have_all { Ok(()) } else { Err(format!("files were read {now:?} times")) }

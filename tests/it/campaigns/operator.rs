@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::repeat;
 use crate::disk_rollback::roll_back_disk;
 use crate::support::advice::{choices, is_one_cluster, paste, wait_one_cluster};
-use crate::support::{Cluster, PATIENCE, Request, Rng, bellwether, copy_dir, done, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, Request, Rng, bellwether, copy_dir, run_ok, eventually};
 
 const NODES: [usize; 4] = [0, 1, 2, 3];
 const VOTERS: &[usize] = &[0, 1, 2];
@@ -70,7 +70,7 @@ impl Site {
             }
         }
         wait_one_cluster(&site.cluster, &NODES).await;
-        done(&["snapshot", "save", site.backup.to_str().expect("utf-8"), "--endpoint", &site.cluster.url(0)]);
+        run_ok(&["snapshot", "save", site.backup.to_str().expect("utf-8"), "--endpoint", &site.cluster.url(0)]);
         site
     }
 
@@ -271,7 +271,7 @@ async fn episode(seed: u64) -> Option<usize> {
 
         if let (true, [touched], Some((_, key))) = (was_whole, &touched[..], before.last()) {
             let read = Request::get(format!("{key}?consistency=linearizable"));
-            eventually(PATIENCE, || async {
+            eventually(WAIT_TIMEOUT, || async {
                 let reply =
                     site.cluster.send((touched + 1) % 3, read.clone()).await.map_err(|it| it.to_string())?;
                 if reply.status == 200 {

@@ -1,7 +1,7 @@
 //! The Tab key in real shells. After it, Enter must read exactly the key, and run nothing else.
 
 use super::user::User;
-use crate::support::{PATIENCE, eventually};
+use crate::support::{WAIT_TIMEOUT, eventually};
 
 /// Each key, with what the user types before the Tab key.
 const KEYS: [(&str, &str); 17] = [
@@ -28,7 +28,7 @@ const ATTEMPTS: u32 = 10;
 
 async fn completes(shell: &str, flags: &str, load: &str) {
     let user = User::new().await;
-    user.done(&format!("command -v {shell}")).await;
+    user.run_ok(&format!("command -v {shell}")).await;
     for (number, (key, _)) in KEYS.iter().enumerate() {
         user.put(key, &format!("\"value {number}\"")).await;
     }
@@ -85,6 +85,6 @@ async fn an_old_script_gets_only_keys_that_need_no_quotes() {
     }
     let complete = "COMPLETE=bash _CLAP_COMPLETE_INDEX=2 bellwether -- bellwether get a";
     let words =
-        || async { Some(user.done(complete).await.out).filter(|out| !out.is_empty()).ok_or("none".into()) };
-    assert_eq!(eventually(PATIENCE, words).await, "ab");
+        || async { Some(user.run_ok(complete).await.out).filter(|out| !out.is_empty()).ok_or("none".into()) };
+    assert_eq!(eventually(WAIT_TIMEOUT, words).await, "ab");
 }

@@ -24,15 +24,15 @@ async fn hints_name_what_the_command_and_the_user_can_do() {
     let user = User::new().await;
     user.put("config/a", "1").await;
     let printed = user.run("bellwether history config/").await.stderr;
-    assert!(user.done(quoted(&printed)).await.out.contains("config/a"));
+    assert!(user.run_ok(quoted(&printed)).await.out.contains("config/a"));
 
-    user.done(
+    user.run_ok(
         "echo secret > password; bellwether user add bob < password; bellwether auth enable < password",
     )
     .await;
     let printed = user.run("bellwether get config/a --user bob --password-file password").await.stderr;
     assert!(!printed.contains("log in"), "{printed}");
-    user.done(&format!("{} --help", quoted(&printed))).await;
+    user.run_ok(&format!("{} --help", quoted(&printed))).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,7 +43,7 @@ async fn a_waiter_and_the_list_name_the_holder() {
     let _waiter = user.start("exec bellwether lock job -- true 2> note");
     assert!(user.wait_for("note").await.contains(lease.trim()));
 
-    let listed = user.done("bellwether lock --list").await.out;
+    let listed = user.run_ok("bellwether lock --list").await.out;
     let row: Vec<&str> = listed.lines().nth(1).expect("a row").split_whitespace().collect();
     assert_eq!([row[0], row[1], row[3]], ["job", lease.trim(), "1"]);
 }
@@ -71,15 +71,15 @@ async fn files_of_other_tools_are_read_as_they_are_meant() {
     let user = User::new().await;
     user.write("consul.json", r#"[{"key": "db/port", "flags": 0, "value": "NTQzMg=="}]"#);
     user.write("app.properties", "# Spring\r\nserver.port = 80\\\r\n  80\r\n");
-    user.done("bellwether import consul.json && bellwether import app.properties --prefix app/").await;
-    assert_eq!(user.done("bellwether get db/port").await.out, "5432\n");
-    assert!(user.done("bellwether get app/ --prefix").await.out.contains("8080"));
+    user.run_ok("bellwether import consul.json && bellwether import app.properties --prefix app/").await;
+    assert_eq!(user.run_ok("bellwether get db/port").await.out, "5432\n");
+    assert!(user.run_ok("bellwether get app/ --prefix").await.out.contains("8080"));
 
     let values = serde_json::json!({"pod": {"annotations": {"prometheus.io/scrape": "true"}, "size": 1}});
     user.write("values.json", values.to_string());
-    assert!(user.done("bellwether import values.json --prefix split/").await.stderr.contains("--keep-names"));
+    assert!(user.run_ok("bellwether import values.json --prefix split/").await.stderr.contains("--keep-names"));
     let back =
-        user.done("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
+        user.run_ok("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&back.out).expect("JSON"), values);
 }
 

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, done};
+use crate::support::{Cluster, run_ok};
 
 fn as_json(command: &str) -> Value {
     let words: Vec<&str> = command.split(' ').collect();
-    let printed = done(&[&words[..], &["--json"]].concat());
-    assert_eq!(printed, done(&[&words[..], &["--output", "json"]].concat()), "{command}");
+    let printed = run_ok(&[&words[..], &["--json"]].concat());
+    assert_eq!(printed, run_ok(&[&words[..], &["--output", "json"]].concat()), "{command}");
     serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{command}: {error}: {printed}"))
 }
 
@@ -15,11 +15,11 @@ fn as_json(command: &str) -> Value {
 async fn the_state_of_a_cluster_and_of_its_backup() {
     let cluster = Cluster::started(1, &[]).await;
     let endpoint = format!("--endpoint={}", cluster.url(0));
-    done(&["put", "app/a", "1", &endpoint]);
+    run_ok(&["put", "app/a", "1", &endpoint]);
 
     let members = as_json(&format!("member list {endpoint}"));
     assert_eq!((&members[0]["nodeId"], &members[0]["voter"]), (&json!("node-1"), &json!(true)));
-    assert_eq!(done(&["member", "list", "--output=raw", &endpoint]).trim_end(), "node-1");
+    assert_eq!(run_ok(&["member", "list", "--output=raw", &endpoint]).trim_end(), "node-1");
 
     let usage = as_json(&format!("du {endpoint}"));
     assert_eq!(usage["parts"], json!([{"prefix": "app/", "keys": 1, "bytes": 6}]));
@@ -29,7 +29,7 @@ async fn the_state_of_a_cluster_and_of_its_backup() {
 
     let dir = tempfile::tempdir().expect("a directory");
     let backup = dir.path().join("backup.db").display().to_string();
-    done(&["snapshot", "save", &backup, &endpoint]);
+    run_ok(&["snapshot", "save", &backup, &endpoint]);
     let status = as_json(&format!("snapshot status {backup}"));
     assert_eq!(status, json!({"kind": "file", "keys": 1, "revision": 2, "verdict": "complete"}));
 

@@ -1,7 +1,7 @@
 //! Messages show other people's text as text, and say what to do next.
 
 use super::user::User;
-use crate::support::{PATIENCE, Up, eventually};
+use crate::support::{WAIT_TIMEOUT, Up, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_command_passes_an_escape_sequence_to_the_terminal() {
@@ -16,7 +16,7 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
     let prepare = "N=$(cat name); L=$(bellwether lease grant --ttl 1h); echo $L > lease; bellwether put \"$N-2\" 1 --lease $L
         bellwether user add \"$N\" --no-password; bellwether role add \"$N\"; bellwether user grant-role \"$N\" \"$N\"
         bellwether role grant-permission \"$N\" read \"$N\"";
-    user.done(&format!("set -e; {prepare}")).await;
+    user.run_ok(&format!("set -e; {prepare}")).await;
 
     for command in [
         "get \"$N\" --raw",
@@ -56,7 +56,7 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
     }
     let screen = user.terminal("exec bellwether watch x --prefix --initial").until("waiting").await;
     assert!(screen.contains("title") && !screen.contains(['\u{7}', '\u{9b}']), "{screen:?}");
-    assert_eq!(user.done("bellwether get \"$(cat name)\" --raw").await.out, name, "a pipe gets the bytes");
+    assert_eq!(user.run_ok("bellwether get \"$(cat name)\" --raw").await.out, name, "a pipe gets the bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,16 +73,16 @@ async fn a_watched_status_is_redrawn_in_its_place() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_of_several_requests_reads_its_password_once() {
     let user = User::new().await;
-    user.done("echo secret | bellwether auth enable").await;
-    user.done("echo secret | bellwether auth enable --user root --password-file -").await;
+    user.run_ok("echo secret | bellwether auth enable").await;
+    user.run_ok("echo secret | bellwether auth enable --user root --password-file -").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revert_says_when_a_value_comes_back_without_its_ttl() {
     let user = User::new().await;
     for (second, is_told) in [("put k 2", true), ("del k", true), ("put k 2 --ttl keep", false)] {
-        user.done(&format!("bellwether put k 1 --ttl 100s && bellwether {second}")).await;
-        let reverted = user.done("bellwether revert k").await;
+        user.run_ok(&format!("bellwether put k 1 --ttl 100s && bellwether {second}")).await;
+        let reverted = user.run_ok("bellwether revert k").await;
         assert_eq!(reverted.stderr.contains("had a time to live"), is_told, "{second}: {reverted:?}");
     }
 }
@@ -95,17 +95,17 @@ async fn suggested_flags_can_be_pasted() {
         user.put(&format!("{name}/key"), "1").await;
         let after = |text: &str, start: &str| text.split_once(start).expect(text).1.trim_end().to_owned();
 
-        let exported = user.done("bellwether export --file a.json -- \"$(cat name)/\"").await;
+        let exported = user.run_ok("bellwether export --file a.json -- \"$(cat name)/\"").await;
         let refused = user.run("bellwether import a.json --prefix=\"$(cat name)\"").await;
         for flag in [after(&exported.out, "to import with "), after(&refused.stderr, "hint: write ")] {
-            let ran = user.done(&format!("bellwether import a.json {flag}")).await;
+            let ran = user.run_ok(&format!("bellwether import a.json {flag}")).await;
             assert_eq!(ran.out, "0 added, 0 changed, 0 removed, 1 unchanged\n", "{flag}");
         }
 
         if !name.starts_with('-') {
             let _watch = user.start("exec bellwether watch \"$(cat name)\" 2> told");
             let hint = after(&user.wait_for("told").await, "for the 1 key below it, watch ");
-            assert_eq!(user.done(&format!("rm told; printf %s {hint}")).await.out, format!("{name}/"));
+            assert_eq!(user.run_ok(&format!("rm told; printf %s {hint}")).await.out, format!("{name}/"));
         }
         assert!(!user.path("ran").exists(), "{name}");
     }
@@ -116,19 +116,19 @@ async fn a_time_to_live_is_shown_and_so_is_its_removal() {
     let user = User::new().await;
     user.write("a.json", "{\"job\": 2}");
     let lease = "bellwether put job 1 --ttl 1h";
-    user.done(lease).await;
+    user.run_ok(lease).await;
     for (read, out) in
         [("get job", "1\n"), ("get j --prefix", "job  1\n"), ("ls", "job  1\n"), ("ls --keys-only", "job\n")]
     {
-        let ran = user.done(&format!("bellwether {read}")).await;
+        let ran = user.run_ok(&format!("bellwether {read}")).await;
         assert!(ran.out == out && ran.stderr.contains("\"job\" expires in 35"), "{read}: {ran:?}");
     }
-    assert_eq!(user.done("bellwether put job 2 --ttl keep; bellwether get job --json").await.stderr, "");
+    assert_eq!(user.run_ok("bellwether put job 2 --ttl keep; bellwether get job --json").await.stderr, "");
 
     for write in ["put job 2", "txn --put job=2", "import a.json"] {
-        user.done(lease).await;
-        assert!(user.done(&format!("bellwether {write}")).await.stderr.contains("time to live"), "{write}");
-        assert_eq!(user.done(&format!("bellwether {write}; bellwether get job")).await.stderr, "", "{write}");
+        user.run_ok(lease).await;
+        assert!(user.run_ok(&format!("bellwether {write}")).await.stderr.contains("time to live"), "{write}");
+        assert_eq!(user.run_ok(&format!("bellwether {write}; bellwether get job")).await.stderr, "", "{write}");
     }
 }
 
@@ -165,10 +165,10 @@ async fn revert_names_a_revision_of_the_history() {
     for (key, value) in [("a", "1"), ("other", "1"), ("a", "2"), ("other", "2"), ("new", "1")] {
         user.put(key, value).await;
     }
-    assert_eq!(user.done("bellwether revert a").await.out, "a has its value of revision 2 again\n");
-    assert!(user.done("bellwether history a").await.out.contains("\n2  "));
+    assert_eq!(user.run_ok("bellwether revert a").await.out, "a has its value of revision 2 again\n");
+    assert!(user.run_ok("bellwether history a").await.out.contains("\n2  "));
     assert_eq!(
-        user.done("bellwether revert new").await.out,
+        user.run_ok("bellwether revert new").await.out,
         "new was deleted, because it did not exist before revision 6\n"
     );
 }
@@ -176,14 +176,14 @@ async fn revert_names_a_revision_of_the_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn logging_out_needs_no_password() {
     let user = User::new().await;
-    let ran = user.done("BELLWETHER_USER=alice BELLWETHER_PASSWORD_FILE=gone bellwether login --out").await;
+    let ran = user.run_ok("BELLWETHER_USER=alice BELLWETHER_PASSWORD_FILE=gone bellwether login --out").await;
     assert!(ran.out.starts_with("Logged out"), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_find_the_cluster_of_their_directory() {
     let up = Up::start(&[]).await;
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let table = up.run("env -u BELLWETHER_ENDPOINT bellwether status")?;
         let has_all = (1..=3).all(|node| table.contains(&format!("127.0.0.1:{}", up.port(node))));
         if has_all { Ok(()) } else { Err(table) }

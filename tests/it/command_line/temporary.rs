@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use crate::support::{PATIENCE, child, eventually, search_path, output_text};
+use crate::support::{WAIT_TIMEOUT, child, eventually, search_path, output_text};
 
 fn command(flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
@@ -75,7 +75,7 @@ async fn nothing_outlives_it() {
         assert!(dir.exists() && listening() == 3);
 
         child::signal(&up, signal);
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let left = (dir.exists(), listening(), is_running());
             (left == (false, 0, false)).then_some(()).ok_or(format!("after {signal:?}: {left:?}"))
         })

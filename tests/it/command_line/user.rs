@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, PATIENCE, child, eventually, search_path};
+use crate::support::{Cluster, WAIT_TIMEOUT, child, eventually, search_path};
 
 pub struct User {
     pub node: Cluster,
@@ -45,7 +45,7 @@ impl User {
     pub async fn wait_for(&self, name: &str) -> String {
         let has_line =
             || async { Some(self.read(name)).filter(|text| text.contains('\n')).ok_or(format!("no {name}")) };
-        eventually(PATIENCE, has_line).await
+        eventually(WAIT_TIMEOUT, has_line).await
     }
 
     pub async fn put(&self, key: &str, json: &str) {
@@ -76,7 +76,7 @@ impl User {
     }
 
     /// Runs a script that must succeed.
-    pub async fn done(&self, script: &str) -> ScriptOutput {
+    pub async fn run_ok(&self, script: &str) -> ScriptOutput {
         let ran = self.run(script).await;
         assert_eq!(ran.code, Some(0), "{script}: {ran:?}");
         ran
@@ -123,7 +123,7 @@ impl Terminal {
                 return String::from_utf8_lossy(&shown).into_owned();
             }
             let read =
-                timeout(PATIENCE, self.child.stdout.as_mut().expect("piped").read_buf(&mut self.screen))
+                timeout(WAIT_TIMEOUT, self.child.stdout.as_mut().expect("piped").read_buf(&mut self.screen))
                     .await;
             assert!(
                 matches!(read, Ok(Ok(1..))),

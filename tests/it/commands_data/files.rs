@@ -30,7 +30,7 @@ async fn a_wrong_file_is_refused_with_its_line_and_changes_nothing() {
             "{name}: {ran:?}"
         );
     }
-    assert_eq!(user.done("bellwether get '' --prefix").await.out, "app/db/host  1\n");
+    assert_eq!(user.run_ok("bellwether get '' --prefix").await.out, "app/db/host  1\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,7 +52,7 @@ async fn an_export_says_what_an_import_will_not_restore() {
         ("object/ --flat --file a.json", "needs --flat"),
         ("same/ --format docker-env --file a.env", "needs --format docker-env"),
     ] {
-        let ran = user.done(&format!("bellwether export {arguments}")).await;
+        let ran = user.run_ok(&format!("bellwether export {arguments}")).await;
         assert!(ran.stderr.contains(note), "{arguments}: {ran:?}");
     }
     assert_eq!(user.read("a.env"), "A=it's 5\n");
@@ -61,7 +61,7 @@ async fn an_export_says_what_an_import_will_not_restore() {
         let copy = format!(
             "bellwether export same/ --format {format} | bellwether import --prefix same/ --format {format}"
         );
-        let ran = user.done(&copy).await;
+        let ran = user.run_ok(&copy).await;
         assert_eq!((&*ran.out, &*ran.stderr), ("0 added, 0 changed, 0 removed, 1 unchanged\n", ""), "{format}");
     }
 }
@@ -84,14 +84,14 @@ async fn each_writer_writes(around: &str, prepare: &str) {
     user.write("a.tmpl", "is {{ get('key') }}");
     let old = format!("{{{}}}", " ".repeat(100));
     for (writer, text) in WRITERS {
-        user.done("mkdir -p bellwether; chmod +w bellwether; rm -f real bellwether/logins.json").await;
+        user.run_ok("mkdir -p bellwether; chmod +w bellwether; rm -f real bellwether/logins.json").await;
         user.write("real", &old);
         user.write("script", format!("set -e; {prepare}; {writer}"));
-        user.done(&format!("{around} sh script; code=$?; chmod +w bellwether; exit $code")).await;
+        user.run_ok(&format!("{around} sh script; code=$?; chmod +w bellwether; exit $code")).await;
 
         let written = user.read("real");
         assert!(written.contains(text) && !written.ends_with(" }"), "{writer}: {written}");
-        assert_eq!(user.done("ls -A bellwether").await.out, "logins.json\n", "{writer}");
+        assert_eq!(user.run_ok("ls -A bellwether").await.out, "logins.json\n", "{writer}");
     }
 }
 
@@ -126,7 +126,7 @@ async fn a_failure_leaves_a_file_that_is_written_in_place_as_it_was() {
     user.put("a", "1").await;
     user.put("a/b", "1").await;
     user.write("a.tmpl", "{{ get('a') }}");
-    user.done("mkdir dir; echo old > dir/out; chmod -w dir").await;
+    user.run_ok("mkdir dir; echo old > dir/out; chmod -w dir").await;
     let run = async |command: &str| user.run(&format!("{} bellwether {command}", as_a_user())).await;
     assert_eq!(run("export --file dir/out").await.code, Some(1));
     assert_eq!(user.read("dir/out"), "old\n");
@@ -138,23 +138,23 @@ async fn a_failure_leaves_a_file_that_is_written_in_place_as_it_was() {
             Some(code)
         );
     }
-    user.done("chmod +w dir").await;
+    user.run_ok("chmod +w dir").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_and_ids_keep_their_digits() {
     let user = User::new().await;
     let latin_1 = r"printf 'VERSION=3.10\nCOMMIT=12e3456\nPORT=80\nCITY=K\xf6ln\n'";
-    user.done(&format!("{latin_1} | bellwether import --format properties --prefix a/")).await;
-    let keys = user.done("bellwether export a/ | tr -d ' \\n'").await.out;
+    user.run_ok(&format!("{latin_1} | bellwether import --format properties --prefix a/")).await;
+    let keys = user.run_ok("bellwether export a/ | tr -d ' \\n'").await.out;
     assert_eq!(keys, r#"{"CITY":"Köln","COMMIT":"12e3456","PORT":80,"VERSION":"3.10"}"#);
 
-    user.done("bellwether export a/ --file a.properties").await;
+    user.run_ok("bellwether export a/ --file a.properties").await;
     assert_eq!(user.read("a.properties"), "CITY=K\\u00f6ln\nCOMMIT=12e3456\nPORT=80\nVERSION=3.10\n");
-    assert!(user.done("bellwether import a.properties --prefix a/").await.out.contains("4 unchanged"));
+    assert!(user.run_ok("bellwether import a.properties --prefix a/").await.out.contains("4 unchanged"));
 
     user.write("a.yaml", "first: 1\n---\nbase: &base {version: 3.10}\nweb:\n  <<: *base\n---\n");
-    let ran = user.done("bellwether import a.yaml --document 2 --prefix y/").await;
+    let ran = user.run_ok("bellwether import a.yaml --document 2 --prefix y/").await;
     assert!(ran.out.starts_with("2 added") && ran.stderr.contains("3.10 is a number in YAML"), "{ran:?}");
 }
 
@@ -167,6 +167,6 @@ async fn an_unset_prefix_does_not_empty_the_store() {
     assert!(ran.code == Some(2) && ran.stderr.contains("--all"), "{ran:?}");
     let ran = user.run("bellwether import --etcd \"$BELLWETHER_ENDPOINT\" \"$UNSET\" --delete").await;
     assert_eq!(ran.code, Some(2), "{ran:?}");
-    let ran = user.done("bellwether import a.json --prefix '' --delete --all").await;
+    let ran = user.run_ok("bellwether import a.json --prefix '' --delete --all").await;
     assert!(ran.out.contains("1 added, 0 changed, 1 removed"), "{ran:?}");
 }

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::command_line::user::{ScriptOutput, User};
 use crate::support::child::{end, lines, next, signal};
-use crate::support::{Cluster, PATIENCE, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, eventually};
 
 /// Each runs the command after it.
 const SUPERVISORS: [&str; 5] = [
@@ -24,7 +24,7 @@ const ASKS: &str = "stty -echo </dev/tty; printf 'word? ' >/dev/tty; read x </de
 async fn until_stopped(pid: &str) {
     let pid = pid.trim().parse().expect("a process id");
     let is_stopped = || platform::is_stopped(pid).expect("it exists");
-    eventually(PATIENCE, || async { if is_stopped() { Ok(()) } else { Err(format!("{pid} runs")) } }).await;
+    eventually(WAIT_TIMEOUT, || async { if is_stopped() { Ok(()) } else { Err(format!("{pid} runs")) } }).await;
 }
 
 async fn user() -> User {
@@ -45,7 +45,7 @@ async fn a_command_ends_with_its_killed_supervisor() {
         let mut output = lines(&mut child);
         assert_eq!(next(&mut output).await, "began");
         signal(&child, Signal::KILL);
-        assert!(matches!(timeout(PATIENCE, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
+        assert!(matches!(timeout(WAIT_TIMEOUT, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
     };
     futures::future::join_all(SUPERVISORS.map(kill)).await;
 }
@@ -59,7 +59,7 @@ async fn the_children_of_a_script_that_traps_sigterm_end_before_the_supervisor()
         let mut output = lines(&mut child);
         assert_eq!(next(&mut output).await, "began");
         signal(&child, Signal::TERM);
-        assert!(matches!(timeout(PATIENCE, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
+        assert!(matches!(timeout(WAIT_TIMEOUT, output.next_line()).await, Ok(Ok(None))), "{supervisor}");
     };
     futures::future::join_all(SUPERVISORS.map(terminate)).await;
 }
@@ -67,7 +67,7 @@ async fn the_children_of_a_script_that_traps_sigterm_end_before_the_supervisor()
 #[tokio::test(flavor = "multi_thread")]
 async fn nohup_protects_the_supervisor_and_its_command() {
     let script = "nohup bellwether lock a -- sh -c 'kill -HUP $PPID; sleep 0.5; echo survived'";
-    assert_eq!(user().await.done(script).await.out, "survived\n");
+    assert_eq!(user().await.run_ok(script).await.out, "survived\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,7 +107,7 @@ async fn a_command_may_ask_on_the_terminal() {
         terminal.press("\x03").await;
         assert_eq!(terminal.exit_code().await, Some(130), "{supervisor}");
     }
-    assert_eq!(user.done("bellwether lease list --json").await.out, "[]\n");
+    assert_eq!(user.run_ok("bellwether lease list --json").await.out, "[]\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,8 +197,8 @@ async fn a_template_runs_its_command_until_it_has_succeeded_once() {
         |command: &str| format!("exec bellwether template a.tmpl --output-file out -- sh -c '{command}'");
     let reload = template("cat out >> loaded");
     assert_eq!(user.run(&template("exit 9")).await.code, Some(9));
-    user.done(&reload).await;
-    user.done(&reload).await;
+    user.run_ok(&reload).await;
+    user.run_ok(&reload).await;
     assert_eq!(user.read("loaded"), "1\n");
 
     user.put("key", "2").await;
@@ -206,9 +206,9 @@ async fn a_template_runs_its_command_until_it_has_succeeded_once() {
     user.wait_for("began").await;
     signal(&child, Signal::KILL);
     ScriptOutput::of(child).await;
-    user.done(&reload).await;
+    user.run_ok(&reload).await;
     assert_eq!(user.read("loaded"), "1\n2\n");
-    assert_eq!(user.done("ls -A | grep -c bellwether || true").await.out, "0\n", "no marker is left");
+    assert_eq!(user.run_ok("ls -A | grep -c bellwether || true").await.out, "0\n", "no marker is left");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::{Address, Driver};
 use futures::future::join_all;
 
-use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Watch, alone, env_number, resident_bytes};
+use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Watch, exclusive, env_number, resident_bytes};
 
 /// The number of watches. `TEST_WATCHERS` sets another one.
 const WATCHERS: u64 = 2_000;
@@ -45,7 +45,7 @@ async fn expect_all_revisions(mut stream: Watch, watches: usize, first: i64) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn many_watchers_of_one_key_each_receive_every_event() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let watchers = env_number("TEST_WATCHERS", WATCHERS);
     let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     let pid = cluster.pid(0);

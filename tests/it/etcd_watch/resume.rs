@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bellwether::proto::etcdserverpb::WatchCreateRequest;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, PATIENCE, LONGER_ELECTION_TIMEOUT, Watch, wait_count};
+use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Watch, wait_count};
 
 /// The number of writes between two kills.
 const WRITES: i64 = 60;
@@ -81,7 +81,7 @@ impl Follower {
     /// Follows the changes until the last revision, as soon as that is known. Returns how often the client
     /// resumed.
     async fn follow_to(mut self, last: Arc<AtomicI64>) -> usize {
-        let deadline = Instant::now() + PATIENCE * 6;
+        let deadline = Instant::now() + WAIT_TIMEOUT * 6;
         loop {
             let upto = last.load(Ordering::Relaxed);
             if upto > 0 && self.next > upto {
@@ -127,7 +127,7 @@ async fn write(cluster: Arc<Cluster>, written: Arc<AtomicI64>, stop: Arc<AtomicB
 
 async fn until_written(written: &AtomicI64, more: i64) {
     let goal = written.load(Ordering::Relaxed) + more;
-    wait_count(PATIENCE * 2, goal, || written.load(Ordering::Relaxed)).await;
+    wait_count(WAIT_TIMEOUT * 2, goal, || written.load(Ordering::Relaxed)).await;
 }
 
 /// The current revision of the whole cluster, after all writers have stopped.

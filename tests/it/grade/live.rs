@@ -5,10 +5,10 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::support::repository::read;
-use crate::support::{Cluster, PATIENCE, Process, Request, bare_command, eventually, output_text};
+use crate::support::{Cluster, WAIT_TIMEOUT, Process, Request, bare_command, eventually, output_text};
 
 async fn wait_nodes(page: u16, holds: impl Fn(&[Value]) -> bool) -> Value {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let state = Request::get("/state").send(page).await.map_err(|error| error.to_string())?.json();
         if holds(state["nodes"].as_array().expect("nodes")) {
             Ok(state)

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::repository::read;
-use crate::support::{PATIENCE, eventually, seed, output_text};
+use crate::support::{WAIT_TIMEOUT, eventually, seed, output_text};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
 /// The node's timeout in seconds. Its heartbeats then survive a busy machine.
@@ -311,13 +311,13 @@ async fn nothing_outlives_the_grader() {
         let mut grader = grader.env("TMPDIR", dir.path()).stderr(Stdio::null()).spawn().expect("it starts");
         let pids =
             || async { std::fs::read_to_string(dir.path().join("pids")).map_err(|error| error.to_string()) };
-        let pids = eventually(PATIENCE, pids).await;
+        let pids = eventually(WAIT_TIMEOUT, pids).await;
 
         kill_process(Pid::from_child(&grader), signal).expect("it runs");
         assert_eq!(grader.wait().expect("it ends").code(), (signal == Signal::INT).then_some(130));
         // A zombie has no command line.
         let runs = |pid: &&str| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| !it.is_empty());
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             pids.split_whitespace().find(runs).map_or(Ok(()), |pid| Err(format!("{pid} runs")))
         })
         .await;

@@ -1,6 +1,6 @@
 //! Broken HTTP/2 and floods, frame by frame.
 
-use crate::support::{Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Rng, alone, env_number};
+use crate::support::{Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Rng, exclusive, env_number};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;
@@ -131,7 +131,7 @@ async fn a_request_whose_authority_is_none_is_served() {
         client.send(&[hello(), request].concat()).await;
         // The beginning of the reply: a frame of stream 1 that begins with the status.
         let head = [HEADERS, END_HEADERS, 0, 0, 0, 1, STATUS_200];
-        let heard = client.hear(|bytes| bytes.windows(head.len()).any(|found| found == head)).await;
+        let heard = client.read_until(|bytes| bytes.windows(head.len()).any(|found| found == head)).await;
         assert!(heard.bytes.windows(head.len()).any(|found| found == head), "{authority:?}: {heard:?}");
     }
 }
@@ -139,7 +139,7 @@ async fn a_request_whose_authority_is_none_is_served() {
 /// A flood must end its connection or do no harm. Other clients are served.
 #[tokio::test(flavor = "multi_thread")]
 async fn http2_floods_are_ended_or_absorbed_in_bounded_memory() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());

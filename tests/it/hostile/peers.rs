@@ -11,7 +11,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Baseline, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Rng, alone, env_number, id};
+use crate::support::{Baseline, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Rng, exclusive, env_number, id};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];
@@ -78,7 +78,7 @@ async fn call_over(mut sender: Sender, path: &str, content_type: &str, body: Vec
         Some(Answer { http, grpc, message })
     };
     let late = |_| panic!("{path} was not answered");
-    tokio::time::timeout(PATIENCE, answering).await.unwrap_or_else(late)
+    tokio::time::timeout(WAIT_TIMEOUT, answering).await.unwrap_or_else(late)
 }
 
 /// All methods of the service for members.
@@ -277,7 +277,7 @@ async fn random_messages_of_non_members_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_member_s_huge_message_is_refused_in_bounded_memory() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let memory = Peak::watch(cluster.pid(baseline.leader()));
@@ -317,7 +317,7 @@ async fn a_non_member_s_stream_without_a_message_is_ended() {
         silent.push((method, answer, message));
     }
     for (method, answer, _message) in silent {
-        let answer = tokio::time::timeout(PATIENCE, answer).await.expect("an end");
+        let answer = tokio::time::timeout(WAIT_TIMEOUT, answer).await.expect("an end");
         let too_late =
             |reply: &http::Response<_>| reply.headers().get("grpc-status").is_some_and(|it| it == "4");
         assert!(answer.as_ref().map_or(true, too_late), "{method}: {answer:?}");
@@ -338,7 +338,7 @@ async fn a_peer_without_the_secret_is_rejected() {
     stranger.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
     stranger.write_all(&[0; 64]).await.expect("sent");
     let mut heard = Vec::new();
-    let ended = tokio::time::timeout(PATIENCE, stranger.read_to_end(&mut heard)).await;
+    let ended = tokio::time::timeout(WAIT_TIMEOUT, stranger.read_to_end(&mut heard)).await;
     assert!(ended.is_ok() && heard.len() <= 64, "{heard:?}");
     cluster.wait_logged(0, "a client without the cluster secret tried to connect as a member").await;
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Baseline, Cluster, PATIENCE, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Settings, Workload, alone, eventually,
+    Baseline, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Settings, Workload, exclusive, eventually,
     raise_open_files_limit, open_files, skip,
 };
 
@@ -52,7 +52,7 @@ fn partial_requests() -> Vec<(&'static str, Vec<u8>)> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn slow_clients_are_cut_off_while_others_are_served() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());
@@ -92,7 +92,7 @@ async fn slow_clients_are_cut_off_while_others_are_served() {
 async fn drip(port: u16) -> bool {
     let mut client = connect(port).await;
     client.send(b"GET /key/a HTTP/1.1\r\nX: ").await;
-    eventually(PATIENCE, || {
+    eventually(WAIT_TIMEOUT, || {
         let client = &mut client;
         let sent = futures::executor::block_on(async { client.send(b"x").await });
         std::future::ready(if sent { Err("still open".to_owned()) } else { Ok(true) })
@@ -104,7 +104,7 @@ async fn drip(port: u16) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn replies_that_nobody_reads_are_bounded() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let large = json!("v".repeat(LARGE_VALUE_BYTES)).to_string();
@@ -121,7 +121,7 @@ async fn replies_that_nobody_reads_are_bounded() {
         reader.send(format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await;
         deaf.push(reader);
     }
-    let refusal = eventually(PATIENCE, || async {
+    let refusal = eventually(WAIT_TIMEOUT, || async {
         let reply = cluster.get(leader, "/v1/keys?prefix=large/").await;
         if reply.status == 429 { Ok(reply) } else { Err(format!("{}", reply.status)) }
     })
@@ -142,7 +142,7 @@ async fn replies_that_nobody_reads_are_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn many_long_pages_at_once_are_bounded() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(1, &[]).await;
     let large = json!("v".repeat(LARGE_VALUE_BYTES)).to_string();
     for n in 0..8 {
@@ -150,7 +150,7 @@ async fn many_long_pages_at_once_are_bounded() {
     }
     let memory = Peak::watch(cluster.pid(0));
     let pages = (0..LONG_PAGES).map(|_| {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let reply = cluster.get(0, "/v1/keys?prefix=large/").await;
             if reply.status == 429 {
                 return Err(reply.text());
@@ -169,7 +169,7 @@ async fn many_long_pages_at_once_are_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn bodies_that_never_end_are_bounded() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, memory) = (baseline.leader(), Peak::watch(cluster.pid(baseline.leader())));
@@ -236,13 +236,13 @@ impl Drop for IdleConnections {
 /// members, and they must reach it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_rejoins_despite_a_flood_of_idle_connections() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_CONNECTIONS", "16")]).await;
     let leader = cluster.wait_leader().await;
     let follower = (leader + 1) % 3;
     let crowds: Vec<IdleConnections> = (0..3).map(|i| IdleConnections::at(cluster.port(i), 250)).collect();
     for i in [leader, follower] {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let open = open_files(cluster.pid(i));
             if open > 144 { Ok(()) } else { Err(format!("{open} files open: no crowd yet")) }
         })
@@ -251,7 +251,7 @@ async fn a_node_rejoins_despite_a_flood_of_idle_connections() {
     cluster.kill9(follower);
     // Only this node uses the port, so the test does not wait until the node answers through the crowd.
     cluster.spawn(follower);
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let log = cluster.log(follower);
         let lives = log.matches("Store Node listening").count();
         let following = log.rsplit("Store Node listening").next().unwrap_or_default().contains("Following");
@@ -273,7 +273,7 @@ async fn a_node_rejoins_despite_a_flood_of_idle_connections() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn connections_leave_the_log_the_files_it_needs() {
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     if raise_open_files_limit() < 4 * MANY_CONNECTIONS as u64 {
         return skip(&format!("this process may open only {} files", raise_open_files_limit()));
     }

@@ -19,7 +19,7 @@ async fn stream_until(port: u16, request: &str, end: &str) -> String {
         let text = String::from_utf8_lossy(bytes);
         text.contains(end) || text.contains("json")
     };
-    let heard = raw.hear(is_over).await;
+    let heard = raw.read_until(is_over).await;
     let text = heard.text();
     assert_eq!(heard.status(), Some(200), "{text}");
     for part in ["content-type: text/event-stream", "access-control-allow-origin: *", end] {
@@ -49,7 +49,7 @@ async fn an_event_source_comes_back_after_a_temporary_refusal() {
     loop {
         let mut raw = Raw::connect(node.port(0)).await.expect("a connection");
         raw.send(event_source("/v1/watch", None).as_bytes()).await;
-        let heard = raw.hear(|bytes| bytes.windows(2).any(|pair| pair == b"\n\n")).await;
+        let heard = raw.read_until(|bytes| bytes.windows(2).any(|pair| pair == b"\n\n")).await;
         assert_eq!(heard.status(), Some(200), "{}", heard.text());
         if heard.text().contains("Too many connections") {
             break;

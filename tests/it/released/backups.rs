@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::{path, read};
-use crate::support::{bellwether, done};
+use crate::support::{bellwether, run_ok};
 
 /// The first version could not save a backup.
 const COMMITS: [&str; 4] = ["5cafb0b", "c134f28", "d3958dc", "bf4510d7"];
@@ -20,7 +20,7 @@ fn decoded(field: &Value) -> Vec<u8> {
 fn backups_of_released_versions_can_be_read() {
     for commit in COMMITS {
         let file = path(&format!("{commit}.backup.db.zst")).display().to_string();
-        assert!(done(&["snapshot", "status", &file]).contains("complete"), "{commit}");
+        assert!(run_ok(&["snapshot", "status", &file]).contains("complete"), "{commit}");
 
         for range in read::<Vec<Value>>(&format!("{commit}.backup.json")) {
             let revision = range["body"]["revision"].as_str().expect("a revision");
@@ -28,7 +28,7 @@ fn backups_of_released_versions_can_be_read() {
             let at = if revision == "0" { &at[..2] } else { &at[..] };
             let keys = range["reply"]["kvs"].as_array().expect("keys");
 
-            let count = done(&[&["ls", "--all", "--count"], at].concat());
+            let count = run_ok(&[&["ls", "--all", "--count"], at].concat());
             assert_eq!(count.trim(), (keys.len() + BULK_KEYS).to_string(), "{commit} at {revision}");
             for entry in keys {
                 let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };

@@ -107,7 +107,7 @@ async fn a_copy_that_a_released_version_refused_stays_refused() {
 
     let before = Files::read(&cluster.data_dir(2));
     assert_eq!(cluster.try_start(2).await, Err(Some(1)));
-    assert!(cluster.told(2, "was refused at an earlier start, and stays refused"));
+    assert!(cluster.has_logged(2, "was refused at an earlier start, and stays refused"));
     assert_eq!(Files::read(&cluster.data_dir(2)).changes(&before), Vec::<&String>::new());
 
     // The two others still have the write that the copy lacks.

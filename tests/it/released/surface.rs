@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{COMMITS, read};
 use crate::docs::matches;
-use crate::support::{Cluster, Raw, Request, Up, alone};
+use crate::support::{Cluster, Raw, Request, Up, exclusive};
 
 /// The exit codes for which this test needs something else than a running cluster.
 const LOGIN_NEEDED: u8 = 7;
@@ -254,7 +254,7 @@ async fn hear(port: u16, ask: &str, body: &str, mark: &str) -> Result<Value, Str
     let request = format!("{ask} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     client.send(request.as_bytes()).await;
     let value = |bytes: &[u8]| value_after(&String::from_utf8_lossy(bytes), mark);
-    let heard = client.hear(|bytes| value(bytes).is_some()).await;
+    let heard = client.read_until(|bytes| value(bytes).is_some()).await;
     value(&heard.bytes).ok_or_else(|| heard.text())
 }
 
@@ -290,7 +290,7 @@ impl Run {
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_and_exit_codes_of_released_versions_mean_the_same() {
     // The requests need node-1 to lead all the time.
-    let _alone = alone().await;
+    let _exclusive = exclusive().await;
     let up = Up::start_with_lab().await;
     let mut broken = Vec::new();
     // This port belongs to the cluster, and has no listener.

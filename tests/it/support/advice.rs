@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Cluster, PATIENCE, bare_command, bellwether, eventually, search_path, output_text};
+use super::{Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, search_path, output_text};
 
 /// The findings of `doctor` at the addresses of all nodes.
 pub fn findings(cluster: &Cluster) -> Vec<Value> {
@@ -28,7 +28,7 @@ pub fn paste(finding: &Value) -> Result<(), String> {
 
 /// Waits for the choice to keep the data of exactly these nodes, such as `node-1 and node-2`, among so many.
 pub async fn wait_choice(cluster: &Cluster, nodes: &str, among: usize) -> Value {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let choices = choices(cluster);
         let wanted = choices.iter().find(|it| it["title"] == format!("Choice: keep the data of {nodes}."));
         wanted.filter(|_| choices.len() == among).cloned().ok_or_else(|| format!("{choices:#?}"))
@@ -38,7 +38,7 @@ pub async fn wait_choice(cluster: &Cluster, nodes: &str, among: usize) -> Value 
 
 /// Waits until a node is unready for this reason. It may restart on the way there.
 pub async fn wait_unready(cluster: &Cluster, i: usize, reason: &str) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let reply =
             cluster.send(i, super::Request::get("/readyz")).await.map_err(|error| error.to_string())?;
         if reply.status == 503 && reply.text().contains(reason) { Ok(()) } else { Err(reply.text()) }
@@ -67,5 +67,5 @@ pub async fn is_one_cluster(cluster: &Cluster, nodes: &[usize]) -> Result<(), St
 }
 
 pub async fn wait_one_cluster(cluster: &Cluster, nodes: &[usize]) {
-    eventually(PATIENCE, || is_one_cluster(cluster, nodes)).await;
+    eventually(WAIT_TIMEOUT, || is_one_cluster(cluster, nodes)).await;
 }

@@ -1,4 +1,4 @@
-//! Commands that run while a test goes on. Each wait for them panics after [`PATIENCE`].
+//! Commands that run while a test goes on. Each wait for them panics after [`WAIT_TIMEOUT`].
 
 use std::process::{ExitStatus, Output, Stdio};
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, WAIT_TIMEOUT};
 
 /// The program under test, with all nodes as its endpoints. Its standard output is captured.
 pub fn command(cluster: &Cluster) -> Command {
@@ -22,7 +22,7 @@ pub fn lines(child: &mut Child) -> Lines<BufReader<ChildStdout>> {
 }
 
 pub async fn next(lines: &mut Lines<BufReader<ChildStdout>>) -> String {
-    let line = timeout(PATIENCE, lines.next_line()).await.expect("a line in time");
+    let line = timeout(WAIT_TIMEOUT, lines.next_line()).await.expect("a line in time");
     line.expect("text").expect("the command still runs")
 }
 
@@ -32,10 +32,10 @@ pub fn signal(child: &Child, signal: Signal) {
 }
 
 pub async fn end(child: &mut Child) -> ExitStatus {
-    timeout(PATIENCE, child.wait()).await.expect("it ends").expect("it ran")
+    timeout(WAIT_TIMEOUT, child.wait()).await.expect("it ends").expect("it ran")
 }
 
 /// Waits for the end of the command, and returns what it has printed.
 pub async fn finish(child: Child) -> Output {
-    timeout(PATIENCE, child.wait_with_output()).await.expect("it ends").expect("it ran")
+    timeout(WAIT_TIMEOUT, child.wait_with_output()).await.expect("it ends").expect("it ran")
 }

@@ -12,7 +12,7 @@ use bellwether::proto::v3lockpb::lock_client::LockClient;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, PATIENCE, eventually};
+use super::{Cluster, WAIT_TIMEOUT, eventually};
 
 /// The timeout for connecting to a node, which may be paused.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -119,7 +119,7 @@ impl Etcd {
 
     /// Waits until the key no longer exists, and returns the store's revision.
     pub async fn wait_gone(&self, key: &str) -> i64 {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let found = self.get(key).await.map_err(|status| status.to_string())?;
             match found.kvs.is_empty() {
                 true => Ok(found.header.expect("a header").revision),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, PATIENCE, Request, eventually, others};
+use super::{Cluster, WAIT_TIMEOUT, Request, eventually, others};
 
 /// Logs that are so short that a node needs a snapshot after missing some writes.
 pub const SHORT_LOGS: &[(&str, &str)] = &[("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "20")];
@@ -69,7 +69,7 @@ impl Lab {
 
 /// Waits until an injected disk fault has affected an operation of the node.
 pub async fn wait_disk_fault_hit(cluster: &Cluster, at: usize) {
-    eventually(PATIENCE, || async {
+    eventually(WAIT_TIMEOUT, || async {
         let disk = cluster.get(at, "/v1/lab/disk").await.json();
         if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
     })

@@ -25,7 +25,7 @@ use serde_json::Value;
 
 pub use baseline::Baseline;
 pub use bellwether_testkit::{
-    Certs, Cluster, Events, Failure, PATIENCE, Process, Reply, Request, Rng, Session, Settings, Workload,
+    Certs, Cluster, Events, Failure, WAIT_TIMEOUT, Process, Reply, Request, Rng, Session, Settings, Workload,
     eventually, free_ports, skip, wait_count,
 };
 pub use etcd::Etcd;
@@ -33,7 +33,7 @@ pub use files::{Files, Loss, FileFault, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_fault_hit};
 pub use measure::{Peak, raise_open_files_limit, open_files, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_per_term};
-pub use program::{bare_command, bellwether, client, done, search_path, output_text};
+pub use program::{bare_command, bellwether, client, run_ok, search_path, output_text};
 pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
 pub use small_disk::SmallDisk;
@@ -42,7 +42,7 @@ pub use watch::Watch;
 
 /// Lets only one test run at a time among those that keep the machine busy. Otherwise they would disturb each
 /// other's elections.
-pub async fn alone() -> tokio::sync::MutexGuard<'static, ()> {
+pub async fn exclusive() -> tokio::sync::MutexGuard<'static, ()> {
     static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     ALONE.lock().await
 }

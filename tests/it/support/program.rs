@@ -21,7 +21,7 @@ pub fn bare_command() -> Command {
 
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-pub fn done(arguments: &[&str]) -> String {
+pub fn run_ok(arguments: &[&str]) -> String {
     let output = bellwether(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")

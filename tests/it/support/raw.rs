@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::PATIENCE;
+use super::WAIT_TIMEOUT;
 
 /// The time in which the server must accept the bytes. If it stops reading, the rest is not sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,7 +77,7 @@ impl Raw {
     }
 
     /// Reads until `enough` returns true, the connection ends, or the time is up.
-    pub async fn hear(&mut self, enough: impl Fn(&[u8]) -> bool) -> Received {
+    pub async fn read_until(&mut self, enough: impl Fn(&[u8]) -> bool) -> Received {
         let mut received = Received::default();
         let reading = async {
             while !enough(&received.bytes) && received.bytes.len() < MAX_RECEIVED_BYTES {
@@ -91,18 +91,18 @@ impl Raw {
             }
         };
         // A timeout shows in the result.
-        let _ = timeout(PATIENCE, reading).await;
+        let _ = timeout(WAIT_TIMEOUT, reading).await;
         received
     }
 
     /// Reads the head of the next reply, or until the connection ends.
     pub async fn read_head(&mut self) -> Received {
-        self.hear(|bytes| bytes.windows(4).any(|end| end == b"\r\n\r\n")).await
+        self.read_until(|bytes| bytes.windows(4).any(|end| end == b"\r\n\r\n")).await
     }
 
     /// Reads until the server closes the connection.
     pub async fn read_until_closed(&mut self) -> Received {
-        self.hear(|_| false).await
+        self.read_until(|_| false).await
     }
 
     /// Sends `request` repeatedly without waiting, and counts how often the result contains `answer`.
@@ -120,7 +120,7 @@ impl Raw {
                 }
             }
         };
-        let _ = timeout(PATIENCE, async { tokio::join!(sending, receiving) }).await;
+        let _ = timeout(WAIT_TIMEOUT, async { tokio::join!(sending, receiving) }).await;
         answers
     }
 
@@ -141,7 +141,7 @@ impl Raw {
                 }
             }
         };
-        let (_, closed) = tokio::join!(sending, timeout(PATIENCE, receiving));
+        let (_, closed) = tokio::join!(sending, timeout(WAIT_TIMEOUT, receiving));
         Received { bytes: received, closed: closed.unwrap_or(false) }
     }
 }

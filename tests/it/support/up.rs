@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{PATIENCE, eventually, free_ports, search_path};
+use super::{WAIT_TIMEOUT, eventually, free_ports, search_path};
 
 /// The port of the first node in the documentation.
 const FIRST_PORT: u16 = 4001;
@@ -54,7 +54,7 @@ impl Up {
             .spawn()
             .expect("the binary under test starts");
         let up = Self { process, first_port, dir, speaks_tls: own_flags.contains(&"--tls") };
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             // Until `up` has written its context, a command would ask the default ports, where the caller's own cluster
             // may run. The socket comes after the context.
             if up.speaks_tls && !up.dir.path().join("bellwether-data/cluster/control.sock").exists() {

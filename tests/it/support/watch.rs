@@ -11,7 +11,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Endpoint;
 use tonic::{Request, Status, Streaming};
 
-use super::PATIENCE;
+use super::WAIT_TIMEOUT;
 use super::etcd::{CONNECT_TIMEOUT, Etcd};
 
 impl Etcd {
@@ -87,7 +87,7 @@ impl Watch {
     }
 
     pub async fn try_next(&mut self) -> Result<WatchResponse, Status> {
-        let next = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, self.responses.message()).await;
         next.expect("a response in time")?.ok_or_else(|| Status::unavailable("the stream ended"))
     }
 

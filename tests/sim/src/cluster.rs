@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
-use crate::harm::{DiskFault, CopyCondition, knows_later_boot, member_of};
+use crate::disk_fault::{DiskFault, CopyCondition, knows_later_boot, member_of};
 use crate::lab::Lab;
 use crate::machine::Machine;
 use crate::plan::{Fault, Plan, PowerCut, Sleep, Target, ms};
@@ -166,12 +166,12 @@ impl<'a> Cluster<'a> {
             }
             Fault::Rot(node, files) => {
                 let was_injected = files.rot(&self.machines[node].disk.borrow(), &mut self.rng);
-                let kind = if files.harm() == DiskFault::Database { "database rotted" } else { "other file rotted" };
-                self.note_disk_fault(node, files.harm(), was_injected.then_some(kind));
+                let kind = if files.disk_fault() == DiskFault::Database { "database rotted" } else { "other file rotted" };
+                self.note_disk_fault(node, files.disk_fault(), was_injected.then_some(kind));
             }
             Fault::FailRead(node, files) => {
                 let was_injected = files.fail_read(&self.machines[node].disk.borrow(), &mut self.rng);
-                self.note_disk_fault(node, files.harm(), was_injected.then_some("read failed"));
+                self.note_disk_fault(node, files.disk_fault(), was_injected.then_some("read failed"));
             }
             Fault::Delete(node) => {
                 self.machines[node].disk.borrow().delete_all();
@@ -188,16 +188,16 @@ impl<'a> Cluster<'a> {
     }
 
     /// `kind` is `None` if the fault found no target.
-    fn note_disk_fault(&self, node: usize, harm: DiskFault, kind: Option<&'static str>) {
+    fn note_disk_fault(&self, node: usize, disk_fault: DiskFault, kind: Option<&'static str>) {
         let Some(kind) = kind else { return };
         self.tally.add(kind);
         // Only a member can fetch a new database. Any other node cannot tell what its own contained, and rejects it.
-        let harm = if member_of(&self.machines[node].disk.borrow()).is_some() {
-            harm
+        let disk_fault = if member_of(&self.machines[node].disk.borrow()).is_some() {
+            disk_fault
         } else {
-            harm.max(DiskFault::Directory)
+            disk_fault.max(DiskFault::Directory)
         };
-        self.machines[node].harm.update(|known| known.max(harm));
+        self.machines[node].disk_fault.update(|known| known.max(disk_fault));
     }
 
     /// A disk with the copy of this node's directory, if there is one that may be used now.
@@ -237,7 +237,7 @@ impl<'a> Cluster<'a> {
             self.returns_at[node] = Some(self.sim.elapsed() + RESTART_DELAY);
 
             machine.exits.update(|exits| exits + 1);
-            if machine.harm.get().needs_operator(machine.exits.get(), &why) {
+            if machine.disk_fault.get().needs_operator(machine.exits.get(), &why) {
                 trace::event(|| format!("the operator moves the directory of {} aside", host(node)));
                 self.tally.add("moved aside");
                 machine.lose_disk();

@@ -11,7 +11,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use crate::environment::{Environment, NEAR_MS};
-use crate::harm::{Files, CopyCondition};
+use crate::disk_fault::{Files, CopyCondition};
 use crate::history::{self, Report};
 use crate::plan::{self, Fault, Plan, Removals, Sleep, MessageFaults, Target, ms, name, plan_rng};
 use crate::world::SyncTimes;

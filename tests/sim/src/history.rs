@@ -21,7 +21,7 @@ use crate::cluster::{Cluster, Failures, host};
 use crate::coordinators::SimulatedNodes;
 use crate::environment::Environment;
 use crate::guests::Guests;
-use crate::judge::Observer;
+use crate::observer::Observer;
 use crate::lab::Lab;
 use crate::liveness;
 use crate::operator;

@@ -2,10 +2,10 @@
 //!
 //! - A [`plan`] says which faults happen to the cluster, and when. A [`history`] runs the plan on a
 //!   [`cluster`] of machines.
-//! - [`harm`] injects faults into data directories.
+//! - [`disk_fault`] injects faults into data directories.
 //! - The [`environment`] is its network and its disks, and [`liveness`] bounds the time until a majority commits.
 //! - [`placement`] checks where the leadership ends up.
-//! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`judge`]
+//! - The clients of the [`workload`] read and write, [`watcher`]s follow every change, and the [`observer`]
 //!   observes the nodes.
 //! - The permissions of [`guests`] come and go, and the [`operator`] adds and removes members.
 //! - [`facts`] checks reads that are not linearizable, and the [`lab`] causes faults of single messages.
@@ -27,10 +27,10 @@ pub mod drills;
 pub mod environment;
 pub mod facts;
 pub mod guests;
-pub mod harm;
+pub mod disk_fault;
 pub mod history;
 pub mod http;
-pub mod judge;
+pub mod observer;
 pub mod lab;
 pub mod liveness;
 mod machine;

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::cluster::{Failures, PORT, RESTART_DELAY, authority, host};
 use crate::environment::Environment;
-use crate::harm::DiskFault;
+use crate::disk_fault::DiskFault;
 use crate::operator::add_member;
 use crate::plan::Plan;
 use crate::tally::Tally;
@@ -45,7 +45,7 @@ pub struct Machine {
     pub is_older: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
     joins: Cell<bool>,
-    pub harm: Cell<DiskFault>,
+    pub disk_fault: Cell<DiskFault>,
     /// The message with which the process has just ended, until the supervisor has seen it.
     pub ended_with: RefCell<Option<String>>,
     /// How often a process has ended with an error on this disk.
@@ -99,7 +99,7 @@ impl Machine {
             // An operator adds only nodes with the newest version.
             is_older: Cell::new(plan.begins_older && node < plan.initial_members()),
             joins: Cell::default(),
-            harm: Cell::default(),
+            disk_fault: Cell::default(),
             ended_with: RefCell::default(),
             exits: Cell::default(),
             failures: failures.clone(),
@@ -135,7 +135,7 @@ impl Machine {
     pub fn change_disk(&self, disk: FakeDisk) {
         let lost = self.disk.replace(disk);
         self.lost_disks.borrow_mut().push(lost.stats());
-        self.harm.take();
+        self.disk_fault.take();
         self.exits.take();
     }
 
@@ -176,7 +176,7 @@ impl Machine {
                 return true;
             }
             let failure = format!("{} ended: {why}", self.config.name);
-            if !self.harm.get().explains(&why) && !self.failures.borrow().contains(&failure) {
+            if !self.disk_fault.get().explains(&why) && !self.failures.borrow().contains(&failure) {
                 self.failures.borrow_mut().push(failure);
             }
             self.ended_with.replace(Some(why));

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::cluster::MAX_CRASH_DELAY;
 use crate::environment::{ANY_NETWORK_MS, Environment};
-use crate::harm::{Files, CopyCondition};
+use crate::disk_fault::{Files, CopyCondition};
 use crate::liveness::Commits;
 use crate::placement::draw_priorities;
 use crate::world::SyncTimes;

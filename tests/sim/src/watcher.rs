@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_base::env::Net;
-use bellwether_check::{Event, Told, Watched, check_watches};
+use bellwether_check::{Event, WatchMessage, WatchHistory, check_watches};
 use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -57,7 +57,7 @@ pub struct Watches {
     seed: u64,
     nodes: usize,
     convergence_timeout: Duration,
-    told: RefCell<Vec<Watched>>,
+    told: RefCell<Vec<WatchHistory>>,
     /// The highest revision at which a client requested a compaction.
     compacted: Cell<u64>,
     late: RefCell<Vec<String>>,
@@ -83,8 +83,8 @@ impl Watches {
         let changes = facts.changes();
         let told = self.told.borrow();
         told.iter().filter(|watched| is_whole(watched)).find_map(|watched| {
-            let events = watched.told.iter().flat_map(|told| match told {
-                Told::Events(events) => &events[..],
+            let events = watched.messages.iter().flat_map(|told| match told {
+                WatchMessage::Events(events) => &events[..],
                 _ => &[],
             });
             let events: BTreeMap<_, _> = events
@@ -125,7 +125,7 @@ impl Watches {
             let ended = tokio::time::timeout(stay, watching).await;
             next = complete(&watches[0]).max(next - 1) + 1;
             trace::event(|| format!("watcher {id} left {} at {next}: {ended:?}", host(node)));
-            self.told.borrow_mut().extend(watches.into_iter().filter(|watched| !watched.told.is_empty()));
+            self.told.borrow_mut().extend(watches.into_iter().filter(|watched| !watched.messages.is_empty()));
             tokio::time::sleep(ms(rng.random_range(0..100))).await;
         }
     }
@@ -133,7 +133,7 @@ impl Watches {
     async fn watch(
         &self,
         node: usize,
-        watches: &mut [Watched],
+        watches: &mut [WatchHistory],
         newest: u64,
         rng: &mut SmallRng,
     ) -> Result<(), String> {
@@ -146,7 +146,7 @@ impl Watches {
         let responses = client.watch(UnboundedReceiverStream::new(queue)).await;
         let mut responses = responses.map_err(|status| status.to_string())?.into_inner();
         self.change(&channel, newest, rng).await;
-        while !matches!(watches[0].told.last(), Some(Told::Compacted(_))) {
+        while !matches!(watches[0].messages.last(), Some(WatchMessage::Compacted(_))) {
             tokio::select! { biased;
                 response = responses.message() => match response {
                     Ok(Some(response)) => record_response(watches, response),
@@ -206,28 +206,28 @@ async fn connect(node: usize) -> Result<Channel, tonic::transport::Error> {
     endpoint.connect_with_connector(connector).await
 }
 
-fn everything(id: u32, node: usize, start: u64) -> Watched {
+fn everything(id: u32, node: usize, start: u64) -> WatchHistory {
     let (name, prefix) = (format!("watcher {id} at {}", host(node)), String::new());
-    Watched { name, prefix, puts: true, deletes: true, previous: true, start, told: Vec::new() }
+    WatchHistory { name, prefix, puts: true, deletes: true, previous: true, start, messages: Vec::new() }
 }
 
 /// Whether the watch has reported all changes from its start to [`complete`].
-fn is_whole(watched: &Watched) -> bool {
-    let Watched { prefix, puts, deletes, told, .. } = watched;
-    prefix.is_empty() && *puts && *deletes && !matches!(told.last(), Some(Told::Compacted(_)))
+fn is_whole(watched: &WatchHistory) -> bool {
+    let WatchHistory { prefix, puts, deletes, messages, .. } = watched;
+    prefix.is_empty() && *puts && *deletes && !matches!(messages.last(), Some(WatchMessage::Compacted(_)))
 }
 
 /// Watches only a part of the changes, on the same stream.
-fn something(rng: &mut SmallRng, id: u32, node: usize, start: u64) -> Watched {
+fn something(rng: &mut SmallRng, id: u32, node: usize, start: u64) -> WatchHistory {
     let (puts, previous) = (rng.random(), rng.random());
     let prefix = ["register-", "pair/b", ""][rng.random_range(0..3)].to_owned();
     // Sometimes the watch starts at a future revision.
     let start = start + if rng.random() { 0 } else { rng.random_range(0..20) };
-    Watched { prefix, puts, deletes: !puts || rng.random(), previous, ..everything(id, node, start) }
+    WatchHistory { prefix, puts, deletes: !puts || rng.random(), previous, ..everything(id, node, start) }
 }
 
 /// The id of the watch is `place` + 1, because with 0 the server chooses an id.
-fn request(place: usize, watched: &Watched) -> WatchCreateRequest {
+fn request(place: usize, watched: &WatchHistory) -> WatchCreateRequest {
     let (key, range_end) = match watched.prefix.as_bytes() {
         [] => (vec![0], vec![0]),
         [start @ .., last] => (watched.prefix.clone().into_bytes(), [start, &[last + 1]].concat()),
@@ -249,33 +249,33 @@ fn ask(requests: &mpsc::UnboundedSender<WatchRequest>, request: RequestUnion) {
     let _ = requests.send(WatchRequest { request_union: Some(request) });
 }
 
-fn record_response(watches: &mut [Watched], response: WatchResponse) {
+fn record_response(watches: &mut [WatchHistory], response: WatchResponse) {
     let revision = response.header.map_or(0, |header| header.revision.cast_unsigned());
     let told = match &response {
-        WatchResponse { created: true, canceled: false, .. } => Told::Created,
+        WatchResponse { created: true, canceled: false, .. } => WatchMessage::Created,
         WatchResponse { canceled: true, compact_revision, .. } if *compact_revision > 0 => {
-            Told::Compacted(compact_revision.cast_unsigned())
+            WatchMessage::Compacted(compact_revision.cast_unsigned())
         }
         WatchResponse { created: false, canceled: false, events, .. } if events.is_empty() => {
-            Told::Progress(revision)
+            WatchMessage::Progress(revision)
         }
         WatchResponse { created: false, canceled: false, events, .. } => {
-            Told::Events(events.iter().map(event).collect())
+            WatchMessage::Events(events.iter().map(event).collect())
         }
         other => panic!("nobody asked for {other:?}"),
     };
     trace::event(|| format!("watch {} {told:?}", response.watch_id));
     match usize::try_from(response.watch_id - 1) {
-        Ok(place) => watches[place].told.push(told),
+        Ok(place) => watches[place].messages.push(told),
         // The response is for all watches that still run.
         Err(_) => {
-            let goes_on = |watched: &&mut Watched| !matches!(watched.told.last(), Some(Told::Compacted(_)));
-            watches.iter_mut().filter(goes_on).for_each(|watched| watched.told.push(told.clone()));
+            let goes_on = |watched: &&mut WatchHistory| !matches!(watched.messages.last(), Some(WatchMessage::Compacted(_)));
+            watches.iter_mut().filter(goes_on).for_each(|watched| watched.messages.push(told.clone()));
         }
     }
     // The response to a request for progress contains the node's revision, even for a watch that starts later.
-    for Watched { start, told, .. } in watches {
-        told.retain(|told| !matches!(told, Told::Progress(revision) if revision + 1 < *start));
+    for WatchHistory { start, messages, .. } in watches {
+        messages.retain(|told| !matches!(told, WatchMessage::Progress(revision) if revision + 1 < *start));
     }
 }
 
@@ -291,12 +291,12 @@ fn event(event: &mvccpb::Event) -> Event {
 }
 
 /// The revision up to which the watch has received everything, or can no longer receive it.
-fn complete(watched: &Watched) -> u64 {
-    let complete = watched.told.iter().map(|told| match told {
-        Told::Created => 0,
-        Told::Events(events) => events.last().map_or(0, |event| event.revision),
-        Told::Progress(revision) => *revision,
-        Told::Compacted(oldest) => oldest - 1,
+fn complete(watched: &WatchHistory) -> u64 {
+    let complete = watched.messages.iter().map(|told| match told {
+        WatchMessage::Created => 0,
+        WatchMessage::Events(events) => events.last().map_or(0, |event| event.revision),
+        WatchMessage::Progress(revision) => *revision,
+        WatchMessage::Compacted(oldest) => oldest - 1,
     });
     complete.max().unwrap_or(0)
 }

@@ -177,7 +177,7 @@ fn disks_that_lie_are_noticed() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
-fn a_disturbed_first_start_ends_in_one_cluster() {
+fn a_disrupted_bootstrap_ends_in_one_cluster() {
     for &kind in BootstrapFault::value_variants() {
         let reports: Vec<Report> = (1..=6).map(|seed| pass(plan::bootstrap(seed, kind))).collect();
         let fired = fired(&reports);
@@ -193,7 +193,7 @@ fn a_disturbed_first_start_ends_in_one_cluster() {
 /// Testing every step of the disk would take minutes, which the command line can do.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes: .ci/full simulation")]
-fn the_power_may_go_at_any_step_of_the_founding() {
+fn the_power_may_fail_at_any_step_of_the_bootstrap() {
     for (seed, after) in (0..40).step_by(4).enumerate() {
         let wipe = seed % 2 == 1;
         let report = pass(plan::bootstrap_power_cut(seed as u64, seed % plan::NODES, after, wipe));

@@ -65,7 +65,7 @@ impl Certs {
     }
 
     /// Makes the nodes require a certificate from every client.
-    pub fn asking_clients(mut self) -> Self {
+    pub fn with_client_cert_auth(mut self) -> Self {
         self.more.push(("CLIENT_CERT_AUTH".to_owned(), "true".to_owned()));
         self.with("TRUSTED_CA_FILE", "ca.crt")
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bellwether_check::coordination::{Answer, Contradiction, Fact, Queue, check_coordination};
+use bellwether_check::coordination::{Observation, Contradiction, Fact, Queue, check_coordination};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
@@ -55,7 +55,7 @@ pub trait Nodes {
 
 #[derive(Default)]
 pub struct Coordination {
-    history: Mutex<Vec<Answer>>,
+    history: Mutex<Vec<Observation>>,
 }
 
 impl Coordination {
@@ -80,7 +80,7 @@ impl Coordination {
 
     /// The [`KINDS`] of events that the history has.
     pub fn kinds(&self) -> BTreeSet<&'static str> {
-        let kind = |answer: &Answer| match answer.fact {
+        let kind = |answer: &Observation| match answer.fact {
             Fact::Ended { .. } => Some(0),
             Fact::Guarded { .. } => Some(1),
             Fact::Proclaimed { .. } => Some(2),
@@ -94,7 +94,7 @@ impl Coordination {
 }
 
 struct Client<'a, N> {
-    history: &'a Mutex<Vec<Answer>>,
+    history: &'a Mutex<Vec<Observation>>,
     nodes: &'a N,
     rng: Rng,
     /// The number of additions that the counter has left behind.
@@ -150,7 +150,7 @@ impl<N: Nodes> Client<'_, N> {
     }
 
     fn note(&self, response: &TimedReply, fact: Fact) {
-        self.history.lock().push(Answer { began: response.began, ended: response.ended, fact });
+        self.history.lock().push(Observation { began: response.began, ended: response.ended, fact });
     }
 
     /// Renews a lease with a key for up to several times its time to live, and then watches both end.

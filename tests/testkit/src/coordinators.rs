@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use crate::coordination::{Coordination, KINDS, Nodes, ROLES};
-use crate::{Cluster, Failure, PATIENCE, Reply, Request, eventually};
+use crate::{Cluster, Failure, WAIT_TIMEOUT, Reply, Request, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(2);
 /// Ends calls to nodes that do not respond at all.
@@ -62,7 +62,7 @@ impl Coordinators {
     /// Waits until each guarantee was exercised, and panics if one was violated.
     pub async fn finish(self) {
         let (processes, coordination) = &*self.shared;
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let kinds = coordination.kinds();
             if kinds.len() == KINDS.len() { Ok(()) } else { Err(format!("the history has only {kinds:?}")) }
         })

@@ -145,7 +145,7 @@ pub struct Session {
 
 impl Session {
     pub async fn open(port: u16, tls: Option<&TlsConnector>) -> Result<Self, Failure> {
-        connected(crate::PATIENCE, async {
+        connected(crate::WAIT_TIMEOUT, async {
             let stream = TcpStream::connect((HOST, port)).await?;
             match tls {
                 None => Self::on(stream).await,

@@ -56,7 +56,7 @@ pub use workload::{Settings, Workload};
 
 /// The time after which a test gives up, even on a loaded machine. It is long, but only a failing test waits
 /// for its end.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -97,7 +97,7 @@ pub(crate) fn serve(mut command: Command, env: &[(String, String)]) -> Command {
 pub(crate) fn wait_until_logged(pid: u32) {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let is_writing = |stat: String| stat.contains(" (log) R ") || stat.contains(" (log) D ");
-    let deadline = Instant::now() + crate::PATIENCE;
+    let deadline = Instant::now() + crate::WAIT_TIMEOUT;
     for thread in threads {
         while std::fs::read_to_string(thread.path().join("stat")).is_ok_and(is_writing)
             && Instant::now() < deadline

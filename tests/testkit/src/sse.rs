@@ -4,7 +4,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use crate::{PATIENCE, Reply, Request, Session};
+use crate::{WAIT_TIMEOUT, Reply, Request, Session};
 
 /// One event, as a browser shows it to a page.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,7 @@ impl Events {
             assert_eq!(response.headers()["content-type"], "text/event-stream");
             Ok(Self { body: response.into_body(), _session: session, text: String::new(), cursor })
         };
-        tokio::time::timeout(PATIENCE, opening).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+        tokio::time::timeout(WAIT_TIMEOUT, opening).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
     }
 
     /// The next event. An error says why the stream has ended.
@@ -67,7 +67,7 @@ impl Events {
     }
 
     async fn read(&mut self) -> Result<(), String> {
-        let frame = tokio::time::timeout(PATIENCE, self.body.frame()).await;
+        let frame = tokio::time::timeout(WAIT_TIMEOUT, self.body.frame()).await;
         let frame = frame.map_err(|_| "nothing came in time".to_owned())?;
         let frame = frame.ok_or("the stream has ended")?.map_err(|error| error.to_string())?;
         let data = frame.into_data().map_err(|_| "the stream has ended")?;

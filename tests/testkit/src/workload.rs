@@ -14,7 +14,7 @@ use std::time::Duration;
 use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, check};
 use tokio::task::JoinHandle;
 
-use crate::{Cluster, Failure, PATIENCE, Reply, Request, Rng, eventually, wait_count};
+use crate::{Cluster, Failure, WAIT_TIMEOUT, Reply, Request, Rng, eventually, wait_count};
 
 /// The number of keys in use at one time. There are few, so that clients compete for them.
 pub const KEYS_AT_ONCE: u64 = 4;
@@ -106,7 +106,7 @@ impl Workload {
 
     /// Waits for this many further acknowledged writes, which shows that the cluster serves clients.
     pub async fn wait_progress(&self, writes: u64) {
-        wait_count(PATIENCE, self.acknowledged() + writes, || self.acknowledged()).await;
+        wait_count(WAIT_TIMEOUT, self.acknowledged() + writes, || self.acknowledged()).await;
     }
 
     /// Stops the clients, reads every key again, and checks the whole history.
@@ -116,7 +116,7 @@ impl Workload {
             client.await.expect("a client of the workload panicked");
         }
         for key in self.recording.turns.keys() {
-            eventually(PATIENCE, || self.recording.final_read(key)).await;
+            eventually(WAIT_TIMEOUT, || self.recording.final_read(key)).await;
         }
         let history = self.recording.recorder.history();
         assert!(self.recording.acknowledged.load(Ordering::Relaxed) > 0, "no write ever succeeded");

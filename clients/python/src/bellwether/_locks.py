@@ -40,7 +40,7 @@ from ._watch import Cursor
 
 # The longest name and label that the other clients accept.
 MAX_NAME_BYTES, MAX_LABEL_BYTES = 255, 256
-LOOK_SECONDS = 0.02
+RECHECK_SECONDS = 0.02
 RETRY_SECONDS = 0.2
 # A lock that is held for a shorter time needs no watch, because its key is checked at the release.
 WATCH_AFTER_SECONDS = 0.2
@@ -278,7 +278,7 @@ def wait_lost(place: Place, timeout: float | None = None) -> Steps[bool]:
     """Waits until the lock may be lost, or for `timeout` seconds. Returns `is_lost`."""
     deadline = math.inf if timeout is None else now() + timeout
     while not place.loss() and now() < deadline:
-        yield Sleep(LOOK_SECONDS)
+        yield Sleep(RECHECK_SECONDS)
     return place.loss() is not None
 
 

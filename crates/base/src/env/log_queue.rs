@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 /// About ten thousand lines: hours of an ordinary log.
 const MAX_BYTES: usize = 1 << 20;
 /// The time that a process waits for its last lines before it ends without them.
-pub const LAST_LINES: Duration = Duration::from_secs(1);
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Queue {
     lines: Vec<u8>,
@@ -84,7 +84,7 @@ pub fn dropped_lines() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Waits until all lines are written and `final_write` has returned, but for [`LAST_LINES`] at most.
+/// Waits until all lines are written and `final_write` has returned, but for [`FLUSH_TIMEOUT`] at most.
 pub fn finish(final_write: impl FnOnce() + Send + 'static) {
     let (done, finished) = std::sync::mpsc::channel();
     let finishing = move || {
@@ -94,6 +94,6 @@ pub fn finish(final_write: impl FnOnce() + Send + 'static) {
         let _ = done.send(());
     };
     if std::thread::Builder::new().name("last-words".to_owned()).spawn(finishing).is_ok() {
-        let _ = finished.recv_timeout(LAST_LINES);
+        let _ = finished.recv_timeout(FLUSH_TIMEOUT);
     }
 }

@@ -22,7 +22,7 @@ pub fn abort_unless_parsing() {
         if !IS_PARSING.get() {
             // The report blocks if nobody reads standard error, and a node that has panicked must not go on.
             let _ = std::thread::Builder::new().spawn(|| {
-                std::thread::sleep(2 * log_queue::LAST_LINES);
+                std::thread::sleep(2 * log_queue::FLUSH_TIMEOUT);
                 std::process::abort();
             });
             report(info);

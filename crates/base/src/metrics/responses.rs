@@ -20,7 +20,7 @@ struct StatusLabels {
 
 /// The outcome of a response, as evidence of the node's health.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Service {
+pub enum ServiceOutcome {
     /// The node has done its job, even if a key was missing or a condition did not hold.
     Served,
     Failed,
@@ -36,7 +36,7 @@ pub struct ClientError {
     pub client: IpAddr,
 }
 
-/// The counts of each [`Service`] since the start.
+/// The counts of each [`ServiceOutcome`] since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub served: u64,
@@ -76,7 +76,7 @@ impl Default for Responses {
 
 impl Responses {
     /// `service` is `None` for a response that says nothing about the node, such as that to a health check.
-    pub fn note(&self, status: u16, service: Option<Service>) {
+    pub fn note(&self, status: u16, service: Option<ServiceOutcome>) {
         match status {
             OK => self.ok.inc(),
             _ => self.by_status.get_or_create(&StatusLabels { status }).inc(),
@@ -84,13 +84,13 @@ impl Responses {
 
         let counter = match service {
             None => return,
-            Some(Service::Served) => &self.served,
-            Some(Service::Rejected) => &self.rejected,
-            Some(Service::Failed) => {
+            Some(ServiceOutcome::Served) => &self.served,
+            Some(ServiceOutcome::Rejected) => &self.rejected,
+            Some(ServiceOutcome::Failed) => {
                 self.last_failed_status.store(status, Ordering::Relaxed);
                 &self.failed
             }
-            Some(Service::ClientError(client)) => {
+            Some(ServiceOutcome::ClientError(client)) => {
                 *self.last_client_error.lock() = Some(ClientError { status, client });
                 &self.client_errors
             }

@@ -1,6 +1,6 @@
 //! The flags, variables and configuration file of etcd 3.7, as settings of a node.
 //!
-//! 1. [`written`] reads what the user has written, as etcd does: flags and variables, or one YAML file.
+//! 1. [`parsed`] reads what the user has written, as etcd does: flags and variables, or one YAML file.
 //! 2. [`table`] says what each flag does here. It works, has no effect, or is refused.
 //! 3. [`settings`] turns the flags that work into settings of Bellwether.
 //!
@@ -10,4 +10,4 @@
 mod go;
 pub mod settings;
 pub mod table;
-pub mod written;
+pub mod parsed;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::go;
 use super::table::Effect;
-use super::written::Written;
+use super::parsed::ParsedFlags;
 use bellwether_base::env::etcd_around;
 use bellwether_node::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
 use bellwether_node::has_node;
@@ -24,23 +24,23 @@ const DEFAULT_INITIAL_CLUSTER: &str = "default=http://localhost:2380";
 const DROPPED: [&str; 2] = ["discovery", "proxy"];
 
 /// Adds the settings for these flags. Returns a line about each flag that has no effect, for the log.
-pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<String> {
+pub fn translate(parsed: &ParsedFlags, settings: &mut WrittenSettings) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (form, why) in &written.problems {
+    for (form, why) in &parsed.problems {
         settings.refuse(form, why);
     }
-    if !written.unknown.is_empty() {
-        warnings.push(format!("etcd has no such flags: {}", written.unknown.join(", ")));
+    if !parsed.unknown.is_empty() {
+        warnings.push(format!("etcd has no such flags: {}", parsed.unknown.join(", ")));
     }
-    let own_dir = etcd_dir(written).join(DATA_DIR);
+    let own_dir = etcd_dir(parsed).join(DATA_DIR);
     let is_new = !has_node(&own_dir) && etcd_around(&own_dir).is_ok_and(|etcd| etcd.is_none());
     if is_new {
-        check_new(written, settings);
+        check_new(parsed, settings);
     }
 
-    let peer_urls = [peer_url(written), written.text("listen-peer-urls")];
+    let peer_urls = [peer_url(parsed), parsed.text("listen-peer-urls")];
     let members_use_tls = peer_urls.iter().any(|url| url.starts_with("https"));
-    for (flag, given) in written.all() {
+    for (flag, given) in parsed.all() {
         let (value, form) = (given.value.as_str(), given.form.as_str());
         match flag.effect {
             Effect::Sets(..) if flag.name.starts_with("peer-") && !members_use_tls => {
@@ -65,7 +65,7 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
             Effect::Ignored(_) | Effect::Refused(_) | Effect::RefusedWhenNew(_) if value == flag.default => {}
             Effect::RefusedWhenNew(why) => {
                 let is_leftover =
-                    DROPPED.contains(&flag.name) && !form.starts_with("--") && !members(written).is_empty();
+                    DROPPED.contains(&flag.name) && !form.starts_with("--") && !members(parsed).is_empty();
                 match is_new && !is_leftover {
                     true => settings.refuse(form, why),
                     false => warnings.push(format!("{form} has no effect: the members are known")),
@@ -76,10 +76,10 @@ pub fn translate(written: &Written, settings: &mut WrittenSettings) -> Vec<Strin
             Effect::Works(_) => {}
         }
     }
-    set_files(written, settings);
-    set_members(written, settings);
-    set_addresses(written, settings);
-    set_limits(written, settings);
+    set_files(parsed, settings);
+    set_members(parsed, settings);
+    set_addresses(parsed, settings);
+    set_limits(parsed, settings);
     warnings
 }
 
@@ -89,9 +89,9 @@ fn first(urls: &str) -> &str {
 }
 
 /// The members of `--initial-cluster`, each with one URL.
-fn members(written: &Written) -> Vec<(&str, &str)> {
+fn members(parsed: &ParsedFlags) -> Vec<(&str, &str)> {
     let mut members: Vec<(&str, &str)> = Vec::new();
-    let list = Some(written.text("initial-cluster")).filter(|list| *list != DEFAULT_INITIAL_CLUSTER).unwrap_or_default();
+    let list = Some(parsed.text("initial-cluster")).filter(|list| *list != DEFAULT_INITIAL_CLUSTER).unwrap_or_default();
     let pairs = list.split(',').filter_map(|pair| pair.trim().split_once('='));
     for (name, url) in pairs {
         if members.iter().all(|(known, _)| *known != name) {
@@ -102,36 +102,36 @@ fn members(written: &Written) -> Vec<(&str, &str)> {
 }
 
 /// The URL at which other members reach this node. Empty if no flag says it.
-fn peer_url(written: &Written) -> &str {
-    let own = written.text("name");
-    match written.get("initial-advertise-peer-urls") {
+fn peer_url(parsed: &ParsedFlags) -> &str {
+    let own = parsed.text("name");
+    match parsed.get("initial-advertise-peer-urls") {
         Some(given) => first(&given.value),
-        None => members(written).into_iter().find(|(name, _)| *name == own).map_or("", |(_, url)| url),
+        None => members(parsed).into_iter().find(|(name, _)| *name == own).map_or("", |(_, url)| url),
     }
 }
 
-fn etcd_dir(written: &Written) -> PathBuf {
-    match written.text("data-dir") {
-        "" => format!("{}.etcd", written.text("name")).into(),
+fn etcd_dir(parsed: &ParsedFlags) -> PathBuf {
+    match parsed.text("data-dir") {
+        "" => format!("{}.etcd", parsed.text("name")).into(),
         dir => dir.into(),
     }
 }
 
 /// Refuses flags with which a node without data would hide other data, or bootstrap the wrong cluster.
-fn check_new(written: &Written, settings: &mut WrittenSettings) {
-    let (name, members, dir) = (written.text("name"), members(written), etcd_dir(written));
+fn check_new(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
+    let (name, members, dir) = (parsed.text("name"), members(parsed), etcd_dir(parsed));
     if !members.is_empty() && members.iter().all(|(member, _)| *member != name) {
-        let why = format!("it has no member {name:?}: add this member, or correct {}", written.form("name"));
-        settings.refuse(&written.form("initial-cluster"), why);
+        let why = format!("it has no member {name:?}: add this member, or correct {}", parsed.form("name"));
+        settings.refuse(&parsed.form("initial-cluster"), why);
     }
     if has_node(&dir) {
         let dir = dir.display();
         let why = format!(
             "{dir} has the data of `bellwether serve`: start that command, or move the files to {dir}/{DATA_DIR}"
         );
-        settings.refuse(&written.form("data-dir"), why);
+        settings.refuse(&parsed.form("data-dir"), why);
     }
-    if let Some(given) = written.get("wal-dir") {
+    if let Some(given) = parsed.get("wal-dir") {
         let mut files = Path::new(&given.value).read_dir().into_iter().flatten().flatten();
         if files.any(|file| file.path().extension().is_some_and(|end| end == "wal")) {
             let why =
@@ -141,25 +141,25 @@ fn check_new(written: &Written, settings: &mut WrittenSettings) {
     }
 }
 
-fn set_files(written: &Written, settings: &mut WrittenSettings) {
-    settings.set("node-id", written.text("name"), &written.form("name"));
-    settings.set("data-dir", etcd_dir(written).join(DATA_DIR), &written.form("data-dir"));
-    let auto = ["auto-tls", "peer-auto-tls"].into_iter().find(|name| written.is_on(name));
-    if let Some(name) = auto.filter(|_| written.get("cert-file").is_none()) {
-        settings.set("auto-tls", "true", &written.form(name));
+fn set_files(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
+    settings.set("node-id", parsed.text("name"), &parsed.form("name"));
+    settings.set("data-dir", etcd_dir(parsed).join(DATA_DIR), &parsed.form("data-dir"));
+    let auto = ["auto-tls", "peer-auto-tls"].into_iter().find(|name| parsed.is_on(name));
+    if let Some(name) = auto.filter(|_| parsed.get("cert-file").is_none()) {
+        settings.set("auto-tls", "true", &parsed.form(name));
     }
 }
 
-fn set_members(written: &Written, settings: &mut WrittenSettings) {
-    let form = written.form("initial-cluster");
-    let (state, own, url) = (written.text("initial-cluster-state"), written.text("name"), peer_url(written));
-    settings.set("advertise-url", url, &written.form("initial-advertise-peer-urls"));
-    let others = members(written).into_iter().filter(|(name, _)| *name != own).map(|(_, url)| url);
+fn set_members(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
+    let form = parsed.form("initial-cluster");
+    let (state, own, url) = (parsed.text("initial-cluster-state"), parsed.text("name"), peer_url(parsed));
+    settings.set("advertise-url", url, &parsed.form("initial-advertise-peer-urls"));
+    let others = members(parsed).into_iter().filter(|(name, _)| *name != own).map(|(_, url)| url);
     let others: Vec<&str> = others.collect();
     let is_joining = state == EXISTING;
     if !is_joining && state != "new" {
         settings
-            .refuse(&written.form("initial-cluster-state"), format!("{state:?} is not one of new, existing"));
+            .refuse(&parsed.form("initial-cluster-state"), format!("{state:?} is not one of new, existing"));
     }
     let (setting, other) = if is_joining { ("join", "peers") } else { ("peers", "join") };
     // The last comma keeps JOIN from being empty: a node without data then waits, instead of bootstrapping a cluster.
@@ -172,9 +172,9 @@ pub(super) fn dual_stack(urls: &str) -> String {
     urls.replace("://0.0.0.0:", "://[::]:")
 }
 
-fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
+fn set_addresses(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
     let (urls, form) =
-        (dual_stack(written.text("listen-peer-urls")), written.form("listen-peer-urls"));
+        (dual_stack(parsed.text("listen-peer-urls")), parsed.form("listen-peer-urls"));
     match first(&urls).parse::<ListenUrl>().map(|url| url.address) {
         Ok(ListenAddress::Tcp(address)) => {
             settings.set("listen", address.ip().to_string(), &form);
@@ -184,40 +184,40 @@ fn set_addresses(written: &Written, settings: &mut WrittenSettings) {
         Err(why) => settings.refuse(&form, why),
     }
     settings.set("listen-peer-urls", urls.split_once(',').map_or("", |(_, more)| more), &form);
-    let form = written.form("listen-client-urls");
-    let urls = ["listen-client-urls", "listen-client-http-urls"].map(|name| written.text(name));
+    let form = parsed.form("listen-client-urls");
+    let urls = ["listen-client-urls", "listen-client-http-urls"].map(|name| parsed.text(name));
     settings.set("listen-client-urls", dual_stack(&urls.join(",")), &form);
-    if written.get("advertise-client-urls").is_none() {
+    if parsed.get("advertise-client-urls").is_none() {
         // A list of members with `localhost` would misdirect clients on other machines.
-        if written.get("listen-client-urls").is_some() && !written.is_file {
+        if parsed.get("listen-client-urls").is_some() && !parsed.is_file {
             settings.refuse("--advertise-client-urls", format!("{form} needs this flag, too"));
         }
-        settings.set("advertise-client-urls", written.text("advertise-client-urls"), &form);
+        settings.set("advertise-client-urls", parsed.text("advertise-client-urls"), &form);
     }
 }
 
-fn set_limits(written: &Written, settings: &mut WrittenSettings) {
+fn set_limits(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
     // These two must fit to each other.
     for (given, other, setting) in [
         ("heartbeat-interval", "election-timeout", "election-timeout-ms"),
         ("election-timeout", "heartbeat-interval", "heartbeat-ms"),
     ] {
-        if written.get(given).is_some() && written.get(other).is_none() {
-            settings.set_default(setting, written.text(other));
+        if parsed.get(given).is_some() && parsed.get(other).is_none() {
+            settings.set_default(setting, parsed.text(other));
         }
     }
-    settings.set_default("max-learners", written.text("max-learners"));
+    settings.set_default("max-learners", parsed.text("max-learners"));
     settings.set_default("strict-learner", "true");
     // Programs that read the log of etcd can go on.
     settings.set_default("log-format", "etcd");
-    let form = written.form("quota-backend-bytes");
-    match written.text("quota-backend-bytes").parse::<i64>() {
+    let form = parsed.form("quota-backend-bytes");
+    match parsed.text("quota-backend-bytes").parse::<i64>() {
         Ok(0) => settings.set_default("quota-backend-bytes", DEFAULT_QUOTA_BYTES),
         Ok(bytes) => settings.set("quota-backend-bytes", bytes.max(0).to_string(), &form),
         Err(error) => settings.refuse(&form, error),
     }
-    if let Some(given) = written.get("auto-compaction-retention") {
-        match history(written.text("auto-compaction-mode"), &given.value) {
+    if let Some(given) = parsed.get("auto-compaction-retention") {
+        match history(parsed.text("auto-compaction-mode"), &given.value) {
             Ok((age_ms, revisions)) => {
                 settings.set("history-age-ms", age_ms.to_string(), &given.form);
                 settings.set("history-revisions", revisions.to_string(), &given.form);
@@ -254,9 +254,9 @@ mod tests {
 
     fn resolve(flags: &str) -> (Result<Config, String>, Vec<String>) {
         let flags: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
-        let written = Written::read(&flags, std::iter::empty(), |_| Ok(Vec::new()));
+        let parsed = ParsedFlags::read(&flags, std::iter::empty(), |_| Ok(Vec::new()));
         let mut settings = WrittenSettings::default();
-        let warnings = translate(&written, &mut settings);
+        let warnings = translate(&parsed, &mut settings);
         let resolved = settings.resolve().map(|(_, config)| config);
         (resolved.map_err(|problems| problems.to_string()), warnings)
     }
@@ -351,12 +351,12 @@ mod tests {
             (&with_data, "ETCD_DISCOVERY_SRV", "example.org"),
             (&with_data, "ETCD_PROXY", "on"),
         ] {
-            let written =
-                Written::read(&[flag.to_owned()], [(name.to_owned(), value.to_owned())].into_iter(), |_| {
+            let parsed =
+                ParsedFlags::read(&[flag.to_owned()], [(name.to_owned(), value.to_owned())].into_iter(), |_| {
                     Ok(Vec::new())
                 });
             let mut settings = WrittenSettings::default();
-            let warnings = translate(&written, &mut settings);
+            let warnings = translate(&parsed, &mut settings);
             assert!(warnings.len() == 1 && warnings[0].starts_with(name), "{name}: {warnings:?}");
             settings.resolve().unwrap_or_else(|problems| panic!("{name}: {problems}"));
         }

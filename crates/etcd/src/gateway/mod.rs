@@ -26,7 +26,7 @@ use super::Refused;
 use crate::calls::{CALLS, JSON_PREFIX as PREFIX, OLD_JSON_PREFIX as OLD_PREFIX};
 use bellwether_api::FromSocket;
 use bellwether_api::cors;
-use bellwether_api::limits::REQUEST_LIFE;
+use bellwether_api::limits::MAX_REQUEST_DURATION;
 use bellwether_base::env::Workers;
 use call::Failure;
 #[cfg(test)]
@@ -91,7 +91,7 @@ async fn requests(gateway: &Gateway, parts: &Parts, body: Body) -> Result<Body, 
     let fits = body.size_hint().lower() <= most as u64;
     let read = async { if fits { axum::body::to_bytes(body, most).await.ok() } else { None } };
     // The server sets no deadline for a call that may last, such as a watch.
-    match tokio::time::timeout(REQUEST_LIFE, read).await {
+    match tokio::time::timeout(MAX_REQUEST_DURATION, read).await {
         Ok(Some(body)) => call::requests_in(&gateway.method, &body),
         Ok(None) => Err(Failure::new(Refused::RequestTooLarge.into())),
         Err(_) => Err(Failure::new(Status::cancelled("the request body did not arrive in time"))),
@@ -149,7 +149,7 @@ mod tests {
             let silent = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(path).body(silent).expect("a request");
             let answer = router(axum::Router::new(), Workers::Threads, 1000).oneshot(request);
-            let answer = tokio::time::timeout(2 * REQUEST_LIFE, answer).await.expect("an answer in time");
+            let answer = tokio::time::timeout(2 * MAX_REQUEST_DURATION, answer).await.expect("an answer in time");
             assert_eq!(answer.expect("infallible").status(), StatusCode::REQUEST_TIMEOUT, "{path}");
         }
     }

@@ -42,7 +42,7 @@ async fn value_in(request: &Request<'_>, body: impl RequestBody) -> Result<Optio
     let value = if body.is_empty() || media::has_type(request.headers, OCTETS) {
         body
     } else {
-        let body = value::without_mark(body);
+        let body = value::strip_bom(body);
         body.slice_ref(value::parse_json(&body)?.get().as_bytes())
     };
     match value.len() {

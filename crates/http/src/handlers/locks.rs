@@ -17,7 +17,7 @@ use bellwether_api::RequestBody;
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Deleted;
-use bellwether_node::session::{Contender, Served};
+use bellwether_node::session::{Contender, Acquisition};
 
 /// The longest name of a lock or an election in bytes, as for a file.
 pub const MAX_NAME_BYTES: usize = 255;
@@ -88,7 +88,7 @@ pub struct HeldReply<'a> {
 }
 
 impl<'a> HeldReply<'a> {
-    fn of(name: &'a Name, &Served { lease, ttl_s, fencing_token, revision }: &Served) -> Self {
+    fn of(name: &'a Name, &Acquisition { lease, ttl_s, fencing_token, revision }: &Acquisition) -> Self {
         Self { name: &name.name, lease: LeaseId(lease), fencing_token, ttl: ttl_s, revision }
     }
 }
@@ -133,9 +133,9 @@ struct Acquire<'a> {
 
 impl Write for Acquire<'_> {
     /// `None`: another client still holds it.
-    type Result = Option<Served>;
+    type Result = Option<Acquisition>;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Served>>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Acquisition>>> {
         let Self { queue, value, wait, lease, ttl_s } = self;
         let contender = Contender {
             session: writer.unkeyed.clone(),
@@ -170,9 +170,9 @@ struct Renewal<'a> {
 
 impl Write for Renewal<'_> {
     /// `None`: the lease has ended, or another client is at the head.
-    type Result = Option<Served>;
+    type Result = Option<Acquisition>;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Served>>> {
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<Acquisition>>> {
         let (Self { queue, lease, value }, timeout) = (self, writer.options.timeout);
         let head = writer.unkeyed.leader_of(queue, timeout).await?.kvs.pop();
         let Some(own) = head.filter(|head| head.lease == lease) else { return Ok(WriteOutcome::at(0, None)) };
@@ -192,7 +192,7 @@ impl Write for Renewal<'_> {
             }
             revision = done.revision;
         }
-        Ok(WriteOutcome::at(revision, Some(Served { lease, ttl_s, fencing_token, revision })))
+        Ok(WriteOutcome::at(revision, Some(Acquisition { lease, ttl_s, fencing_token, revision })))
     }
 }
 

@@ -16,9 +16,9 @@ use axum::body::{Body, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use serde::Serialize;
 
-use bellwether_api::passing;
+use bellwether_api::never_indexed;
 use bellwether_base::types::{MemberName, Revision, Term};
-use bellwether_node::Leadership;
+use bellwether_node::RoleStatus;
 use bellwether_node::session::Session;
 
 pub const REVISION: HeaderName = HeaderName::from_static("x-bellwether-revision");
@@ -119,7 +119,7 @@ pub fn date(ms: u64) -> HeaderValue {
 
 /// Sets the headers of [`set_cluster_headers`] for the node that answers. Adds a warning if this node may show an
 /// older state than before its restart.
-pub fn set_node_headers(headers: &mut HeaderMap, leadership: &Leadership, revision: Revision) {
+pub fn set_node_headers(headers: &mut HeaderMap, leadership: &RoleStatus, revision: Revision) {
     set_cluster_headers(headers, revision, leadership.term, leadership.leader.as_ref());
     if !leadership.recovered {
         headers.insert(MAY_BE_OLDER, HeaderValue::from_static("true"));
@@ -129,7 +129,7 @@ pub fn set_node_headers(headers: &mut HeaderMap, leadership: &Leadership, revisi
 /// Sets the `X-Bellwether-*` headers. `revision` must not be older than what the reply shows: a client that
 /// passes the revision on as `min_revision` must never go back in time.
 pub fn set_cluster_headers(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Option<&MemberName>) {
-    headers.insert(REVISION, passing(revision.into()));
+    headers.insert(REVISION, never_indexed(revision.into()));
     headers.insert(TERM, term.into());
     if let Some(leader) = leader.and_then(|name| HeaderValue::from_str(name.as_str()).ok()) {
         headers.insert(LEADER, leader);

@@ -16,7 +16,7 @@ use super::lease::LeaseId;
 use super::memory::{Budget, Reservation};
 use super::value::{self, ShownValue};
 use crate::reply;
-use bellwether_api::long_reads::{LongReadQueue, Turn};
+use bellwether_api::long_reads::{LongReadQueue, PagePermit};
 use bellwether_base::types::Revision;
 use bellwether_node::config::Memory;
 use bellwether_node::session::ops::{Change, KeyValue, Pace};
@@ -93,7 +93,7 @@ pub struct Page<'a> {
     bytes: usize,
     held: Reservation,
     /// Held by a long page.
-    turn: Option<Turn<'a>>,
+    turn: Option<PagePermit<'a>>,
     pub left_out: bool,
 }
 

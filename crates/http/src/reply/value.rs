@@ -32,7 +32,7 @@ const INCOMPLETE_UTF16: &str =
 
 /// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
 /// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
-pub fn without_mark(text: Bytes) -> Bytes {
+pub fn strip_bom(text: Bytes) -> Bytes {
     if text.starts_with(UTF8_BOM) {
         return text.slice(UTF8_BOM.len()..);
     }
@@ -252,11 +252,11 @@ mod tests {
         let little: Vec<u8> = [0xfeff].into_iter().chain(units()).flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = [0xfeff].into_iter().chain(units()).flat_map(u16::to_be_bytes).collect();
         for sent in [plain.into(), format!("\u{feff}{plain}").into_bytes(), little.clone(), big] {
-            assert_eq!(without_mark(sent.into()), plain);
+            assert_eq!(strip_bom(sent.into()), plain);
         }
         // `curl -d @file` leaves out zero bytes, and then every second byte is missing.
         for incomplete in [&b"\xff\xfe\"Alice\""[..], b"\xff\xfe30", &little[..little.len() - 1]] {
-            let same = without_mark(incomplete.to_vec().into());
+            let same = strip_bom(incomplete.to_vec().into());
             assert_eq!(same, incomplete);
             let refused = parse_json(&same).expect_err("damaged");
             assert!(refused.hint().is_some_and(|hint| hint.contains("--data-binary")));

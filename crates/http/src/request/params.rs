@@ -9,14 +9,14 @@ pub use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 #[derive(Clone, Copy, Debug)]
 pub struct Param {
     pub name: &'static str,
-    pub takes: Takes,
+    pub takes: ParamType,
     /// A description in a few words.
     pub about: &'static str,
 }
 
 /// The type of a parameter, and the values that it accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Takes {
+pub enum ParamType {
     Text,
     /// `true` or `false`. The name alone means `true`.
     Flag,
@@ -45,75 +45,75 @@ pub const MAX_ROWS: u64 = 10_000;
 /// Keys in the reply of `/status` at most.
 pub const MAX_STATUS_KEYS: u64 = 1000;
 
-impl Takes {
+impl ParamType {
     /// The smallest and the largest number. Times are in milliseconds.
     pub fn bounds(self) -> (u64, u64) {
         match self {
-            Takes::Number(least, most) | Takes::Time(least, most) => (least, most),
-            Takes::TimeToLive | Takes::TimeToLiveOrKeep => {
+            ParamType::Number(least, most) | ParamType::Time(least, most) => (least, most),
+            ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
                 (MIN_TTL_S.unsigned_abs() * 1000, MAX_TTL_S.unsigned_abs() * 1000)
             }
-            Takes::Text | Takes::Flag | Takes::Integer | Takes::Lease | Takes::OneOf(_) => (0, u64::MAX),
+            ParamType::Text | ParamType::Flag | ParamType::Integer | ParamType::Lease | ParamType::OneOf(_) => (0, u64::MAX),
         }
     }
 }
 
-const fn param(name: &'static str, takes: Takes, about: &'static str) -> Param {
+const fn param(name: &'static str, takes: ParamType, about: &'static str) -> Param {
     Param { name, takes, about }
 }
 
-const REVISIONS: Takes = Takes::Number(0, u64::MAX);
+const REVISIONS: ParamType = ParamType::Number(0, u64::MAX);
 
 pub const ACK: Param =
-    param("ack", Takes::OneOf(&["leader", "quorum", "all"]), "the nodes that must have the write on disk");
+    param("ack", ParamType::OneOf(&["leader", "quorum", "all"]), "the nodes that must have the write on disk");
 pub const AFTER: Param =
     param("after", REVISIONS, "the fencing token of a leader: the reply waits for another one");
-pub const ALL: Param = param("all", Takes::Flag, "the request is for all keys");
-pub const AT: Param = param("at", Takes::Text, "a revision, a time with its zone, or one such as `10m ago`");
-pub const BEFORE: Param = param("before", Takes::Number(1, u64::MAX), "only versions before this revision");
-pub const BY: Param = param("by", Takes::Integer, "the number to add");
+pub const ALL: Param = param("all", ParamType::Flag, "the request is for all keys");
+pub const AT: Param = param("at", ParamType::Text, "a revision, a time with its zone, or one such as `10m ago`");
+pub const BEFORE: Param = param("before", ParamType::Number(1, u64::MAX), "only versions before this revision");
+pub const BY: Param = param("by", ParamType::Integer, "the number to add");
 pub const CONSISTENCY: Param = param(
     "consistency",
-    Takes::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
+    ParamType::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
     "whether the node may answer from its own state",
 );
-pub const CURSOR: Param = param("cursor", Takes::Text, "the place where the reply before has ended");
-pub const END: Param = param("end", Takes::Text, "the first key after the range");
-pub const ENDPOINT: Param = param("endpoint", Takes::Text, "the `--endpoint` of the suggested commands");
-pub const EXCERPTS: Param = param("excerpts", Takes::Flag, "only the beginning of each value, as text");
-pub const EXCLUDE: Param = param("exclude", Takes::Text, "a check to leave out");
-pub const FORWARD: Param = param("forward", Takes::Flag, "a follower sends the request to the leader");
-pub const INITIAL: Param = param("initial", Takes::Flag, "send the present keys first");
-pub const KEEP: Param = param("keep", Takes::Text, "the name of the node whose data is kept");
-pub const KEY: Param = param("key", Takes::Text, "one key");
-pub const KEYS_ONLY: Param = param("keys_only", Takes::Flag, "leave out the values");
-pub const LEARNER: Param = param("learner", Takes::Flag, "the member does not vote");
-pub const LEASE: Param = param("lease", Takes::Lease, "the id of a lease that the client has");
-pub const LIMIT: Param = param("limit", Takes::Number(1, MAX_ROWS), "the number of rows at most");
+pub const CURSOR: Param = param("cursor", ParamType::Text, "the place where the reply before has ended");
+pub const END: Param = param("end", ParamType::Text, "the first key after the range");
+pub const ENDPOINT: Param = param("endpoint", ParamType::Text, "the `--endpoint` of the suggested commands");
+pub const EXCERPTS: Param = param("excerpts", ParamType::Flag, "only the beginning of each value, as text");
+pub const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
+pub const FORWARD: Param = param("forward", ParamType::Flag, "a follower sends the request to the leader");
+pub const INITIAL: Param = param("initial", ParamType::Flag, "send the present keys first");
+pub const KEEP: Param = param("keep", ParamType::Text, "the name of the node whose data is kept");
+pub const KEY: Param = param("key", ParamType::Text, "one key");
+pub const KEYS_ONLY: Param = param("keys_only", ParamType::Flag, "leave out the values");
+pub const LEARNER: Param = param("learner", ParamType::Flag, "the member does not vote");
+pub const LEASE: Param = param("lease", ParamType::Lease, "the id of a lease that the client has");
+pub const LIMIT: Param = param("limit", ParamType::Number(1, MAX_ROWS), "the number of rows at most");
 pub const MEMBERS: Param =
-    param("members", Takes::OneOf(&["self", "all"]), "the nodes whose events are sent");
+    param("members", ParamType::OneOf(&["self", "all"]), "the nodes whose events are sent");
 pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
-pub const PREFIX: Param = param("prefix", Takes::Text, "all keys that begin with this text");
-pub const PROBE: Param = param("probe", Takes::Flag, "first test a commit and a linearizable read");
-pub const RECOVER: Param = param("recover", Takes::Flag, "that node starts a new cluster with its data");
-pub const REDIRECT: Param = param("redirect", Takes::Flag, "a follower answers with the URL of the leader");
-pub const REPLACES: Param = param("replaces", Takes::Text, "the member whose place the new one takes");
-pub const REVISION: Param = param("revision", Takes::Number(1, u64::MAX), "a revision of the store");
+pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
+pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
+pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
+pub const REDIRECT: Param = param("redirect", ParamType::Flag, "a follower answers with the URL of the leader");
+pub const REPLACES: Param = param("replaces", ParamType::Text, "the member whose place the new one takes");
+pub const REVISION: Param = param("revision", ParamType::Number(1, u64::MAX), "a revision of the store");
 pub const SERIALIZABLE: Param =
-    param("serializable", Takes::Text, "with `true`, the node only has to read its own data");
+    param("serializable", ParamType::Text, "with `true`, the node only has to read its own data");
 pub const SINCE: Param = param("since", REVISIONS, "the last revision that the client has");
-pub const START: Param = param("start", Takes::Text, "the first key of the range");
+pub const START: Param = param("start", ParamType::Text, "the first key of the range");
 pub const STATUS_LIMIT: Param =
-    param("limit", Takes::Number(0, MAX_STATUS_KEYS), "the number of keys in the reply at most");
+    param("limit", ParamType::Number(0, MAX_STATUS_KEYS), "the number of keys in the reply at most");
 pub const TIMEOUT: Param =
-    param("timeout", Takes::Time(1, MAX_TIMEOUT_MS), "how long the request may wait for its answer");
-pub const TO: Param = param("to", Takes::Text, "the name of the next leader");
-pub const TTL: Param = param("ttl", Takes::TimeToLive, "how long the lease lives without a renewal");
+    param("timeout", ParamType::Time(1, MAX_TIMEOUT_MS), "how long the request may wait for its answer");
+pub const TO: Param = param("to", ParamType::Text, "the name of the next leader");
+pub const TTL: Param = param("ttl", ParamType::TimeToLive, "how long the lease lives without a renewal");
 pub const TTL_OR_KEEP: Param =
-    param("ttl", Takes::TimeToLiveOrKeep, "how long the key lives, or `keep` for the lease that it has");
-pub const URL: Param = param("url", Takes::Text, "the address of the member");
-pub const VERBOSE: Param = param("verbose", Takes::Text, "list the checks");
-pub const VOTER: Param = param("voter", Takes::Flag, "the learner may vote");
+    param("ttl", ParamType::TimeToLiveOrKeep, "how long the key lives, or `keep` for the lease that it has");
+pub const URL: Param = param("url", ParamType::Text, "the address of the member");
+pub const VERBOSE: Param = param("verbose", ParamType::Text, "list the checks");
+pub const VOTER: Param = param("voter", ParamType::Flag, "the learner may vote");
 pub const WAIT: Param =
-    param("wait", Takes::Time(0, MAX_WAIT_MS), "how long the request waits if there is nothing yet");
+    param("wait", ParamType::Time(0, MAX_WAIT_MS), "how long the request waits if there is nothing yet");

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::params::{LEASE, LIMIT, Param, TTL, Takes};
+use super::params::{LEASE, LIMIT, Param, TTL, ParamType};
 use crate::percent;
 use crate::reply::error::ApiError;
 use crate::reply::lease::LeaseId;
@@ -22,7 +22,7 @@ pub enum TimeToLive {
     Keep,
 }
 
-/// A parsed value of one of the types in [`Takes`].
+/// A parsed value of one of the types in [`ParamType`].
 #[derive(Debug, PartialEq, Eq)]
 enum Value<'a> {
     Text(Cow<'a, str>),
@@ -136,20 +136,20 @@ fn unknown(name: &str, known: &[Param]) -> ApiError {
 impl<'a> Value<'a> {
     fn parse(param: &Param, text: Cow<'a, str>) -> Result<Self, ApiError> {
         Ok(match param.takes {
-            Takes::OneOf(choices @ [others @ .., last]) if !choices.contains(&&*text) => {
+            ParamType::OneOf(choices @ [others @ .., last]) if !choices.contains(&&*text) => {
                 return Err(ApiError::invalid(format!(
                     "{} must be {} or {last}",
                     param.name,
                     others.join(", ")
                 )));
             }
-            Takes::Text | Takes::OneOf(_) => Self::Text(text),
-            Takes::Flag => Self::Flag(boolean(param, &text)?),
-            Takes::Number(..) => Self::Number(number(param, &text)?),
-            Takes::Integer => Self::Integer(text.parse().map_err(|_| not_an_integer(param))?),
-            Takes::Time(..) => Self::Time(time(param, &text)?),
-            Takes::TimeToLive | Takes::TimeToLiveOrKeep => Self::TimeToLive(time_to_live(param, &text)?),
-            Takes::Lease => Self::Lease(text.parse().map_err(ApiError::invalid)?),
+            ParamType::Text | ParamType::OneOf(_) => Self::Text(text),
+            ParamType::Flag => Self::Flag(boolean(param, &text)?),
+            ParamType::Number(..) => Self::Number(number(param, &text)?),
+            ParamType::Integer => Self::Integer(text.parse().map_err(|_| not_an_integer(param))?),
+            ParamType::Time(..) => Self::Time(time(param, &text)?),
+            ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => Self::TimeToLive(time_to_live(param, &text)?),
+            ParamType::Lease => Self::Lease(text.parse().map_err(ApiError::invalid)?),
         })
     }
 }
@@ -201,10 +201,10 @@ fn warning_about(param: &Param, value: &str) -> Option<String> {
     let number = digits(value).filter(|number| *number > 0)?;
     let looks_like_seconds = match param.takes {
         // A lease lives for whole seconds, and 3600 or 86400 are hours in seconds.
-        Takes::TimeToLive | Takes::TimeToLiveOrKeep => {
+        ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
             !number.is_multiple_of(1000) || number.is_multiple_of(3600)
         }
-        Takes::Time(_, most_ms) => number <= most_ms / 1000,
+        ParamType::Time(_, most_ms) => number <= most_ms / 1000,
         _ => false,
     };
     let name = param.name;
@@ -221,7 +221,7 @@ pub fn seconds_to_live(value: &str) -> Result<i64, ApiError> {
 }
 
 fn time_to_live(param: &Param, value: &str) -> Result<TimeToLive, ApiError> {
-    if param.takes == Takes::TimeToLiveOrKeep && value == "keep" {
+    if param.takes == ParamType::TimeToLiveOrKeep && value == "keep" {
         return Ok(TimeToLive::Keep);
     }
     time(param, value).map(whole_seconds).map(TimeToLive::Seconds)
@@ -295,15 +295,15 @@ mod tests {
         for param in HTTP.iter().flat_map(|spec| spec.query) {
             let (least, most) = param.takes.bounds();
             let (good, bad) = match param.takes {
-                Takes::Text => (vec!["a".to_owned()], vec!["%ff".to_owned()]),
-                Takes::Flag => (vec!["true".into(), "false".into(), String::new()], vec!["maybe".into()]),
-                Takes::Lease => (vec!["7fa".into()], vec![String::new(), "0".into(), "lease".into()]),
-                Takes::OneOf(values) => (values.iter().map(|v| (*v).to_owned()).collect(), vec!["x".into()]),
-                Takes::Integer => (
+                ParamType::Text => (vec!["a".to_owned()], vec!["%ff".to_owned()]),
+                ParamType::Flag => (vec!["true".into(), "false".into(), String::new()], vec!["maybe".into()]),
+                ParamType::Lease => (vec!["7fa".into()], vec![String::new(), "0".into(), "lease".into()]),
+                ParamType::OneOf(values) => (values.iter().map(|v| (*v).to_owned()).collect(), vec!["x".into()]),
+                ParamType::Integer => (
                     vec![i64::MIN.to_string(), i64::MAX.to_string()],
                     vec!["1.5".into(), (i128::from(i64::MAX) + 1).to_string()],
                 ),
-                Takes::Number(..) | Takes::Time(..) | Takes::TimeToLive | Takes::TimeToLiveOrKeep => {
+                ParamType::Number(..) | ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
                     let above = u128::from(most) + 1;
                     let below = i128::from(least) - 1;
                     (vec![least.to_string(), most.to_string()], vec![above.to_string(), below.to_string()])

@@ -10,14 +10,14 @@ use http::Method;
 
 use crate::request::Contract;
 pub use crate::request::params;
-use bellwether_api::terms::Terms;
+use bellwether_api::policy::RequestPolicy;
 use params::Param;
 pub(crate) use table::handle;
 pub use table::{HTTP, Route};
 
 /// A method and a path of plain HTTP.
 #[derive(Debug)]
-pub struct HttpSurface {
+pub struct RouteSpec {
     pub route: Route,
     /// `HEAD` requests use the entry of `GET`.
     pub method: Method,
@@ -25,7 +25,7 @@ pub struct HttpSurface {
     pub path: &'static str,
     /// The parameters that the query may have.
     pub query: &'static [Param],
-    pub terms: Terms,
+    pub terms: RequestPolicy,
 }
 
 /// The prefix of every key's path.
@@ -33,8 +33,8 @@ pub const KEY_PREFIX: &str = "/key/";
 /// The prefix of every path of the lab.
 pub const LAB_PREFIX: &str = "/v1/lab/";
 /// The result of looking up a method and a path of plain HTTP.
-pub enum Found {
-    Surface(&'static HttpSurface),
+pub enum RouteMatch {
+    Surface(&'static RouteSpec),
     /// A browser asks which requests it may send. Every path answers that.
     Preflight,
     /// The path exists, but not with this method.
@@ -42,7 +42,7 @@ pub enum Found {
     Nothing,
 }
 
-impl HttpSurface {
+impl RouteSpec {
     /// The path without its parameter.
     pub fn prefix(&self) -> &'static str {
         &self.path[..self.route.contract().prefix_bytes]
@@ -66,17 +66,17 @@ impl HttpSurface {
 }
 
 /// Expects `path` as the client sent it, still percent-encoded.
-pub fn find_http(method: &Method, path: &str) -> Found {
+pub fn find_http(method: &Method, path: &str) -> RouteMatch {
     let method = match *method {
-        Method::OPTIONS => return Found::Preflight,
+        Method::OPTIONS => return RouteMatch::Preflight,
         Method::HEAD => &Method::GET,
         _ => method,
     };
     let mut at_path = HTTP.iter().filter(|spec| spec.is_at(path)).peekable();
     if at_path.peek().is_none() {
-        return Found::Nothing;
+        return RouteMatch::Nothing;
     }
-    at_path.find(|spec| spec.method == *method).map_or(Found::OtherMethod, Found::Surface)
+    at_path.find(|spec| spec.method == *method).map_or(RouteMatch::OtherMethod, RouteMatch::Surface)
 }
 
 /// The methods of a path, for the header `Allow`.
@@ -116,7 +116,7 @@ pub fn is_on_peer_port(path: &str) -> bool {
 }
 
 impl Route {
-    pub fn surface(self) -> &'static HttpSurface {
+    pub fn surface(self) -> &'static RouteSpec {
         &HTTP[self as usize]
     }
 
@@ -162,7 +162,7 @@ mod tests {
 
     fn route(method: Method, path: &str) -> Option<Route> {
         match find_http(&method, path) {
-            Found::Surface(spec) => Some(spec.route),
+            RouteMatch::Surface(spec) => Some(spec.route),
             _ => None,
         }
     }
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(route(Method::PUT, "/v1/lab/network/node-2"), Some(Route::LabLink));
         for path in ["/key", "/status/", "/Status", "//status", "/keys/a", "/v1/key/a", "/internal/replicate"]
         {
-            assert!(matches!(find_http(&Method::GET, path), Found::Nothing), "{path}");
+            assert!(matches!(find_http(&Method::GET, path), RouteMatch::Nothing), "{path}");
         }
     }
 
@@ -187,7 +187,7 @@ mod tests {
         for (method, path) in
             [(Method::POST, "/key/a"), (Method::PUT, "/status"), (Method::GET, "/v1/compact")]
         {
-            assert!(matches!(find_http(&method, path), Found::OtherMethod), "{method} {path}");
+            assert!(matches!(find_http(&method, path), RouteMatch::OtherMethod), "{method} {path}");
         }
     }
 }

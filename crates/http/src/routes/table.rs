@@ -14,7 +14,7 @@
 
 use http::Method;
 
-use super::HttpSurface;
+use super::RouteSpec;
 use super::params::*;
 use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
 use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash, upgrade};
@@ -30,7 +30,7 @@ use crate::reply::rows::{ChangeRow, Row};
 use crate::request::Forwarding::{self, Always, Never, OnRequest};
 use crate::request::{Contract, Idempotency, Request, Supports};
 use bellwether_api::RequestBody;
-use bellwether_api::terms::{Life, Limit, Right, Terms, long, open, read, root, terms, transfer, write};
+use bellwether_api::policy::{DeadlineClass, Limit, AccessLevel, RequestPolicy, long, open, read, root, policy, transfer, write};
 use bellwether_doctor::{Facts, Report};
 
 const READ: Supports = Supports {
@@ -54,8 +54,8 @@ impl Supports {
 }
 
 /// A request of the lab. It has no limit, so that an overloaded node can be healed.
-const fn fault(about: &'static str) -> Terms {
-    terms(Right::Root, Life::Bounded, Limit::None, about)
+const fn fault(about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::Root, DeadlineClass::Bounded, Limit::None, about)
 }
 
 /// The length of a path without its parameter.
@@ -79,8 +79,8 @@ macro_rules! routes {
         }
 
         /// All routes, in the order of [`Route`].
-        pub static HTTP: &[HttpSurface] = &[$(
-            HttpSurface { route: Route::$route, method: Method::$method, path: $path, query: &$query, terms: $terms }
+        pub static HTTP: &[RouteSpec] = &[$(
+            RouteSpec { route: Route::$route, method: Method::$method, path: $path, query: &$query, terms: $terms }
         ),+];
 
         /// The contracts of all routes, in the same order.
@@ -140,7 +140,7 @@ routes! { |request, body, scrape|
         page::file(request);
 
     Events: GET "/v1/events" [MEMBERS],
-        long(Right::Read, "a stream of the state and the events of this node"),
+        long(AccessLevel::Read, "a stream of the state and the events of this node"),
         READ,
         text(&[EVENTS]),
         events::get(request);
@@ -152,7 +152,7 @@ routes! { |request, body, scrape|
         status::get(request);
 
     Facts: GET "/v1/facts" [PROBE],
-        terms(Right::Read, Life::Bounded, Limit::None, "the measurements of this node, for a diagnosis"),
+        policy(AccessLevel::Read, DeadlineClass::Bounded, Limit::None, "the measurements of this node, for a diagnosis"),
         READ,
         json::<Facts>(),
         Box::pin(doctor::facts(request)).await;
@@ -196,13 +196,13 @@ routes! { |request, body, scrape|
 
     Changes: GET "/v1/changes"
         [SINCE, WAIT, KEY, PREFIX, START, END, LIMIT, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
-        long(Right::Read, "the changes since a revision; with `wait`, it waits for one"),
+        long(AccessLevel::Read, "the changes since a revision; with `wait`, it waits for one"),
         READ,
         rows::<changes::ChangesHead, ChangeRow<'_>>("changes").example("?prefix=a", ""),
         Box::pin(changes::get(request)).await;
 
     Watch: GET "/v1/watch" [KEY, PREFIX, START, END, SINCE, INITIAL],
-        long(Right::Read, "a stream of all changes of some keys"),
+        long(AccessLevel::Read, "a stream of all changes of some keys"),
         READ,
         text(&[EVENTS]).resumable().example("?prefix=a", ""),
         Box::pin(watch::get(request)).await;
@@ -262,7 +262,7 @@ routes! { |request, body, scrape|
         Box::pin(leases::revoke(request)).await;
 
     AcquireLock: POST "/v1/locks/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
-        long(Right::Write, "acquires a lock"),
+        long(AccessLevel::Write, "acquires a lock"),
         KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
         Box::pin(locks::acquire(request, body)).await;
@@ -286,13 +286,13 @@ routes! { |request, body, scrape|
         Box::pin(locks::release(request)).await;
 
     Campaign: POST "/v1/elections/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
-        long(Right::Write, "takes part in an election"),
+        long(AccessLevel::Write, "takes part in an election"),
         KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
         Box::pin(elections::campaign(request, body)).await;
 
     Election: GET "/v1/elections/{name}" [AFTER, WAIT, TIMEOUT],
-        long(Right::Read, "the leader of an election; with `after` and `wait`, it waits for another one"),
+        long(AccessLevel::Read, "the leader of an election; with `after` and `wait`, it waits for another one"),
         READ,
         json::<elections::ElectionReply<'_>>(),
         Box::pin(elections::get(request)).await;
@@ -358,7 +358,7 @@ routes! { |request, body, scrape|
         Box::pin(members::remove(request)).await;
 
     Snapshot: GET "/v1/snapshot" [],
-        transfer(Right::Root, "a backup of all data"),
+        transfer(AccessLevel::Root, "a backup of all data"),
         ANY_QUERY,
         Schema::default().or_bytes(),
         Box::pin(snapshot::get(request)).await;
@@ -376,7 +376,7 @@ routes! { |request, body, scrape|
         Box::pin(state_hash::get(request)).await;
 
     Top: GET "/v1/top" [],
-        terms(Right::Root, Life::Bounded, Limit::None, "the busiest clients and key prefixes of this node"),
+        policy(AccessLevel::Root, DeadlineClass::Bounded, Limit::None, "the busiest clients and key prefixes of this node"),
         READ,
         json::<top::TopReply>(),
         top::get(request);
@@ -514,7 +514,7 @@ routes! { |request, body, scrape|
         Box::pin(lab::machine::stall(request, body)).await;
 
     Verdict: GET "/v1/diagnosis" [PROBE, ENDPOINT],
-        terms(Right::Read, Life::Bounded, Limit::LongCalls, "the health of the cluster, from the facts of all members"),
+        policy(AccessLevel::Read, DeadlineClass::Bounded, Limit::LongCalls, "the health of the cluster, from the facts of all members"),
         READ,
         json::<doctor::DiagnosisReply>(),
         Box::pin(doctor::cluster_diagnosis(request)).await;

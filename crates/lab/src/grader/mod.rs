@@ -63,7 +63,7 @@ pub struct Options {
 }
 
 /// Receives the grader's progress.
-pub trait Audience {
+pub trait ProgressListener {
     /// Called when the stage begins to wait for `what`.
     fn waits(&self, stage: &Stage, what: &str);
     fn ended(&self, report: &StageReport);
@@ -71,11 +71,11 @@ pub trait Audience {
 
 /// Runs all stages whose result can mean something. An error is the grader's own, such as a lack of ports. All of the
 /// student's processes end when the future does, or is dropped.
-pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Report> {
+pub async fn grade(options: &Options, listener: &dyn ProgressListener) -> io::Result<Report> {
     let workspace = Workspace::of_current_directory()?;
     let mut grader = Grader {
         options,
-        audience,
+        listener,
         workspace: &workspace,
         cluster: None,
         has_fatal_failure: false,
@@ -90,7 +90,7 @@ pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Rep
             continue;
         }
         let report = grader.run(stage).await?;
-        audience.ended(&report);
+        listener.ended(&report);
         reports.push(report);
     }
     Ok(Report::new(options, reports))
@@ -98,7 +98,7 @@ pub async fn grade(options: &Options, audience: &dyn Audience) -> io::Result<Rep
 
 struct Grader<'a> {
     options: &'a Options,
-    audience: &'a dyn Audience,
+    listener: &'a dyn ProgressListener,
     workspace: &'a Workspace,
     /// The cluster of the last stage, if that stage passed.
     cluster: Option<Cluster<'a>>,
@@ -158,7 +158,7 @@ impl<'a> Grader<'a> {
         stage: &'static Stage,
         cluster: &Cluster<'_>,
     ) -> io::Result<Result<Coverage, Box<Flaw>>> {
-        let report_progress = |what: &str| self.audience.waits(stage, what);
+        let report_progress = |what: &str| self.listener.waits(stage, what);
         stages::attempt(stage, cluster, self.options, &report_progress).await
     }
 }

@@ -8,7 +8,7 @@ mod address;
 pub mod etcd;
 mod group;
 pub mod http;
-mod together;
+mod coalesce;
 
 use std::time::Duration;
 

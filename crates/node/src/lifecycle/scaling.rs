@@ -30,7 +30,7 @@ impl Node {
     /// Whether the directory has the data of a member, which needs no peers to start.
     pub fn has_member(disk: &dyn Disk) -> bool {
         // An unreadable identity counts as a member, because the boot then reports the error.
-        let is_member = |identity: Identity| identity.begun().is_some() && !identity.is_departing();
+        let is_member = |identity: Identity| identity.member_ids().is_some() && !identity.is_departing();
         Identity::read(disk).map_or(true, |identity| identity.is_some_and(is_member))
     }
 
@@ -85,7 +85,7 @@ impl Node {
 
     /// Removes this node from its cluster, if it has one, and records that in its directory.
     pub async fn leave(&self) -> Result<()> {
-        let Some((cluster, member)) = self.shared.local.identity.lock().begun() else { return Ok(()) };
+        let Some((cluster, member)) = self.shared.local.identity.lock().member_ids() else { return Ok(()) };
         self.remove_member(member).await?;
         let recorded =
             self.shared.local.change_identity(|it| it.membership = Membership::Removed { cluster, member });

@@ -39,7 +39,7 @@ impl Node {
         let Shared { config, world, metrics, local, store, health, .. } = &*self.shared;
         let (had_cluster, is_first_run) = {
             let identity = local.identity.lock();
-            (identity.begun().is_some(), identity.begun().is_none() && identity.run.starts == 1)
+            (identity.member_ids().is_some(), identity.member_ids().is_none() && identity.run.starts == 1)
         };
 
         let (cluster, me) = self.shared.bootstrap.find_cluster().await?;
@@ -53,7 +53,7 @@ impl Node {
         let lease = LeaseClock::new(consensus.clone(), store.clone());
         let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
         let write_log = WriteLog::default();
-        let founding_format = local.identity.lock().founding_format();
+        let founding_format = local.identity.lock().bootstrap_format();
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
         let (queue, batcher) = WriteQueue::new(config.memory.queue_bytes);
         let writes = Arc::new(Writes {
@@ -120,7 +120,7 @@ impl Node {
             requests: self.shared.requests.clone(),
             changing: tokio::sync::Mutex::default(),
         });
-        tasks.spawn(members.clone().look_after());
+        tasks.spawn(members.clone().reconcile());
         self.limit_space(consensus.clone(), writes.clone(), lease, tasks);
         tasks.spawn(watch_refusals(registration.clone(), refusals));
         if let Some(tls) = world.security.tls.clone() {
@@ -158,7 +158,7 @@ impl Node {
             fixed_urls: config.fixed_peers.clone(),
             policy: config.election,
             priority: config.leader_priority,
-            moves_by_distance: config.leader_placement,
+            moves_by_rtt: config.leader_placement,
             early_election: config.early_election,
             snapshot_every: config.snapshot_every_entries,
             log_keep: config.log_keep_entries,
@@ -216,7 +216,7 @@ impl Node {
         let locator =
             Locator { local: local.clone(), consensus: consensus.clone(), unnamed: Mutex::default() };
         let locator = Arc::new(locator);
-        let looking = locator.clone().look_for_silent();
+        let looking = locator.clone().relocate_silent_members();
         let start = Registration {
             local: local.clone(),
             consensus,

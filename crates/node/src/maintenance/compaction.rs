@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_the_age_goes_and_nothing_younger() {
+    fn only_history_older_than_the_age_is_compacted() {
         let retention = Retention { age: Some(HOUR), revisions: 0, is_default: false };
         run(&retention, 180, 100, PLENTY, |minute, compacted| {
             // The revision that was the newest one an hour ago.

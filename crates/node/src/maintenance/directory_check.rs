@@ -16,8 +16,8 @@ use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::{Workers, disk};
 use bellwether_store::Store;
-use bellwether_store::repair::has_damaged_file;
-use bellwether_wal::{Landmark, Log};
+use bellwether_store::repair::has_corrupt_file;
+use bellwether_wal::{EntryOffset, Log};
 
 /// The time between two checks. For this long, the node may still acknowledge writes that its directory will not have.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,17 +26,17 @@ pub struct DirectoryCheck {
     disk: Arc<FencedDisk>,
     log: Log,
     store: Store,
-    landmark: Mutex<Option<Landmark>>,
+    entry_offset: Mutex<Option<EntryOffset>>,
     loss: OnceLock<String>,
     has_corrupt_database: AtomicBool,
 }
 
 impl DirectoryCheck {
     pub fn new(disk: Arc<FencedDisk>, log: Log, store: Store) -> Self {
-        let has_corrupt_database = has_damaged_file(&*disk).unwrap_or(false).into();
+        let has_corrupt_database = has_corrupt_file(&*disk).unwrap_or(false).into();
         Self {
             disk,
-            landmark: Mutex::new(log.landmark()),
+            entry_offset: Mutex::new(log.entry_offset()),
             log,
             store,
             loss: OnceLock::new(),
@@ -62,11 +62,11 @@ impl DirectoryCheck {
             return None;
         }
         // Only a boot creates that file, and only an operator removes it.
-        if self.has_corrupt_database() && !has_damaged_file(&*self.disk).unwrap_or(true) {
+        if self.has_corrupt_database() && !has_corrupt_file(&*self.disk).unwrap_or(true) {
             self.has_corrupt_database.store(false, Ordering::Relaxed);
         }
 
-        let earlier = std::mem::replace(&mut *self.landmark.lock(), self.log.landmark());
+        let earlier = std::mem::replace(&mut *self.entry_offset.lock(), self.log.entry_offset());
         let displaced = self.disk.displaced().map(|name| disk::displaced(&name));
         let overwritten = || earlier?.check().err().map(|error| format!("{error}. {MOVE_ASIDE}"));
 

@@ -54,7 +54,7 @@ impl DiskSpace {
         let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
         loop {
             ticks.tick().await;
-            self.consensus.tell_durable();
+            self.consensus.report_durable();
             if self.log.disk_bytes() > max_bytes {
                 self.consensus.trim_log().await;
             }
@@ -110,7 +110,7 @@ impl DiskSpace {
                 );
             }
             // Before that, the write may simply be slow.
-            let others_done = stalled_for >= STALL_THRESHOLD - PEER_AHEAD_THRESHOLD && self.consensus.successor().is_some();
+            let others_done = stalled_for >= STALL_THRESHOLD - PEER_AHEAD_THRESHOLD && self.consensus.transferee().is_some();
             others_done_since = others_done.then(|| others_done_since.unwrap_or_else(Instant::now));
             let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= PEER_AHEAD_THRESHOLD);
             self.consensus.set_condition(Condition::DiskStalled, stalled);

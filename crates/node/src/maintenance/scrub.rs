@@ -14,7 +14,7 @@ pub async fn run(store: Store, workers: Workers, interval: Duration) {
     if interval.is_zero() || is_planted(Bug::NeverScrubbed) {
         return;
     }
-    while store.damage_found().is_none() {
+    while store.corruption_found().is_none() {
         tokio::time::sleep(interval).await;
 
         let mut scrub = store.scrub();

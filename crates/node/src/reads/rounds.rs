@@ -126,7 +126,7 @@ impl ClusterReads {
     async fn confirmed_by_asker(&self, asker: MemberId, its_vote: Option<RaftVote>) -> Option<ReadIndex> {
         let confirming = self.consensus.confirmed_by_asker(asker, its_vote.as_ref()?);
         let at =
-            tokio::time::timeout(self.consensus.timing().read_round(), confirming).await.ok()?.ok()??;
+            tokio::time::timeout(self.consensus.timing().read_index_timeout(), confirming).await.ok()?.ok()??;
         Some(ReadIndex { index: at.index, lease_clock_ms: self.clock.now_ms() })
     }
 }
@@ -161,7 +161,7 @@ async fn run_rounds(
 /// Asks the leader, and asks again if the leader changes before it answers. That is safe, because a read changes
 /// nothing.
 async fn round(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
-    let limit = consensus.timing().read_round();
+    let limit = consensus.timing().read_index_timeout();
     let asking = async {
         loop {
             let next_term = consensus.next_term();

@@ -23,7 +23,7 @@ use bellwether_base::env::net::Remote;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, ReadError, Store, Who};
+use bellwether_store::{Access, ReadError, Store, Principal};
 
 use super::requests::{Tracked, start_of};
 use super::{IdempotencyKey, ReadOptions};
@@ -57,10 +57,10 @@ impl Caller {
         }
     }
 
-    fn who(&self) -> Who<'_> {
+    fn who(&self) -> Principal<'_> {
         match self {
-            Caller::Anybody => Who::Anybody,
-            Caller::User { name, revision } => Who::User { name, revision: *revision },
+            Caller::Anybody => Principal::Anonymous,
+            Caller::User { name, revision } => Principal::User { name, revision: *revision },
         }
     }
 }

@@ -104,7 +104,7 @@ impl Backups {
 
 /// The missing part of a backup that a client has begun to download from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rest {
+pub struct ResumePoint {
     pub tag: u64,
     /// Bytes that the client already has.
     pub from: u64,
@@ -113,7 +113,7 @@ pub struct Rest {
 /// A backup that is being downloaded.
 pub struct BackupParts {
     pub revision: Revision,
-    /// The tag for a [`Rest`], to resume this backup.
+    /// The tag for a [`ResumePoint`], to resume this backup.
     pub tag: u64,
     /// The offset of the first part. It is 0 unless the backup is resumed and this node still has
     /// its source.
@@ -157,7 +157,7 @@ impl BackupParts {
 impl Session {
     /// Starts or resumes a backup of the whole store in etcd's format. If there is a leader, the
     /// backup has every write that was acknowledged before this call.
-    pub async fn backup(&self, rest: Option<Rest>) -> Result<BackupParts> {
+    pub async fn backup(&self, rest: Option<ResumePoint>) -> Result<BackupParts> {
         let mut tracked = self.track_long("backup", Kind::Access);
         let node = tracked.authorize(Access::Root)?;
         tracked.finish_with(self.begin_backup(node, rest).await)
@@ -209,9 +209,9 @@ impl Session {
         Ok(page)
     }
 
-    async fn begin_backup(&self, node: &crate::Shared, rest: Option<Rest>) -> Result<BackupParts> {
+    async fn begin_backup(&self, node: &crate::Shared, rest: Option<ResumePoint>) -> Result<BackupParts> {
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
-        let (source, Rest { tag, from }) = match known {
+        let (source, ResumePoint { tag, from }) = match known {
             Some(known) => known,
             None => {
                 // A missing leader is no error: a node that is left alone needs a backup most of all.
@@ -221,7 +221,7 @@ impl Session {
                 source.is_possibly_stale = confirmed.is_err();
                 let source = Arc::new(source);
                 let tag = node.backups.add(&source);
-                (source, Rest { tag, from: 0 })
+                (source, ResumePoint { tag, from: 0 })
             }
         };
         let (in_progress, ended) = oneshot::channel();

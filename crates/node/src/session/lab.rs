@@ -12,7 +12,7 @@ use bellwether_base::env::supervisor::{self, Reply};
 use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::{MemberName, Term};
-use bellwether_raft::network::faults::{Link, Way};
+use bellwether_raft::network::faults::{Link, Direction};
 use bellwether_store::Access;
 
 use super::Session;
@@ -42,7 +42,7 @@ pub struct LinkState {
     pub receive: WayState,
 }
 
-fn state_of(way: &Way) -> WayState {
+fn state_of(way: &Direction) -> WayState {
     WayState { rules: way.rules(), counts: way.counts() }
 }
 
@@ -108,7 +108,7 @@ impl Lab<'_> {
     /// Flips one bit of the key's value, only in this node's database. Fails with `NotFound` if the
     /// key is missing.
     pub async fn damage(&self, key: &str) -> io::Result<()> {
-        self.0.store.damage(Bytes::copy_from_slice(key.as_bytes())).await?;
+        self.0.store.inject_corruption(Bytes::copy_from_slice(key.as_bytes())).await?;
         tracing::info!("Lab: a bit of {key:?} is flipped in this node's database");
         Ok(())
     }

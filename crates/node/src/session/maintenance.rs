@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::health::Alarm;
-use crate::leader_transfer::Mover;
+use crate::leader_transfer::TransferInitiator;
 use crate::membership::changes::MembersChanged;
 use crate::peers::Running;
 use crate::requests::Kind;
@@ -160,7 +160,7 @@ impl Session {
         let mut tracked = self.track_long("leader-move", Kind::Write);
         tracked.authorize(Access::Root)?;
         let moved =
-            async { self.require_running()?.leader_transfer.move_leader(to, Mover::Operator, timeout).await }
+            async { self.require_running()?.leader_transfer.move_leader(to, TransferInitiator::Operator, timeout).await }
                 .await;
         let moved = tracked.finish_with(moved);
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));

@@ -5,7 +5,7 @@ use http::{Request, Response};
 
 use super::Session;
 use crate::relay::{RelayError, RelayedBody};
-use bellwether_raft::types::Aim;
+use bellwether_raft::types::PromotionPlan;
 use bellwether_store::Access;
 
 impl Session {
@@ -20,7 +20,7 @@ impl Session {
 
         // A node that has lost its disk is two members for a while, and only the new one answers.
         let named = consensus.view().members.into_iter().filter(|member| member.name.as_str() == name);
-        let member = named.max_by_key(|member| matches!(member.aim, Aim::Replace(_)));
+        let member = named.max_by_key(|member| matches!(member.promotion, PromotionPlan::Replace(_)));
         let peer = member.and_then(|member| consensus.peer(member.id)).ok_or(RelayError::NoSuchMember)?;
         let client = self.remote.as_ref().map(|remote| remote.address);
         node.relay.send(&node.local, &peer, request, client, self.caller().to_log()).await

@@ -12,7 +12,7 @@ use bellwether_base::advice::IS_LEARNER;
 use bellwether_base::clients::Resource;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId, MemberName, Revision, Role, Term};
 use bellwether_raft::election::{Condition, Reason};
-use bellwether_raft::types::Aim;
+use bellwether_raft::types::PromotionPlan;
 use bellwether_raft::view::{MemberView, Summary, View};
 use bellwether_raft::{Consensus, LARGE_PACKETS_LOST};
 
@@ -31,7 +31,7 @@ enum ReadyAs {
 
 /// The part of a node's status that every reply has.
 #[derive(Clone, Debug)]
-pub struct Leadership {
+pub struct RoleStatus {
     pub role: Role,
     pub term: Term,
     pub leader: Option<MemberName>,
@@ -102,14 +102,14 @@ fn as_milliseconds<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Er
 
 impl Session {
     /// Returns only role, term and leader, which is cheap enough for every reply.
-    pub fn leadership(&self) -> Leadership {
+    pub fn leadership(&self) -> RoleStatus {
         // Reads are served a moment before the rest of the node runs.
         let recovered = self.node().reads.has_recovered();
         let Some(running) = self.running() else {
-            return Leadership { role: Role::Follower, term: 0, leader: None, recovered };
+            return RoleStatus { role: Role::Follower, term: 0, leader: None, recovered };
         };
         let Summary { role, term, leader } = running.consensus.summary();
-        Leadership { role, term, leader, recovered }
+        RoleStatus { role, term, leader, recovered }
     }
 
     pub fn status(&self) -> Status {
@@ -190,8 +190,8 @@ impl Session {
             return Some(format!("this node receives its data from the leader: {progress}"));
         }
         match view.member(consensus.me()) {
-            Some(me) if me.voter || me.aim == Aim::Learn && ready_as == ReadyAs::Replica => {}
-            Some(me) if me.aim == Aim::Learn => {
+            Some(me) if me.voter || me.promotion == PromotionPlan::StayLearner && ready_as == ReadyAs::Replica => {}
+            Some(me) if me.promotion == PromotionPlan::StayLearner => {
                 return Some(format!(
                     "{IS_LEARNER}: `bellwether member promote {}` makes it a voter",
                     me.name

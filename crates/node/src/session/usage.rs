@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use bellwether_base::clients::{Exhausted, Held, Resource};
+use bellwether_base::clients::{Exhausted, UsageGuard, Resource};
 use bellwether_base::error::Result;
 use bellwether_store::{Access, Store};
 
@@ -101,7 +101,7 @@ impl Session {
         resource: Resource,
         units: usize,
         limit: usize,
-    ) -> Result<Option<Held>, Exhausted> {
+    ) -> Result<Option<UsageGuard>, Exhausted> {
         let usage = self.address().map(|address| self.node().metrics.clients.usage_of(address));
         usage.map(|usage| usage.take_many(resource, units, limit)).transpose()
     }

@@ -7,10 +7,10 @@ use http::StatusCode;
 
 use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
-use crate::watch::{CreatedWatch, Delivery, Ended, RefusedWatch, WatchSpec, WatchStream};
-use bellwether_base::clients::{Held, Resource};
+use crate::watch::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, WatchSpec, WatchStream};
+use bellwether_base::clients::{UsageGuard, Resource};
 use bellwether_base::error::{Error, Result};
-use bellwether_base::metrics::responses::Service;
+use bellwether_base::metrics::responses::ServiceOutcome;
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::{Consistency, Revision};
 use bellwether_store::Access;
@@ -24,8 +24,8 @@ pub struct Watches {
     session: Session,
     stream: WatchStream,
     /// For each watch, the store's `auth_revision` when the watch was last allowed, and its part of the client's share.
-    authorized: BTreeMap<i64, (u64, [Option<Held>; 2])>,
-    _share: Option<Held>,
+    authorized: BTreeMap<i64, (u64, [Option<UsageGuard>; 2])>,
+    _share: Option<UsageGuard>,
 }
 
 /// A message to the client of a stream.
@@ -39,7 +39,7 @@ pub enum WatchEvent {
 }
 
 impl Session {
-    /// The error for [`Ended::Stopping`].
+    /// The error for [`WatchEndReason::Stopping`].
     pub fn why_watches_stop(&self) -> Error {
         if let Err(held) = self.node().health.require_not_held() {
             return held;
@@ -87,7 +87,7 @@ impl Watches {
             && !matches!(why, RefusedWatch::NoKeys | RefusedWatch::DuplicateId)
         {
             // The stream has had its status long ago, so the transport does not see this refusal.
-            session.metrics().responses.note(StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(Service::Failed));
+            session.metrics().responses.note(StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(ServiceOutcome::Failed));
             tracing::warn!("Refusing a watch: {why}. `bellwether top` shows who has them");
         }
         Ok(created)
@@ -131,7 +131,7 @@ impl Watches {
 
     /// Returns the next message for the client. Cancel-safe: nothing is lost if the future is
     /// dropped.
-    pub async fn next(&mut self) -> Result<WatchEvent, Ended> {
+    pub async fn next(&mut self) -> Result<WatchEvent, WatchEndReason> {
         let delivery = self.stream.next().await?;
         if let Delivery::Compacted { id, .. } = &delivery {
             self.authorized.remove(id);
@@ -141,7 +141,7 @@ impl Watches {
             && let Err(why) = self.authorize_again(*id)
         {
             if why != Unauthorized::PermissionDenied.into() {
-                return Err(Ended::LoggedOut);
+                return Err(WatchEndReason::LoggedOut);
             }
             let id = *id;
             self.cancel(id);
@@ -164,7 +164,7 @@ impl Watches {
 
 /// Counts an error that is sent within a stream, where the transport does not see it.
 fn note_client_error(session: &Session, status: StatusCode) {
-    session.metrics().responses.note(status.as_u16(), session.address().map(Service::ClientError));
+    session.metrics().responses.note(status.as_u16(), session.address().map(ServiceOutcome::ClientError));
 }
 
 /// Returns a session of the same user with a login that no change makes invalid. As in etcd, a user's

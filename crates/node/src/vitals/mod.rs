@@ -190,7 +190,7 @@ impl Vitals {
         drop(leader_since);
 
         let is_unplanned =
-            before.is_some_and(|before| before < summary.term && !consensus.was_handed_over(before));
+            before.is_some_and(|before| before < summary.term && !consensus.was_transferred(before));
         // Only voters hear of a transfer.
         if is_unplanned && consensus.view().member(consensus.me()).is_some_and(|me| me.voter) {
             self.incidents.note_election(summary.term);

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::event::Encoded;
 use super::state::WatchState;
-use super::{Ended, Hub};
+use super::{WatchEndReason, Hub};
 use bellwether_base::types::LogId;
 use bellwether_store::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue, ReadError};
 
@@ -30,7 +30,7 @@ impl Hub {
             let (_, oldest) = self.inner.store.revisions();
             self.inner.compacted.send_if_modified(|known| std::mem::replace(known, oldest) != oldest);
             if !is_healthy() {
-                self.end(Ended::StateDiffers);
+                self.end(WatchEndReason::StateDiffers);
                 while !is_healthy() {
                     if applied.has_changed().is_err() {
                         return;
@@ -41,7 +41,7 @@ impl Hub {
                 continue;
             }
             if applied.changed().await.is_err() {
-                return self.end(Ended::Stopping);
+                return self.end(WatchEndReason::Stopping);
             }
         }
     }
@@ -62,7 +62,7 @@ impl Hub {
             }
             Err(error) => {
                 tracing::error!(%error, "watchers cannot be served");
-                self.end(Ended::Stopping);
+                self.end(WatchEndReason::Stopping);
                 false
             }
         }

@@ -88,7 +88,7 @@ pub enum Delivery {
 
 /// The reason why this node ends a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum WatchEndReason {
     /// The node stops, or has stopped applying entries. The client can continue on another member from the same
     /// revision.
     Stopping,
@@ -150,7 +150,7 @@ impl Hub {
     }
 
     /// Ends all streams, including those that are opened later.
-    pub fn end(&self, why: Ended) {
+    pub fn end(&self, why: WatchEndReason) {
         self.inner.state.lock().end(why);
     }
 }

@@ -23,7 +23,7 @@ use super::group::Group;
 use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
-use super::{Delivery, Ended, RefusedWatch, WatchSpec};
+use super::{Delivery, WatchEndReason, RefusedWatch, WatchSpec};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
 use bellwether_store::HistoryReader;
@@ -47,7 +47,7 @@ pub struct WatchState {
     expecting: Vec<usize>,
     /// Notified when the first watcher arrives.
     wanted: Arc<Notify>,
-    ended: Option<Ended>,
+    ended: Option<WatchEndReason>,
     /// Like `ended`, but independent of it, so that lifting one never lifts the other.
     is_suspended: bool,
 }
@@ -158,8 +158,8 @@ impl WatchState {
         Some(self.groups[watcher.group].subject.clone())
     }
 
-    pub fn ended(&self) -> Option<Ended> {
-        self.ended.or(self.is_suspended.then_some(Ended::Stopping))
+    pub fn ended(&self) -> Option<WatchEndReason> {
+        self.ended.or(self.is_suspended.then_some(WatchEndReason::Stopping))
     }
 
     pub fn suspend(&mut self, is_suspended: bool) {
@@ -168,7 +168,7 @@ impl WatchState {
     }
 
     /// Ends all streams, and new ones until [`WatchState::resume`].
-    pub fn end(&mut self, why: Ended) {
+    pub fn end(&mut self, why: WatchEndReason) {
         self.ended.get_or_insert(why);
         self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }

@@ -9,7 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use super::event::Encoded;
 use super::state::{CatchUp, Next};
-use super::{CreatedWatch, Delivery, Ended, Hub, RefusedWatch, Subject, WatchSpec};
+use super::{CreatedWatch, Delivery, WatchEndReason, Hub, RefusedWatch, Subject, WatchSpec};
 use bellwether_base::types::Revision;
 use bellwether_store::{HistoryRow, ReadError};
 
@@ -84,7 +84,7 @@ impl WatchStream {
 
     /// Returns the next message for one of the watches, or for all. Cancel-safe: nothing is lost if
     /// the future is dropped.
-    pub async fn next(&mut self) -> Result<Delivery, Ended> {
+    pub async fn next(&mut self) -> Result<Delivery, WatchEndReason> {
         loop {
             match self.step()? {
                 StreamStep::Deliver(delivery) => return Ok(delivery),
@@ -98,7 +98,7 @@ impl WatchStream {
         }
     }
 
-    pub(super) fn step(&self) -> Result<StreamStep, Ended> {
+    pub(super) fn step(&self) -> Result<StreamStep, WatchEndReason> {
         let mut state = self.hub.inner.state.lock();
         if let Some(why) = state.ended() {
             return Err(why);
@@ -116,7 +116,7 @@ impl WatchStream {
     }
 
     /// Reads one page of the store's history for a slow watcher.
-    fn catch_up(&self, page: CatchUp) -> Result<Option<Delivery>, Ended> {
+    fn catch_up(&self, page: CatchUp) -> Result<Option<Delivery>, WatchEndReason> {
         let inner = &self.hub.inner;
         let read = self.read_page(&page);
         let mut state = inner.state.lock();
@@ -124,7 +124,7 @@ impl WatchStream {
             Ok((events, upto)) => Ok(state.given(page.watcher, events, upto)),
             Err(ReadError::Compacted { oldest }) => Ok(Some(state.compacted(page.watcher, oldest))),
             // The node is about to end and logs the reason elsewhere.
-            Err(ReadError::Failed(_) | ReadError::Future { .. }) => Err(Ended::Stopping),
+            Err(ReadError::Failed(_) | ReadError::Future { .. }) => Err(WatchEndReason::Stopping),
         }
     }
 

@@ -113,7 +113,7 @@ async fn receive(consensus: &Consensus, leader: MemberId, reply: pb::ForwardRepl
             // A stopping leader refuses writes before it names its transferee. The writes then wait for the new leader.
             // This string is part of the protocol, because released leaders send nothing else.
             if why == Error::Stopping.to_string() {
-                consensus.expect_handover();
+                consensus.expect_transfer();
             }
             Err(not_leader(consensus))
         }

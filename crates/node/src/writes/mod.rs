@@ -14,7 +14,7 @@ pub mod formats;
 mod forward;
 mod queue;
 mod request;
-mod retiring;
+mod unused_leases;
 mod upgrade;
 
 use std::pin::pin;
@@ -45,7 +45,7 @@ use self::request::{WriteRequest, WritesDone};
 
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
-pub use self::retiring::UnusedLeases;
+pub use self::unused_leases::UnusedLeases;
 
 /// How long a leader lets writes wait for its disk. This is less than the default timeout of a
 /// request, so clients get the real reason.
@@ -87,7 +87,7 @@ impl Writes {
         }
 
         // A planned change of the leader must not fail a write that any node may take.
-        let expects_leader = || options.awaits_leader || self.consensus.is_handing_over();
+        let expects_leader = || options.awaits_leader || self.consensus.is_transferring();
         let WritesDone { at, mut replies, leader, acked, sent } =
             match options.awaits_leader || options.forward {
                 false => self.replicate(request).await?,

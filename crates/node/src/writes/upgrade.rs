@@ -38,7 +38,7 @@ impl Writes {
     /// rollback, so the version that it last reported says nothing.
     async fn require_all_running(&self, deadline: Instant) -> Result<()> {
         let (began, timing) = (Instant::now(), self.consensus.timing());
-        let deadline = deadline.min(began + timing.answer() * 3);
+        let deadline = deadline.min(began + timing.response_timeout() * 3);
         loop {
             let view = self.consensus.view();
             let mut others = view.members.iter().filter(|member| member.id != self.consensus.me());

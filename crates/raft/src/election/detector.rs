@@ -15,7 +15,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::standing::Contact;
+use super::published::Contact;
 use crate::Consensus;
 use crate::types::RaftVote;
 
@@ -90,11 +90,11 @@ impl Consensus {
             let name = view.name_of(contact.leader);
             tracing::info!(term = contact.term, "Leader lost! {name} has ended: its port is closed");
         }
-        self.inner.election.standing().gone_leader().is_some()
+        self.inner.election.published().gone_leader().is_some()
     }
 
     fn followed(&self) -> Option<Contact> {
-        self.inner.election.standing().followed(Instant::now(), &self.engine())
+        self.inner.election.published().followed(Instant::now(), &self.engine())
     }
 }
 

@@ -20,7 +20,7 @@ use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{MemberId, Term};
 
 use super::cluster::{Cluster, Engine, Voter};
-use super::standing::PublishedState;
+use super::published::PublishedState;
 use super::{
     Action, Advantage, PreVoteDecision, LeaderTransfer, Candidacy, Condition, Election, Grant, Policy, PreVote, Reason,
 };
@@ -49,13 +49,13 @@ impl SharedElection {
     pub fn new(options: &Options) -> Self {
         let election = Election {
             priority: options.priority,
-            moves_by_distance: options.moves_by_distance,
+            moves_by_rtt: options.moves_by_rtt,
             ..Election::new(options.me, Policy(options.policy), Instant::now())
         };
-        Self(Arc::new(Shared { published: Mutex::new(election.standing), election: Mutex::new(election) }))
+        Self(Arc::new(Shared { published: Mutex::new(election.published), election: Mutex::new(election) }))
     }
 
-    pub fn standing(&self) -> PublishedState {
+    pub fn published(&self) -> PublishedState {
         *self.0.published.lock()
     }
 
@@ -63,7 +63,7 @@ impl SharedElection {
     pub(super) fn update<T>(&self, event: impl FnOnce(&mut Election, Instant) -> T) -> T {
         let mut election = self.0.election.lock();
         let result = event(&mut election, Instant::now());
-        *self.0.published.lock() = election.standing;
+        *self.0.published.lock() = election.published;
         result
     }
 
@@ -228,19 +228,19 @@ impl Consensus {
     }
 
     pub fn has_condition(&self, condition: Condition) -> bool {
-        self.inner.election.standing().conditions.holds(condition)
+        self.inner.election.published().conditions.holds(condition)
     }
 
     /// The voter to which this leader should transfer leadership, if one could lead immediately.
-    pub fn successor(&self) -> Option<MemberId> {
+    pub fn transferee(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner.election.update(|election, now| election.successor(now, &cluster))
+        self.inner.election.update(|election, now| election.transferee(now, &cluster))
     }
 
     /// The best transferee if writes are paused first, which lets a slightly lagging voter catch up.
-    pub fn best_heir(&self) -> Option<MemberId> {
+    pub fn transferee_after_pause(&self) -> Option<MemberId> {
         let cluster = self.cluster();
-        self.inner.election.update(|election, now| election.best_heir(now, &cluster))
+        self.inner.election.update(|election, now| election.transferee_after_pause(now, &cluster))
     }
 
     /// Whether this voter answers this leader, and has the entries that it can have by now.

@@ -111,8 +111,8 @@ impl Election {
         let unanswered =
             engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
         // A leader whose large packets are lost cannot transfer leadership, because no follower has its whole log.
-        self.standing.is_silent = !engine.timing.check_quorum().may_send(unanswered)
-            || self.standing.conditions.holds(Condition::LosesLargePackets);
+        self.published.is_silent = !engine.timing.check_quorum().may_send(unanswered)
+            || self.published.conditions.holds(Condition::LosesLargePackets);
     }
 
     /// Returns a leader transfer if another voter should lead. Called only while a majority follows this node.
@@ -131,12 +131,12 @@ impl Election {
             |it: &Advantage| it.min_duration().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION);
         let lasting = better_voters.first().filter(|(id, advantage)| now - since[id] >= probation(advantage));
 
-        let action = match self.standing.fitness() {
+        let action = match self.published.fitness() {
             Fitness::Fit if self.policy.is_bully() => {
                 Action::Transfer(self.bully(now, cluster)?, "which ranks higher")
             }
             Fitness::Fit => lasting.map(|(to, advantage)| Action::Move(*to, *advantage))?,
-            unfit => Action::Transfer(self.successor(now, cluster)?, unfit.reason_to_transfer()?),
+            unfit => Action::Transfer(self.transferee(now, cluster)?, unfit.reason_to_transfer()?),
         };
         // During a joint change, the transferee may be about to lose its vote.
         if now < self.transfer_after || cluster.is_joint {
@@ -159,7 +159,7 @@ impl Election {
         // A leader that received a transfer was chosen deliberately, so the site of its predecessor is irrelevant.
         let failed = self.predecessor.filter(|_| self.last_transfer.is_none_or(|it| it.to != self.me));
         let advantage = |voter: &Voter| {
-            let counts = |it: &Advantage| self.moves_by_distance || matches!(it, Advantage::Priority { .. });
+            let counts = |it: &Advantage| self.moves_by_rtt || matches!(it, Advantage::Priority { .. });
             placement.advantage_of(voter.id, failed).filter(counts)
         };
 
@@ -175,28 +175,28 @@ impl Election {
 
     /// The voter with a higher name that could lead at once.
     fn bully(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
-        self.successor(now, cluster)
-            .filter(|successor| self.comes_first(now, cluster, *successor) == Some(true))
+        self.transferee(now, cluster)
+            .filter(|transferee| self.comes_first(now, cluster, *transferee) == Some(true))
     }
 
     /// The voter to which this leader should transfer leadership. `None` unless some voter could lead immediately.
-    pub(super) fn successor(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
+    pub(super) fn transferee(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
         let first = *self.policy.order(self.transfer_candidates(cluster)).iter().find(|voter| voter.is_caught_up)?;
         let Some(placement) = self.placement(now, cluster) else { return Some(first.id) };
 
         // Chance decides which voter has acknowledged the last entry so far. So a better voter is worth the
         // moment for which the transfer then waits for its entries.
         let best = placement.best(self.policy.order(self.transfer_candidates(cluster)));
-        let successor = best.iter().find(|voter| voter.is_caught_up).or(best.first()).map(|voter| voter.id);
+        let transferee = best.iter().find(|voter| voter.is_caught_up).or(best.first()).map(|voter| voter.id);
         assert!(
-            successor.is_some_and(|id| id != self.me),
-            "{first:?} could lead, but {successor:?} was chosen"
+            transferee.is_some_and(|id| id != self.me),
+            "{first:?} could lead, but {transferee:?} was chosen"
         );
-        successor
+        transferee
     }
 
     /// The best transferee if writes are paused first, which lets a slightly lagging voter catch up.
-    pub(super) fn best_heir(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
+    pub(super) fn transferee_after_pause(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
         let transfer_candidates = self.policy.order(self.transfer_candidates(cluster));
         let best = self.placement(now, cluster).map_or(transfer_candidates.clone(), |placement| placement.best(transfer_candidates));
         best.first().map(|voter| voter.id)

@@ -22,7 +22,7 @@
 //!
 //! The rules for campaigns and votes are in this file, in that order, and those of a leader in `leading`. They use:
 //!
-//! - `cluster`, the inputs of an event, and `standing`, the part of the state that other threads read;
+//! - `cluster`, the inputs of an event, and `published`, the part of the state that other threads read;
 //! - `fitness`: whether this node should lead at all;
 //! - `policies` and `placement`: the order of the candidates, and `tie_break` for two that ask at once;
 //! - `election_time` and `check_quorum`: how long an election may take, and when a leader falls silent.
@@ -40,7 +40,7 @@ mod placement;
 #[cfg(test)]
 mod placement_tests;
 mod policies;
-mod standing;
+mod published;
 #[cfg(test)]
 mod tests;
 mod tie_break;
@@ -68,8 +68,8 @@ use self::leading::{LeaderTransfer, LeaderState, TRANSFER_BACKOFF};
 pub use self::placement::Advantage;
 use self::placement::{Candidacy, Pings, Placement};
 use self::policies::Policy;
-pub use self::standing::Leadership;
-use self::standing::{Contact, PublishedState};
+pub use self::published::Leadership;
+use self::published::{Contact, PublishedState};
 use self::tie_break::TieBreak;
 use crate::timing::Timing;
 
@@ -130,9 +130,9 @@ struct Election {
     policy: Policy,
     /// The settings `LEADER_PRIORITY` and `LEADER_PLACEMENT`.
     priority: u32,
-    moves_by_distance: bool,
+    moves_by_rtt: bool,
 
-    standing: PublishedState,
+    published: PublishedState,
     pings: Pings,
     tie_break: TieBreak,
 
@@ -172,8 +172,8 @@ impl Election {
             me,
             policy,
             priority: DEFAULT_LEADER_PRIORITY,
-            moves_by_distance: true,
-            standing: PublishedState::new(me, now),
+            moves_by_rtt: true,
+            published: PublishedState::new(me, now),
             pings: Pings::new(now),
             tie_break: TieBreak::default(),
             vote: None,
@@ -199,8 +199,8 @@ impl Election {
     /// A heartbeat, entries or a part of a snapshot have arrived from the leader of `term`.
     fn on_leader_message(&mut self, now: Instant, term: Term, leader: MemberId) {
         // A late message of a deposed leader says nothing about the present one.
-        if self.standing.contact.is_none_or(|last| last.term <= term) {
-            self.standing.contact = Some(Contact { term, leader, at: now, is_gone: false });
+        if self.published.contact.is_none_or(|last| last.term <= term) {
+            self.published.contact = Some(Contact { term, leader, at: now, is_gone: false });
         }
         self.last_transfer.take_if(|last_transfer| last_transfer.term < term && leader != self.me);
     }
@@ -209,23 +209,23 @@ impl Election {
     /// last message when the probe began. Returns false if this was already known, or if the leader has sent a
     /// message since.
     fn on_port_closed(&mut self, contact: Contact) -> bool {
-        let is_new = self.standing.contact == Some(contact) && !contact.is_gone;
+        let is_new = self.published.contact == Some(contact) && !contact.is_gone;
         if is_new {
-            self.standing.contact = Some(Contact { is_gone: true, ..contact });
+            self.published.contact = Some(Contact { is_gone: true, ..contact });
         }
         is_new
     }
 
     /// A condition that affects whether this node should lead has changed.
     fn on_condition(&mut self, condition: Condition, holds: bool) {
-        self.standing.conditions.set(condition, holds);
+        self.published.conditions.set(condition, holds);
     }
 
     /// Time has passed. `random` is from 0 to 1.
     fn on_tick(&mut self, now: Instant, random: f64, cluster: &Cluster) -> Vec<Action> {
         assert!((0.0..=1.0).contains(&random), "{random} is no share of a wait");
         let engine = &cluster.engine;
-        let leader = self.standing.leadership(now, engine).leader(self.me);
+        let leader = self.published.leadership(now, engine).leader(self.me);
         let is_new_leader = leader.is_some() && leader != self.last_leader;
 
         self.restart_wait(now, random, leader, engine);
@@ -258,7 +258,7 @@ impl Election {
         }
 
         // All followers notice the end of a process at once, so they count their turns from that moment.
-        let gone_leader = self.standing.gone_leader();
+        let gone_leader = self.published.gone_leader();
         if std::mem::replace(&mut self.gone_leader, gone_leader) != gone_leader {
             self.quiet_since = now;
             self.last_leader = gone_leader.or(self.last_leader);
@@ -268,7 +268,7 @@ impl Election {
             self.predecessor = if leader == self.last_leader { self.predecessor } else { self.last_leader };
             (self.last_leader, self.announced, self.defers_since) = (leader, None, None);
             self.tie_break = TieBreak::default();
-            let heard_at = if engine.leads { now } else { self.standing.heard_at() };
+            let heard_at = if engine.leads { now } else { self.published.heard_at() };
             self.quiet_since = self.quiet_since.max(heard_at);
         }
         if leader.is_some_and(|leader| leader != self.me) {
@@ -302,7 +302,7 @@ impl Election {
         let (quiet, campaign_delay) = (now - self.quiet_since, self.campaign_delay(cluster));
 
         // An unfit node lets the others try first, but its log may be the only one that can win.
-        if let Some(leases) = self.standing.fitness().leases_before_campaign() {
+        if let Some(leases) = self.published.fitness().leases_before_campaign() {
             return quiet > campaign_delay * leases;
         }
 
@@ -438,9 +438,9 @@ impl Election {
     fn on_pre_vote(&mut self, now: Instant, request: PreVote, cluster: &Cluster) -> PreVoteDecision {
         let engine = &cluster.engine;
         // A winner counts as alive until its first heartbeats are answered, or until it falls silent without that.
-        let has_just_won = engine.leads && engine.quorum_acked_ago.is_none() && !self.standing.is_silent;
+        let has_just_won = engine.leads && engine.quorum_acked_ago.is_none() && !self.published.is_silent;
         // A candidate that has lost only its own link must not depose a leader that works.
-        if self.standing.protects_leader(now, engine) || has_just_won {
+        if self.published.protects_leader(now, engine) || has_just_won {
             return PreVoteDecision::LeaderIsAlive;
         }
         // A leader must have every committed entry (Raft, section 5.4.1).
@@ -458,7 +458,7 @@ impl Election {
         }
 
         // A policy with turns promises the leadership to the earlier rank, even if the later one was faster.
-        let could_win = request.has_same_log && self.standing.fitness() == Fitness::Fit;
+        let could_win = request.has_same_log && self.published.fitness() == Fitness::Fit;
         if self.policy.takes_turns() && could_win && self.tie_break.objects(request.term) {
             return PreVoteDecision::MyTurnFirst;
         }
@@ -469,7 +469,7 @@ impl Election {
     /// candidate whose log is at least as new as its own.
     fn on_vote(&self, now: Instant, is_transfer: bool, engine: &Engine) -> bool {
         // In a transfer, the leader itself has sent the candidate.
-        is_transfer || !self.standing.protects_leader(now, engine)
+        is_transfer || !self.published.protects_leader(now, engine)
     }
 
     // ---- the order

@@ -42,19 +42,19 @@ fn leader(me: u64, places: &[u64], priorities: &[u32]) -> Node {
 }
 
 #[test]
-fn a_leader_gives_way_only_to_a_voter_that_is_nearer_by_a_factor_and_by_many_milliseconds() {
+fn a_leader_transfers_only_to_a_voter_that_is_nearer_by_a_factor_and_by_many_milliseconds() {
     let advantage = Advantage::Distance { its: ms(20), mine: ms(160) };
     let moved = leader(1, &REGIONS, &[1; 5]).acts_within(ms(60_000));
     assert_eq!(moved, Some((ms(10_000), Action::Move(MemberId(2), advantage))));
 
-    for (places, successor) in
+    for (places, transferee) in
         [([10, 0, 0], Some(2)), ([9, 0, 0], None), ([0, 100, 150], Some(2)), ([0, 100, 151], None)]
     {
-        assert_eq!(leader(1, &places, &[1; 3]).transfers_to(), successor, "{places:?}");
+        assert_eq!(leader(1, &places, &[1; 3]).transfers_to(), transferee, "{places:?}");
     }
     let mut turned_off = leader(1, &REGIONS, &[1; 5]);
-    turned_off.election.moves_by_distance = false;
-    assert_eq!((turned_off.transfers_to(), turned_off.successor()), (None, Some(2)));
+    turned_off.election.moves_by_rtt = false;
+    assert_eq!((turned_off.transfers_to(), turned_off.transferee()), (None, Some(2)));
 }
 
 #[test]
@@ -147,14 +147,14 @@ fn an_operators_choice_stands_until_another_node_leads_or_it_is_unfit() {
 #[test]
 fn a_transferee_is_near_a_majority_and_near_a_well_placed_leader() {
     for (from, to) in [(1, 2), (2, 3), (3, 2), (4, 5), (5, 4)] {
-        assert_eq!(leader(from, &REGIONS, &[1; 5]).successor(), Some(to), "from node-{from}");
+        assert_eq!(leader(from, &REGIONS, &[1; 5]).transferee(), Some(to), "from node-{from}");
     }
 
     let mut leader = leader(1, &LAN, &[1, 0, 1]);
     leader.voter(3).is_caught_up = false;
-    assert_eq!(leader.successor(), Some(3), "node-2 has priority 0, and only acknowledged sooner");
+    assert_eq!(leader.transferee(), Some(3), "node-2 has priority 0, and only acknowledged sooner");
     leader.voter(3).keeps_up = false;
-    assert_eq!(leader.successor(), Some(2));
+    assert_eq!(leader.transferee(), Some(2));
 }
 
 #[test]
@@ -220,19 +220,19 @@ fn the_highest_priority_leads_a_new_cluster_and_rtts_do_not_count() {
 
 #[test]
 fn the_policies_with_turns_know_only_the_names() {
-    for (policy, me, successor) in [(LowestId, 1, 2), (HighestId, 5, 4)] {
+    for (policy, me, transferee) in [(LowestId, 1, 2), (HighestId, 5, 4)] {
         let mut leader = Node::among(me, policy, &[180, 90, 0, 90, 180], &[0, 0, 9, 0, 0]).led_by(me);
         (1..=5).for_each(|id| leader.catch_up(id));
-        assert_eq!((leader.transfers_to(), leader.successor()), (None, Some(successor)), "{policy:?}");
+        assert_eq!((leader.transfers_to(), leader.transferee()), (None, Some(transferee)), "{policy:?}");
     }
 }
 
 #[test]
 fn an_older_version_has_the_default_priority_and_gets_no_move_for_its_rtt() {
-    for (mine, successor) in [(1, None), (0, Some(2))] {
+    for (mine, transferee) in [(1, None), (0, Some(2))] {
         let mut leader = leader(1, &REGIONS, &[mine; 5]);
         leader.pings.values_mut().for_each(|candidacy| *candidacy = None);
-        assert_eq!(leader.transfers_to(), successor, "priority {mine}");
+        assert_eq!(leader.transfers_to(), transferee, "priority {mine}");
     }
 }
 

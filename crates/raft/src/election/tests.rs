@@ -101,9 +101,9 @@ impl Node {
         (self.voter(id).is_caught_up, self.voter(id).keeps_up) = (true, true);
     }
 
-    pub fn successor(&mut self) -> Option<u64> {
+    pub fn transferee(&mut self) -> Option<u64> {
         self.receive_pings();
-        self.election.successor(self.now, &self.cluster).map(|id| id.0)
+        self.election.transferee(self.now, &self.cluster).map(|id| id.0)
     }
 
     /// Whether the node counts this voter's grant of a pre-vote that it began just now.
@@ -143,7 +143,7 @@ impl Node {
     }
 
     pub fn close_port(&mut self) -> bool {
-        self.election.on_port_closed(self.election.standing.contact.expect("a leader"))
+        self.election.on_port_closed(self.election.published.contact.expect("a leader"))
     }
 
     fn pre_vote(&mut self, candidate: u64, term: Term) -> PreVoteDecision {
@@ -153,8 +153,8 @@ impl Node {
     }
 
     fn status(&self) -> (Role, Leadership) {
-        let (standing, engine) = (self.election.standing, &self.cluster.engine);
-        (standing.role(self.now, engine), standing.leadership(self.now, engine))
+        let (published, engine) = (self.election.published, &self.cluster.engine);
+        (published.role(self.now, engine), published.leadership(self.now, engine))
     }
 }
 
@@ -194,7 +194,7 @@ fn the_voters_take_turns_in_rounds_without_the_lost_leader() {
 #[test]
 fn a_closed_port_ends_the_lease_until_the_leader_speaks_again() {
     let mut node = Node::new(2, Raft).led_by(1);
-    let first = node.election.standing.contact.expect("a leader");
+    let first = node.election.published.contact.expect("a leader");
     assert_eq!(node.pre_vote(3, 2), PreVoteDecision::LeaderIsAlive);
     assert!(!node.election.on_vote(node.now, false, &node.cluster.engine));
     assert!(node.election.on_vote(node.now, true, &node.cluster.engine), "a transfer");
@@ -223,7 +223,7 @@ fn a_node_yields_and_objects_once_in_a_term() {
 
 #[test]
 fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
-    for (policy, caught_up, is_fit, successor) in [
+    for (policy, caught_up, is_fit, transferee) in [
         (Raft, 1, true, None),
         (LowestId, 1, true, None),
         (HighestId, 1, true, None),
@@ -233,7 +233,7 @@ fn a_returning_lower_node_deposes_nobody_a_higher_one_takes_over() {
         let mut leader = Node::new(2, policy).led_by(2);
         leader.catch_up(caught_up);
         leader.voter(caught_up).is_fit = is_fit;
-        assert_eq!(leader.transfers_to(), successor, "{policy:?}, node-{caught_up}");
+        assert_eq!(leader.transfers_to(), transferee, "{policy:?}, node-{caught_up}");
     }
 }
 
@@ -254,7 +254,7 @@ fn a_node_with_a_different_state_asks_for_votes_only_as_a_last_resort() {
 }
 
 #[test]
-fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_last() {
+fn a_leader_whose_disk_is_nearly_full_or_stalled_transfers_leadership_and_asks_for_votes_last() {
     for policy in POLICIES {
         for condition in [Condition::DiskLow, Condition::OnlyDiskStalled] {
             let mut leader = Node::new(3, policy).led_by(3).with(condition);
@@ -275,11 +275,11 @@ fn a_leader_whose_disk_is_nearly_full_or_stalled_hands_over_and_asks_for_votes_l
 fn a_transferee_is_alive_caught_up_and_not_stopping() {
     for (policy, first, second) in [(Raft, 1, 3), (LowestId, 1, 3), (HighestId, 3, 1)] {
         let mut leader = Node::new(2, policy).led_by(2);
-        assert_eq!(leader.successor(), None);
+        assert_eq!(leader.transferee(), None);
         (1..=3).for_each(|id| leader.catch_up(id));
-        assert_eq!(leader.successor(), Some(first));
+        assert_eq!(leader.transferee(), Some(first));
         leader.voter(first as usize).is_fit = false;
-        assert_eq!(leader.successor(), Some(second));
+        assert_eq!(leader.transferee(), Some(second));
     }
 }
 
@@ -298,11 +298,11 @@ fn a_leader_is_one_only_while_a_quorum_acknowledges_it() {
     // Without responses, a winner protects its term only until it falls silent.
     assert_eq!(leader.pre_vote(2, 2), PreVoteDecision::LeaderIsAlive);
     assert_eq!(leader.acts_within(LEASE * 2), None);
-    assert_eq!((leader.election.standing.is_silent, leader.pre_vote(2, 2)), (true, PreVoteDecision::Grant));
+    assert_eq!((leader.election.published.is_silent, leader.pre_vote(2, 2)), (true, PreVoteDecision::Grant));
 
     (leader.cluster.engine.term, leader.cluster.engine.vote.term) = (3, 3);
     leader.acts_within(Duration::ZERO);
-    assert!(!leader.election.standing.is_silent, "it has won another term since the last tick");
+    assert!(!leader.election.published.is_silent, "it has won another term since the last tick");
 
     leader.cluster.engine.is_alone = true;
     assert_eq!(leader.status(), (Role::Leader, Leadership::Confirmed));

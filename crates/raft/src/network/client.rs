@@ -152,7 +152,7 @@ where
 /// Asks a leader for the read index. `vote` is this node's last vote.
 pub async fn ask_read_index(peer: &Peer, vote: Option<RaftVote>) -> Result<pb::ReadIndexReply, String> {
     let question = Question::ReadIndex(pb::ReadIndexRequest { vote: vote.as_ref().map(vote_to_pb) });
-    match peer.request(peer.timing().read_round(), |control| control.ask(question.clone())).await? {
+    match peer.request(peer.timing().read_index_timeout(), |control| control.ask(question.clone())).await? {
         Answer::ReadIndex(reply) => Ok(reply),
         _ => Err("the reply belongs to another request".to_owned()),
     }
@@ -225,7 +225,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let ask = |mut client: Client, message| async move { client.pre_vote(message).await };
         let (before, began) = (self.log.vote(), Instant::now());
         let asked = self.note_request(&request, true);
-        let reply = unary(&self.peer, self.peer.timing().answer(), message, ask).await?;
+        let reply = unary(&self.peer, self.peer.timing().response_timeout(), message, ask).await?;
         if self.log.vote() != before {
             // The engine would count the response, and campaign against the node for which it has voted.
             return Err(unreachable("this node has voted since it asked"));
@@ -271,7 +271,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         };
         self.peer.sent().note(MessageKind::Transfer);
         let ask = |mut client: Client, message| async move { client.transfer_leader(message).await };
-        let reply = unary(&self.peer, self.peer.timing().answer(), message, ask).await?;
+        let reply = unary(&self.peer, self.peer.timing().response_timeout(), message, ask).await?;
         match reply.refused.is_empty() {
             true => Ok(Ok(())),
             false => Err(broken(reply.refused)),

@@ -80,12 +80,12 @@ struct DirectionState {
 }
 
 /// One direction of a link.
-pub struct Way {
+pub struct Direction {
     state: Mutex<DirectionState>,
     changed: Notify,
 }
 
-impl Way {
+impl Direction {
     fn new(rules: Rules) -> Self {
         let random = SmallRng::seed_from_u64(rng().random());
         let state = DirectionState { rules, counts: Counts::default(), random };
@@ -188,8 +188,8 @@ impl DirectionState {
 
 /// Both directions between this node and another.
 pub struct Link {
-    pub send: Way,
-    pub receive: Way,
+    pub send: Direction,
+    pub receive: Direction,
 }
 
 impl Link {
@@ -229,7 +229,7 @@ impl Faults {
     /// The link to `peer`, if faults are allowed.
     pub fn link(&self, peer: &MemberName) -> Option<Arc<Link>> {
         let Links { by_peer, initial } = self.0.as_deref()?;
-        let new = || Arc::new(Link { send: Way::new(*initial), receive: Way::new(Rules::default()) });
+        let new = || Arc::new(Link { send: Direction::new(*initial), receive: Direction::new(Rules::default()) });
         Some(by_peer.lock().entry(peer.clone()).or_insert_with(new).clone())
     }
 
@@ -247,7 +247,7 @@ impl Faults {
 /// [`Lane::Control`] for their responses. A delayed message does not delay the messages after it.
 pub fn through<T, S>(
     link: Option<Arc<Link>>,
-    direction: fn(&Link) -> &Way,
+    direction: fn(&Link) -> &Direction,
     lane: Lane,
     messages: S,
 ) -> impl Stream<Item = T>
@@ -261,7 +261,7 @@ where
     }
 }
 
-fn delayed<T, S>(link: Arc<Link>, direction: fn(&Link) -> &Way, lane: Lane, messages: S) -> impl Stream<Item = T>
+fn delayed<T, S>(link: Arc<Link>, direction: fn(&Link) -> &Direction, lane: Lane, messages: S) -> impl Stream<Item = T>
 where
     T: Clone,
     S: Stream<Item = T> + Unpin,
@@ -296,8 +296,8 @@ where
 mod tests {
     use super::*;
 
-    fn direction(rules: Rules) -> Way {
-        let direction = Way::new(rules);
+    fn direction(rules: Rules) -> Direction {
+        let direction = Direction::new(rules);
         direction.set(rules, Some(7));
         direction
     }

@@ -100,10 +100,10 @@ fn peer_messages_of_random_bytes_are_decoded_or_refused() {
 }
 
 #[test]
-fn peer_messages_of_damage_are_decoded_or_refused() {
+fn corrupt_peer_messages_are_decoded_or_refused() {
     let messages = valid_messages();
     messages.iter().for_each(|message| decode(message));
-    explore("peer_messages_of_damage", 64, |input| {
+    explore("corrupt_peer_messages", 64, |input| {
         let [which, script @ ..] = input else { return };
         let mut message = messages[usize::from(*which) % messages.len()].clone();
         mutate(&mut message, script);

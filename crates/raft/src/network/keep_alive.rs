@@ -16,7 +16,7 @@ use bellwether_base::types::MemberId;
 
 use super::super::Consensus;
 use super::super::timing::QUIET_LINK_BYTES;
-use super::super::types::Aim;
+use super::super::types::PromotionPlan;
 use super::super::view::{MemberView, View};
 use super::pool::{LANES, Lane, Peer};
 use super::{RefusalKind, refusal_kind};
@@ -62,7 +62,7 @@ impl Consensus {
         let has_replacement = view
             .members
             .iter()
-            .any(|other| other.name == member.name && other.aim == Aim::Replace(member.id));
+            .any(|other| other.name == member.name && other.promotion == PromotionPlan::Replace(member.id));
         member.name != self.options().name && member.id != self.me() && member.has_started() && !has_replacement
     }
 }

@@ -155,7 +155,7 @@ impl Peer {
 
     /// Whether this node may send a message that only a leader sends.
     pub fn may_lead(&self) -> Result<(), &'static str> {
-        match self.election().standing().is_silent && !is_planted(Bug::LeaderNeverSilent) {
+        match self.election().published().is_silent && !is_planted(Bug::LeaderNeverSilent) {
             true => {
                 Err("no quorum answers: this node sends nothing, so that the other nodes can elect a leader")
             }
@@ -165,7 +165,7 @@ impl Peer {
 
     /// Whether this node may send a snapshot.
     pub fn may_send_snapshot(&self) -> Result<(), &'static str> {
-        match self.election().standing().conditions.holds(Condition::StateDiffers) {
+        match self.election().published().conditions.holds(Condition::StateDiffers) {
             true => Err("the data of this node differs from the other nodes: it sends no snapshots"),
             false => self.may_lead(),
         }
@@ -369,7 +369,7 @@ impl Peer {
     /// nothing about the present: it may have waited while this process was paused.
     pub(super) fn note_following(&self, term: Term, sent: Instant) {
         let now = Instant::now();
-        if now - sent <= self.timing().answer() {
+        if now - sent <= self.timing().response_timeout() {
             let mut followed = self.followed.lock();
             *followed = (*followed).max(Some((term, now)));
         }

@@ -53,7 +53,7 @@ impl Unanswered {
         let bytes = self.messages.front().map_or(0, |(_, bytes)| *bytes as u64);
         // The lab may change the delay at any time.
         let delay = peer.link().map_or(Duration::ZERO, |link| link.delay());
-        peer.timing().answer() + Timing::transmission(bytes) + delay
+        peer.timing().response_timeout() + Timing::transmission(bytes) + delay
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) fn vote_request_from_pb(message: pb::VoteRequest) -> Result<VoteReque
 impl RaftServer {
     /// Whether this node declines the leadership.
     pub(super) fn declines(&self) -> bool {
-        self.consensus.inner.election.standing().fitness() != Fitness::Fit
+        self.consensus.inner.election.published().fitness() != Fitness::Fit
     }
 
     /// Refuses the entries of a leader that lacks committed entries of this node. The engine would not
@@ -176,7 +176,7 @@ impl RaftServer {
             let mut flushed = self.consensus.inner.raft.watch_log_progress();
             let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));
             let _ =
-                tokio::time::timeout(self.consensus.inner.pool.rtts().timing().prompt(), arrived).await;
+                tokio::time::timeout(self.consensus.inner.pool.rtts().timing().catch_up_timeout(), arrived).await;
         }
         let request = TransferLeaderRequest::new(from, message.to, last);
         let response = self.consensus.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;

@@ -9,7 +9,7 @@
 use http::{Method, Request, header};
 
 use bellwether_api::FromSocket;
-use bellwether_api::terms::Right;
+use bellwether_api::policy::AccessLevel;
 use bellwether_etcd::calls;
 use bellwether_http::routes::Route;
 use bellwether_node::config::Config;
@@ -72,7 +72,7 @@ fn is_for_own_pages<B>(request: &Request<B>) -> bool {
     match calls::find_json(path) {
         // A preflight changes nothing. The request that follows it is checked separately.
         Some(_) if request.method() == Method::OPTIONS => false,
-        Some(call) => !matches!(call.terms.right, Right::None | Right::Read),
+        Some(call) => !matches!(call.terms.right, AccessLevel::None | AccessLevel::Read),
         None => !request.method().is_safe() || path == Route::Events.surface().path,
     }
 }

@@ -21,9 +21,9 @@ use tower::ServiceExt;
 use super::Protocols;
 use crate::routes::CALLS;
 use bellwether_api::admission::LongCalls;
-use bellwether_api::terms::{Call, Limit, Right};
+use bellwether_api::policy::{Call, Limit, AccessLevel};
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
-use bellwether_http::routes::{HTTP, HttpSurface, LAB_PREFIX};
+use bellwether_http::routes::{HTTP, RouteSpec, LAB_PREFIX};
 use bellwether_node::session::ops::{Permission, PermissionKind, UserChange};
 use bellwether_node::session::{Session, WriteOptions};
 use bellwether_node::testing::leading_node;
@@ -182,7 +182,7 @@ fn request_of_call(call: &Call) -> Option<TestRequest> {
     })
 }
 
-fn request_of(surface: &HttpSurface) -> TestRequest {
+fn request_of(surface: &RouteSpec) -> TestRequest {
     let last = match surface.parameter() {
         None => "",
         Some("key" | "name") if !surface.path.starts_with(LAB_PREFIX) => "a",
@@ -196,19 +196,19 @@ fn request_of(surface: &HttpSurface) -> TestRequest {
 
 /// Fails if the session enforces a different access level than the tables of routes and calls declare. `verdicts` has
 /// one entry for each of [`CALLERS`].
-fn check_access_level(name: &str, right: Right, verdicts: &[&str]) {
+fn check_access_level(name: &str, right: AccessLevel, verdicts: &[&str]) {
     let is_open = verdicts.first() == Some(&"yes");
     let is_for_root = verdicts.iter().filter(|verdict| **verdict == "yes").count() == 1;
     let agrees = match right {
-        Right::None => is_open,
-        Right::Read | Right::Write => !is_open && !is_for_root,
-        Right::Root | Right::RootToChange | Right::Member => is_for_root,
+        AccessLevel::None => is_open,
+        AccessLevel::Read | AccessLevel::Write => !is_open && !is_for_root,
+        AccessLevel::Root | AccessLevel::RootToChange | AccessLevel::Member => is_for_root,
     };
     assert!(agrees, "{name} needs {right:?} in the table, but these callers may do it: {verdicts:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn everything_served_asks_who_it_is() {
+async fn every_route_and_call_checks_permissions() {
     let node = leading_node().await;
     let protocols = Protocols::new(&node);
     enable_auth(&node).await;

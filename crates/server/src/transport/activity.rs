@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::greeting::ConnectionKind;
+use super::preface::ConnectionKind;
 use bellwether_api::limits::Limits;
 
 /// The timeout that closed a connection. Its strings are labels of a metric.
@@ -266,7 +266,7 @@ impl Deadlines {
     /// means no deadline.
     fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, TimeoutReason)> {
         let slow =
-            self.open.first_key_value().map(|(_, began)| (*began + limits.request_life, TimeoutReason::SlowRequest));
+            self.open.first_key_value().map(|(_, began)| (*began + limits.max_request_duration, TimeoutReason::SlowRequest));
         let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
         let unread = unread.map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
         if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
@@ -379,7 +379,7 @@ mod tests {
         deadlines.note_received(now);
         assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
         let number = begin(&mut deadlines, RequestKind::Request, now);
-        assert_eq!(cut_after(&deadlines, now), (limits.request_life, TimeoutReason::SlowRequest));
+        assert_eq!(cut_after(&deadlines, now), (limits.max_request_duration, TimeoutReason::SlowRequest));
         deadlines.end(number, || now);
         assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, TimeoutReason::Idle));
         deadlines.note_received(now);
@@ -402,13 +402,13 @@ mod tests {
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
         begin(&mut deadlines, RequestKind::Request, now);
-        for second in 1..limits.request_life.as_secs() {
+        for second in 1..limits.max_request_duration.as_secs() {
             let later = now + Duration::from_secs(second);
             let lively = begin(&mut deadlines, RequestKind::Request, later);
             deadlines.end(lively, || later);
             assert!(deadlines.check(later, &limits, false).is_ok());
         }
-        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(TimeoutReason::SlowRequest));
+        assert_eq!(deadlines.check(now + limits.max_request_duration, &limits, false), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
@@ -436,9 +436,9 @@ mod tests {
         let now = Instant::now();
         let mut deadlines = Deadlines::new(now);
         begin(&mut deadlines, RequestKind::Stream, now);
-        assert!(deadlines.check(now + limits.request_life * 10, &limits, false).is_ok());
+        assert!(deadlines.check(now + limits.max_request_duration * 10, &limits, false).is_ok());
         begin(&mut deadlines, RequestKind::Call, now);
-        assert_eq!(deadlines.check(now + limits.request_life, &limits, false), Err(TimeoutReason::SlowRequest));
+        assert_eq!(deadlines.check(now + limits.max_request_duration, &limits, false), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
@@ -447,7 +447,7 @@ mod tests {
         let busy = InflightRequests::default();
         let activity = Activity::new(busy.clone(), &CancellationToken::new());
         let call = activity.begin(RequestKind::Stream);
-        let later = Instant::now() + limits.request_life * 10;
+        let later = Instant::now() + limits.max_request_duration * 10;
         assert!(activity.deadlines.lock().check(later, &limits, false).is_ok());
         assert!(busy.is_idle());
         let request = activity.begin(RequestKind::Request);
@@ -465,7 +465,7 @@ mod tests {
         let other = activity.begin(RequestKind::Endless);
         assert!(busy.is_idle() && activity.in_flight() == 2);
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, true);
-        assert!(check(limits.request_life * 10).is_ok());
+        assert!(check(limits.max_request_duration * 10).is_ok());
         watch.sent();
         other.sent();
         other.asked_for_more();
@@ -475,7 +475,7 @@ mod tests {
         assert!(check(limits.unread_timeout).is_ok());
         // A request on the same connection keeps its own deadline.
         let _request = activity.begin(RequestKind::Request);
-        assert_eq!(check(limits.request_life), Err(TimeoutReason::SlowRequest));
+        assert_eq!(check(limits.max_request_duration), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]
@@ -485,7 +485,7 @@ mod tests {
         let activity = Activity::new(busy.clone(), &CancellationToken::new());
         let backup = activity.begin(RequestKind::Transfer);
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
-        assert!(check(limits.request_life * 10).is_ok());
+        assert!(check(limits.max_request_duration * 10).is_ok());
         backup.sent();
         assert_eq!(check(limits.unread_timeout), Err(TimeoutReason::Unread));
         assert!(!busy.is_idle());
@@ -500,9 +500,9 @@ mod tests {
         let reply = |body| TrackedBody::new(body, activity.begin(RequestKind::Request));
         let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
         let _long = reply(ReplyBody::Transfer(Body::empty()));
-        assert!(check(limits.request_life * 10).is_ok());
+        assert!(check(limits.max_request_duration * 10).is_ok());
         let _other = reply(Body::empty().into());
-        assert_eq!(check(limits.request_life), Err(TimeoutReason::SlowRequest));
+        assert_eq!(check(limits.max_request_duration), Err(TimeoutReason::SlowRequest));
     }
 
     #[test]

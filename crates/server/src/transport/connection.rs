@@ -23,23 +23,23 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
 use super::activity::{Activity, TimeoutReason, RequestKind};
-use super::greeting::{ConnectionKind, MonitoredStream};
+use super::preface::{ConnectionKind, MonitoredStream};
 use super::leftover::make_drainable;
 use super::slot::Slot;
 use super::reply::TrackedBody;
 use super::responses::{Purpose, PendingRequest};
 use super::websocket::Socket;
-use super::{Application, FLUSH_TIMEOUT, Life, ListenerSettings, RequestBody, Server, TlsMode, http2};
+use super::{Application, FLUSH_TIMEOUT, DeadlineClass, ListenerSettings, RequestBody, Server, TlsMode, http2};
 use bellwether_api::ReplyBody;
 use bellwether_api::admission::MAX_LONG_CALLS;
 use bellwether_api::event_source;
 use bellwether_api::limits::Limits;
-use bellwether_base::clients::{Exhausted, Held, Resource};
+use bellwether_base::clients::{Exhausted, UsageGuard, Resource};
 use bellwether_base::env::net::{Audience, BoxStream, Remote};
 use bellwether_base::env::threads::run_on;
 use bellwether_base::env::tls::TlsPeer;
 use bellwether_base::env::{Security, Tls};
-use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
+use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 
 /// A connection that was accepted.
 pub struct AcceptedConnection {
@@ -70,7 +70,7 @@ pub async fn run<A: Application>(accepted: AcceptedConnection, server: Arc<Serve
             server.metrics.refuse("strangers");
             // Only the refusal of a member has another kind.
             if error.kind() == io::ErrorKind::InvalidData {
-                server.metrics.responses.note(NO_RESPONSE, Some(Service::Rejected));
+                server.metrics.responses.note(NO_RESPONSE, Some(ServiceOutcome::Rejected));
             }
             tracing::warn!(%address, "Connection rejected: {error}");
             return;
@@ -315,7 +315,7 @@ impl<A: Application> Requests<A> {
     }
 
     /// Returns the client's share for a request that may last forever.
-    fn admit<B>(&self, request: &Request<B>, kind: RequestKind) -> Result<Option<Held>, Box<Response<ReplyBody>>> {
+    fn admit<B>(&self, request: &Request<B>, kind: RequestKind) -> Result<Option<UsageGuard>, Box<Response<ReplyBody>>> {
         if let Some(refusal) = self.refusal(request) {
             return Err(refusal.into());
         }
@@ -341,12 +341,12 @@ impl<A: Application> Requests<A> {
     /// forever.
     fn kind<B>(&self, request: &Request<B>) -> RequestKind {
         let path = request.uri().path();
-        match (self.connection_kind, self.server.app.life(path)) {
-            (ConnectionKind::Member, Life::Bounded) => RequestKind::Call,
-            (ConnectionKind::Member, Life::Transfer | Life::Client) => RequestKind::Stream,
-            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Bounded) => RequestKind::Request,
-            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Transfer) => RequestKind::Transfer,
-            (ConnectionKind::Http1 | ConnectionKind::Http2, Life::Client) => RequestKind::Endless,
+        match (self.connection_kind, self.server.app.deadline_class(path)) {
+            (ConnectionKind::Member, DeadlineClass::Bounded) => RequestKind::Call,
+            (ConnectionKind::Member, DeadlineClass::Transfer | DeadlineClass::Client) => RequestKind::Stream,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, DeadlineClass::Bounded) => RequestKind::Request,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, DeadlineClass::Transfer) => RequestKind::Transfer,
+            (ConnectionKind::Http1 | ConnectionKind::Http2, DeadlineClass::Client) => RequestKind::Endless,
         }
     }
 
@@ -414,7 +414,7 @@ fn malformed<B>(request: &Request<B>) -> Option<(StatusCode, &'static str)> {
 
 /// A refusal that the client may retry after a second.
 fn retry_later<B>(request: &Request<B>, status: StatusCode, text: &'static str) -> Response<ReplyBody> {
-    if event_source::has_sent(request) {
+    if event_source::is_event_source(request) {
         let mut response = event_source::refusal(text, 1, None);
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
         return response.map(ReplyBody::from);

@@ -20,10 +20,10 @@ use tokio::time::{Instant, Sleep};
 use super::Application;
 use super::activity::Activity;
 use super::connection::Requests;
-use super::greeting::MonitoredStream;
+use super::preface::MonitoredStream;
 use super::reply::TrackedBody;
 use bellwether_api::limits::{self, Limits};
-use bellwether_api::passing;
+use bellwether_api::never_indexed;
 use bellwether_base::env::clock::http_date;
 
 /// Bytes beyond the client's windows that may be queued before a stream has to wait.
@@ -131,7 +131,7 @@ fn add_date(headers: &mut HeaderMap) {
     if !headers.get(header::CONTENT_TYPE).is_some_and(is_grpc)
         && let Ok(date) = HeaderValue::try_from(http_date())
     {
-        headers.insert(header::DATE, passing(date));
+        headers.insert(header::DATE, never_indexed(date));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! [`serve`] owns the listeners and the task of every connection. Clients, members and scrapers share one
 //! port: the first bytes of a connection tell whether it speaks HTTP/1.1 or HTTP/2, and whether it comes from
-//! a client or from another member ([`greeting`]).
+//! a client or from another member ([`preface`]).
 //!
 //! - [`connection`] runs a connection on the right thread.
 //! - [`activity`] knows what a connection is doing, and its deadline.
@@ -16,7 +16,7 @@
 //! at once, because only the application knows which routes are for clients. The limits of this module exempt
 //! members: beyond the limit of connections, a reserve ([`reserve`]) serves only members and health checks,
 //! and the streams of members have no deadline. Some calls of clients may also last forever, and downloads as
-//! long as they take ([`Life`]). They have none of these rights, and the client must read their replies.
+//! long as they take ([`DeadlineClass`]). They have none of these rights, and the client must read their replies.
 //!
 //! The server ends in two steps. While it drains, it accepts no connections and lets the current requests
 //! finish, within a time limit. Then it closes: it flushes the replies that are written, and drops the rest.
@@ -24,7 +24,7 @@
 mod activity;
 mod connection;
 mod frames;
-mod greeting;
+mod preface;
 mod http2;
 mod leftover;
 mod slot;
@@ -53,13 +53,13 @@ use tokio_util::sync::CancellationToken;
 
 use activity::{Activity, InflightRequests};
 use bellwether_api::limits::Limits;
-use bellwether_api::terms::Life;
+use bellwether_api::policy::DeadlineClass;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::clients::Exhausted;
 use bellwether_base::env::net::{Audience, BoxStream, Listener, Remote};
 use bellwether_base::env::{Security, Threads};
 use bellwether_base::metrics::Metrics;
-use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
+use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 use connection::AcceptedConnection;
 use slot::Slot;
 use reserve::Reserve;
@@ -96,7 +96,7 @@ pub trait Application: Send + Sync + 'static {
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<Self, B>;
 
     /// How long a request to this path may last.
-    fn life(&self, path: &str) -> Life;
+    fn deadline_class(&self, path: &str) -> DeadlineClass;
 
     /// Whether clients may send a request to this path over a WebSocket.
     fn has_socket(&self, _path: &str) -> bool {
@@ -138,8 +138,8 @@ impl Application for axum::Router {
         async move { ReplyBody::from_router(reply.await.unwrap_or_else(|never: Infallible| match never {})) }
     }
 
-    fn life(&self, _path: &str) -> Life {
-        Life::Bounded
+    fn deadline_class(&self, _path: &str) -> DeadlineClass {
+        DeadlineClass::Bounded
     }
 
     fn handle_member<B: RequestBody>(
@@ -238,7 +238,7 @@ pub async fn serve<A: Application>(
                     connections.admit(stream, address, settings, &server);
                 }
                 Err(error) => {
-                    server.metrics.responses.note(NO_RESPONSE, Some(Service::Failed));
+                    server.metrics.responses.note(NO_RESPONSE, Some(ServiceOutcome::Failed));
                     // This happens twenty times a second while the error lasts, but it is logged only once.
                     if std::mem::take(&mut accepts) {
                         tracing::warn!(%error, "Cannot accept a connection");
@@ -278,7 +278,7 @@ impl Connections {
             self.warn(refusal, address, max_connections);
             if !self.reserve.make_room(reserved_connections) {
                 server.metrics.refuse("connections");
-                server.metrics.responses.note(NO_RESPONSE, Some(Service::Failed));
+                server.metrics.responses.note(NO_RESPONSE, Some(ServiceOutcome::Failed));
                 return;
             }
         }

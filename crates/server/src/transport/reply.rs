@@ -8,13 +8,13 @@ use hyper::body::{Frame, SizeHint};
 
 use super::activity::Guard;
 use bellwether_api::ReplyBody;
-use bellwether_base::clients::Held;
+use bellwether_base::clients::UsageGuard;
 
 /// A reply's body. The request counts as current until this body is dropped.
 pub struct TrackedBody {
     body: ReplyBody,
     guard: Guard,
-    _share: Option<Held>,
+    _share: Option<UsageGuard>,
 }
 
 impl TrackedBody {
@@ -25,7 +25,7 @@ impl TrackedBody {
         Self { body, guard, _share: None }
     }
 
-    pub fn holding(self, share: Option<Held>) -> Self {
+    pub fn holding(self, share: Option<UsageGuard>) -> Self {
         Self { _share: share, ..self }
     }
 }

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use bellwether_api::ByDesign;
 use bellwether_api::credentials::Head;
 use bellwether_base::metrics::Metrics;
-use bellwether_base::metrics::responses::{NO_RESPONSE, Service};
+use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 use bellwether_node::session::FAIR_TIMEOUT;
 
 /// A client that hangs up earlier may just have lost interest.
@@ -57,31 +57,31 @@ impl PendingRequest {
         let service = match status {
             _ if self.purpose == Purpose::Check => None,
             // Any client can send no credentials or a wrong password, but a token was valid once.
-            StatusCode::UNAUTHORIZED if self.has_token => Some(Service::Rejected),
+            StatusCode::UNAUTHORIZED if self.has_token => Some(ServiceOutcome::Rejected),
             StatusCode::NOT_IMPLEMENTED => None,
             StatusCode::OK if self.purpose == Purpose::Stream => None,
             // A bad request is refused at once. This late, its body has not arrived, as behind a stuck proxy.
             StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT if code.is_none() => {
-                self.failure_after(ABANDONED_AFTER).or(Some(Service::ClientError(self.client)))
+                self.failure_after(ABANDONED_AFTER).or(Some(ServiceOutcome::ClientError(self.client)))
             }
-            _ if is_normal_result(status, code, is_by_design) => Some(Service::Served),
+            _ if is_normal_result(status, code, is_by_design) => Some(ServiceOutcome::Served),
             _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
-                Some(Service::ClientError(self.client))
+                Some(ServiceOutcome::ClientError(self.client))
             }
             _ if is_by_design => None,
             // This deadline is the client's own.
             _ if code == Some(Code::DeadlineExceeded) => self.failure_after(FAIR_TIMEOUT),
             StatusCode::GATEWAY_TIMEOUT if self.purpose != Purpose::Work => None,
-            _ => Some(Service::Failed),
+            _ => Some(ServiceOutcome::Failed),
         };
         self.count(status.as_u16(), service);
     }
 
-    fn failure_after(&self, time: Duration) -> Option<Service> {
-        (self.purpose == Purpose::Work && self.began.elapsed() >= time).then_some(Service::Failed)
+    fn failure_after(&self, time: Duration) -> Option<ServiceOutcome> {
+        (self.purpose == Purpose::Work && self.began.elapsed() >= time).then_some(ServiceOutcome::Failed)
     }
 
-    fn count(&mut self, status: u16, service: Option<Service>) {
+    fn count(&mut self, status: u16, service: Option<ServiceOutcome>) {
         if let Some(metrics) = self.metrics.take() {
             metrics.responses.note(status, service);
         }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use bellwether_base::clients::{Clients, Exhausted, Held, Resource, Usage};
+use bellwether_base::clients::{Clients, Exhausted, UsageGuard, Resource, Usage};
 
 /// A connection without a slot is in the [reserve](super::reserve), and tries again with each request.
 pub struct Slot {
     pub client: Arc<Usage>,
     limit: usize,
-    held: Mutex<Option<Held>>,
+    held: Mutex<Option<UsageGuard>>,
 }
 
 impl Slot {

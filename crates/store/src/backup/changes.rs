@@ -95,7 +95,7 @@ impl ChangePage {
 pub type Pages = Box<dyn Fn(&mut dyn FnMut(ChangePage) -> io::Result<()>) -> io::Result<()> + Send + Sync>;
 
 /// The changes and users that continue a backup.
-pub struct Later {
+pub struct IncrementalChanges {
     /// The revision of the backup. The pages may begin earlier.
     pub after: Revision,
     pub pages: Pages,

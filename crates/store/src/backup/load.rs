@@ -11,7 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{
-    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, Later, META,
+    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, IncrementalChanges, META,
     OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
 use crate::database::{Database, Writer, invalid};
@@ -44,7 +44,7 @@ pub struct BackupFile<R> {
     is_verified: bool,
     /// Changes after this revision are left out.
     pub(super) until: Option<Revision>,
-    pub(super) later: Option<Later>,
+    pub(super) later: Option<IncrementalChanges>,
     /// See [`BackupFile::beginning_at`].
     preferred_start: Revision,
     /// The hash of a password that replaces root's.

@@ -22,7 +22,7 @@ use super::database::invalid;
 use super::row::RowId;
 use super::types::Lease;
 
-pub use changes::{ChangePage, Later, RevisionTime};
+pub use changes::{ChangePage, IncrementalChanges, RevisionTime};
 pub use load::{BackupFile, HashCheck, Restored};
 pub use save::{Backup, BackupSource};
 

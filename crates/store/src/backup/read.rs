@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::load::{BackupFile, corrupt};
 use super::{
-    ChangePage, KEYS, Later, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
+    ChangePage, KEYS, IncrementalChanges, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
     RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
 use crate::database::invalid;
@@ -30,7 +30,7 @@ impl<R: ReadAt> BackupFile<R> {
         Ok(self)
     }
 
-    pub fn continued(mut self, later: Later) -> Self {
+    pub fn continued(mut self, later: IncrementalChanges) -> Self {
         self.later = Some(later);
         self
     }
@@ -116,7 +116,7 @@ pub(super) type EachRow<'a> = &'a mut dyn FnMut(RowId, Row, Option<&ChangePage>)
 
 /// Continues a file whose last change has the revision `reached`. Returns the revision at which the pages end.
 fn for_each_later_row(
-    later: &Later,
+    later: &IncrementalChanges,
     reached: Revision,
     until: Revision,
     each: EachRow<'_>,

@@ -30,7 +30,7 @@ use super::types::Lease;
 #[derive(Debug, Default)]
 pub struct Salvaged {
     /// The pages in which one flipped bit was corrected. None of their data is lost.
-    pub mended_pages: u64,
+    pub repaired_pages: u64,
     pub lost: Vec<LostRows>,
     /// The keys that the corrupt pages seem to name, except keys with a later change that was salvaged.
     pub keys: Vec<Bytes>,
@@ -64,7 +64,7 @@ pub fn salvage(disk: &Arc<dyn Disk>) -> io::Result<Salvaged> {
         Ok((meta.in_new_database(), ()))
     })?;
     database.publish()?;
-    Ok(Salvaged { mended_pages: pages.repaired, ..salvaged })
+    Ok(Salvaged { repaired_pages: pages.repaired, ..salvaged })
 }
 
 fn read_meta(pages: &mut Pages<'_>) -> io::Result<Meta> {

@@ -87,7 +87,7 @@ async fn without_a_checkpoint_startup_reads_every_row() {
 }
 
 #[tokio::test]
-async fn what_was_swept_since_is_forgotten() {
+async fn rows_swept_after_the_checkpoint_leave_the_index() {
     let mut fixture = with_checkpoint().await;
     let at = fixture.store.revision();
     for upto in [at - 30, at - 7, at] {
@@ -149,7 +149,7 @@ async fn a_sweep_beyond_the_checkpoint_makes_it_useless() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_of_another_table_is_left_alone() {
+async fn a_checkpoint_of_another_database_is_ignored() {
     let (one, other) = (with_checkpoint().await, with_checkpoint().await);
     let foreign = one.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
     let file = other.disk.boot().open(CHECKPOINT_FILE, true).expect("opens");
@@ -159,7 +159,7 @@ async fn a_checkpoint_of_another_table_is_left_alone() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_ahead_of_the_table_is_left_alone() {
+async fn a_checkpoint_ahead_of_the_database_is_ignored() {
     let mut fixture = with_checkpoint().await;
     let database = fixture.disk.contents(database::STATE_FILE).expect("a database");
     fixture.apply(vec![put("key 1", "later")]);
@@ -185,7 +185,7 @@ async fn a_snapshot_takes_the_checkpoint_with_it() {
 }
 
 #[tokio::test]
-async fn a_damaged_checkpoint_is_left_alone() {
+async fn a_corrupt_checkpoint_is_ignored() {
     let fixture = with_checkpoint().await.kill();
     assert_eq!(same_as_all_rows(&fixture.store), 0, "whole, it is of use");
     let len = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint").len() as u64;
@@ -209,7 +209,7 @@ async fn a_damaged_checkpoint_is_left_alone() {
 
 /// The steps of the checkpoint alternate with writes and flushes.
 #[tokio::test]
-async fn a_checkpoint_is_of_one_moment_while_writes_go_on() {
+async fn a_checkpoint_is_consistent_despite_concurrent_writes() {
     let mut fixture = Fixture::new();
     let key = |n: u32| format!("{n:05} {}", "long ".repeat(20));
     fixture.apply_one(Command {

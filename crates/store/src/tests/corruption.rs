@@ -4,7 +4,7 @@ use rand::RngExt;
 
 use super::*;
 use crate::database::STATE_FILE;
-use crate::repair::{self, DAMAGED_FILE};
+use crate::repair::{self, CORRUPT_FILE};
 
 const PAGE_BYTES: usize = 4096;
 const KEYS: u32 = 200;
@@ -66,7 +66,7 @@ fn corrupt_page(disk: &FakeDisk, seed: u64) {
 }
 
 #[tokio::test]
-async fn damage_under_an_open_store_never_leaves_the_table() {
+async fn corruption_under_an_open_store_is_never_served() {
     let intact = filled().await;
     let expected = read_results(&Fixture::on(intact.copy()).store);
     assert!(expected.iter().all(Option::is_some), "{expected:?}");
@@ -78,7 +78,7 @@ async fn damage_under_an_open_store_never_leaves_the_table() {
         for (result, expected) in read_results(&fixture.store).iter().zip(&expected) {
             assert!(result.is_none() || result == expected, "seed {seed}: a wrong result");
             assert!(
-                result.is_some() || fixture.store.damage_found().is_some(),
+                result.is_some() || fixture.store.corruption_found().is_some(),
                 "seed {seed}: no corruption recorded"
             );
             refusals += usize::from(result.is_none());
@@ -88,7 +88,7 @@ async fn damage_under_an_open_store_never_leaves_the_table() {
 }
 
 #[tokio::test]
-async fn a_scrub_finds_whatever_a_start_would_find() {
+async fn a_scrub_finds_whatever_the_startup_check_would_find() {
     let intact = filled().await;
     let expected = read_results(&Fixture::on(intact.copy()).store);
 
@@ -98,13 +98,13 @@ async fn a_scrub_finds_whatever_a_start_would_find() {
         assert!(scrub(&fixture.store).expect("intact") > u64::from(KEYS) * 1000);
         corrupt_page(&fixture.disk, seed);
         let is_found = scrub(&fixture.store).is_err();
-        assert_eq!(is_found, fixture.store.damage_found().is_some(), "seed {seed}");
+        assert_eq!(is_found, fixture.store.corruption_found().is_some(), "seed {seed}");
 
         fixture.disk.kill();
         match open(&fixture.disk) {
             Ok(store) => assert!(read_results(&store) == expected, "seed {seed}: a wrong result"),
             Err(error) => {
-                assert!(is_found && DamagedTable::is(&error), "seed {seed}: {error}");
+                assert!(is_found && CorruptDatabase::is(&error), "seed {seed}: {error}");
                 refusals += 1;
             }
         }
@@ -126,18 +126,18 @@ async fn a_scrub_does_not_mistake_writes_for_corruption() {
             scrub = fixture.store.scrub();
         }
     }
-    assert_eq!(fixture.store.damage_found(), None);
+    assert_eq!(fixture.store.corruption_found(), None);
 }
 
 #[tokio::test]
-async fn after_a_read_error_nothing_is_written_and_the_next_start_has_everything() {
+async fn after_a_read_error_nothing_is_written_and_a_restart_loses_nothing() {
     let intact = filled().await;
     let expected = read_results(&Fixture::on(intact.copy()).store);
     let mut fixture = Fixture::on(intact);
     let file = fixture.disk.contents(STATE_FILE);
     fixture.disk.fail_next_read(STATE_FILE).expect("a database");
     assert!(fixture.store.state_hash().is_err());
-    assert!(fixture.store.until_damaged().await.contains(STATE_FILE));
+    assert!(fixture.store.until_corrupt().await.contains(STATE_FILE));
 
     fixture.apply(vec![put("later", "1")]);
     fixture.store.log_is_durable_upto(fixture.next);
@@ -147,7 +147,7 @@ async fn after_a_read_error_nothing_is_written_and_the_next_start_has_everything
 }
 
 #[tokio::test]
-async fn a_repair_keeps_the_damaged_table_wherever_the_power_fails() {
+async fn a_repair_keeps_the_corrupt_database_wherever_the_power_fails() {
     let intact = filled().await;
     let sender = Fixture::on(intact.copy());
     let (snapshot, hash) = (snapshots::dump(&sender.store), sender.store.state_hash().expect("hashes"));
@@ -167,7 +167,7 @@ async fn a_repair_keeps_the_damaged_table_wherever_the_power_fails() {
         disk.crash(&mut SmallRng::seed_from_u64(operations));
 
         let database = disk.contents(STATE_FILE);
-        assert!(database == corrupt || disk.contents(DAMAGED_FILE) == corrupt, "lost after {operations}");
+        assert!(database == corrupt || disk.contents(CORRUPT_FILE) == corrupt, "lost after {operations}");
         if database.is_none() || database == corrupt {
             assert!(!is_repaired, "not durable after {operations}");
             repair(&disk.boot()).expect("another attempt");

@@ -109,7 +109,7 @@ async fn without_syncs_flushed_entries_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_beyond_the_log_s_durable_index_reaches_the_table() {
+async fn nothing_beyond_the_durable_log_index_reaches_the_database() {
     let mut fixture = Fixture::new();
     fixture.apply(vec![put("a", "1")]);
     fixture.apply(vec![put("b", "2")]);

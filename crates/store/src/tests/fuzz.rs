@@ -66,7 +66,7 @@ fn a_corrupt_snapshot_is_refused() {
 /// With valid checksums, the corruption reaches zstd, protobuf and the rows. The hash of everything is
 /// in the footer.
 #[test]
-fn a_snapshot_of_damage_with_valid_checksums_is_refused() {
+fn a_corrupt_snapshot_with_valid_checksums_is_refused() {
     explore_snapshots("a_corrupt_snapshot_with_valid", 64, true, |original, script| {
         let mut bytes = original.to_vec();
         mutate(&mut bytes, script);
@@ -84,7 +84,7 @@ fn a_snapshot_of_random_bytes_is_refused() {
 
 /// With valid checksums, a corrupt checkpoint may be accepted, but it must never cause a panic.
 #[test]
-fn a_checkpoint_of_damage_is_read_or_refused() {
+fn a_corrupt_checkpoint_is_read_or_refused() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
         let fixture = checkpoints::with_checkpoint().await;

@@ -26,7 +26,7 @@ async fn both_attempts_in_one_entry_take_effect_once() {
 }
 
 #[tokio::test]
-async fn an_answer_survives_flushes_restarts_checkpoints_and_snapshots() {
+async fn a_response_survives_flushes_restarts_checkpoints_and_snapshots() {
     let mut fixture = Fixture::new();
     let add = || keyed(1, 1, increment("n", 1));
     let first = fixture.apply_one(add());
@@ -57,7 +57,7 @@ async fn a_key_belongs_to_one_command() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_an_answer_too() {
+async fn a_failed_precondition_is_replayed_too() {
     let mut fixture = Fixture::new();
     let create_after = || keyed(1, 1, when(Is::Exists(true), put("a", "late")));
     let failed = fixture.apply_one(create_after());

@@ -61,7 +61,7 @@ async fn times_with_a_gap_are_not_used() {
     let Fixture { disk, store, .. } = fixture;
     drop(store);
     disk.kill();
-    let found = crate::FoundTable::read(&disk, &bellwether_base::env::Workers::Threads).expect("intact");
+    let found = crate::CheckedDatabase::read(&disk, &bellwether_base::env::Workers::Threads).expect("intact");
     let database =
         Database::open(&(Arc::new(disk.boot()) as Arc<dyn Disk>), found.map(|it| it.file), 0).expect("opens");
     let mut meta = database.view().expect("readable").meta.clone();

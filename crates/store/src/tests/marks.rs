@@ -62,7 +62,7 @@ async fn a_flipped_bit_in_the_database_is_noticed_at_the_next_mark() {
         // The read brings the row into the cache, where corruption of the database does not reach it.
         fixture.store.get(b"a", None).expect("readable");
         if injects {
-            fixture.store.damage("a".into()).await.expect("corrupts");
+            fixture.store.inject_corruption("a".into()).await.expect("corrupts");
             let read = fixture.store.get(b"a", None).expect("readable").expect("there");
             assert_eq!(&read.value[..], b"gond", "it is served without a complaint");
         }
@@ -79,7 +79,7 @@ async fn a_missing_or_empty_value_cannot_be_corrupted() {
     fixture.apply(vec![put("empty", "")]);
     fixture.flush_all().await;
     for key in ["empty", "missing"] {
-        let refused = fixture.store.damage(key.into()).await.expect_err("nothing to flip");
+        let refused = fixture.store.inject_corruption(key.into()).await.expect_err("nothing to flip");
         assert_eq!(refused.kind(), io::ErrorKind::NotFound, "{key}: {refused}");
     }
 }

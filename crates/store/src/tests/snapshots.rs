@@ -75,7 +75,7 @@ async fn an_image_is_consistent_despite_concurrent_writes() {
 }
 
 #[tokio::test]
-async fn a_cut_or_damaged_snapshot_is_refused() {
+async fn a_cut_or_corrupt_snapshot_is_refused() {
     let fixture = filled().await;
     let bytes = dump(&fixture.store);
     let other = Fixture::new();

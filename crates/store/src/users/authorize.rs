@@ -18,9 +18,9 @@ use super::{UserPermissions, Users};
 
 /// The caller of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who<'a> {
+pub enum Principal<'a> {
     /// A caller that has not logged in.
-    Anybody,
+    Anonymous,
     /// A user who logged in at this revision of the users.
     User { name: &'a str, revision: u64 },
     /// A member of the cluster, for its own purposes.
@@ -42,19 +42,19 @@ pub enum Access<'a> {
     Root,
 }
 
-impl<'a> From<Option<&'a log::Caller>> for Who<'a> {
+impl<'a> From<Option<&'a log::Caller>> for Principal<'a> {
     fn from(caller: Option<&'a log::Caller>) -> Self {
         match caller.and_then(|caller| Some((caller.who.as_ref()?, caller.auth_revision))) {
-            None => Who::Anybody,
-            Some((log::caller::Who::Member(_), _)) => Who::Member,
-            Some((log::caller::Who::User(name), revision)) => Who::User { name, revision },
+            None => Principal::Anonymous,
+            Some((log::caller::Who::Member(_), _)) => Principal::Member,
+            Some((log::caller::Who::User(name), revision)) => Principal::User { name, revision },
         }
     }
 }
 
 impl Users {
     /// Returns `Ok` if the caller has the permission.
-    pub fn authorize(&self, principal: Who<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+    pub fn authorize(&self, principal: Principal<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
         match access {
             Access::Open => Ok(()),
             access => self.permissions_of(principal)?.map_or(Ok(()), |permissions| permissions.allow(access)),
@@ -62,12 +62,12 @@ impl Users {
     }
 
     /// The permissions of the caller, or `None` if the caller has all permissions.
-    fn permissions_of(&self, principal: Who<'_>) -> Result<Option<&UserPermissions>, Unauthorized> {
+    fn permissions_of(&self, principal: Principal<'_>) -> Result<Option<&UserPermissions>, Unauthorized> {
         let Some(known) = self.0.as_deref().filter(|known| known.all.enabled) else { return Ok(None) };
         match principal {
-            Who::Member => Ok(None),
-            Who::Anybody => Err(Unauthorized::UserEmpty),
-            Who::User { name, revision } => {
+            Principal::Member => Ok(None),
+            Principal::Anonymous => Err(Unauthorized::UserEmpty),
+            Principal::User { name, revision } => {
                 let permissions = known.permissions.get(name).ok_or(Unauthorized::PermissionDenied)?;
                 if revision < permissions.since {
                     return Err(Unauthorized::UserChanged);
@@ -95,7 +95,7 @@ impl UserPermissions {
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
     pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
-        let Some(permissions) = self.applied.users.permissions_of(Who::from(command.caller.as_ref()))? else {
+        let Some(permissions) = self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))? else {
             return Ok(());
         };
         match &command.op {

@@ -23,7 +23,7 @@ use bellwether_base::proto::log::{
     self, ChangeUsers, Permission, Role, RolePermission, Unauthorized, User, UserRole,
 };
 
-pub use authorize::{Access, Who};
+pub use authorize::{Access, Principal};
 pub use permissions::UserPermissions;
 
 /// The name of the root user and of the root role. A user with this role has all permissions.

@@ -43,18 +43,18 @@ fn users_with(permissions: Vec<Change>) -> Users {
     users
 }
 
-fn alice(revision: u64) -> Who<'static> {
-    Who::User { name: "alice", revision }
+fn alice(revision: u64) -> Principal<'static> {
+    Principal::User { name: "alice", revision }
 }
 
 #[test]
 fn with_authentication_off_all_may_do_everything() {
     let mut users = Users::default();
-    assert_eq!(users.authorize(Who::Anybody, Access::Root), Ok(()));
+    assert_eq!(users.authorize(Principal::Anonymous, Access::Root), Ok(()));
     assert_eq!(users.change(&change(Change::Enable(Bytes::new()))), Err(Unauthorized::RootUserMissing));
     users.change(&change(Change::AddUser(user(ROOT)))).expect("added");
     assert_eq!(users.change(&change(Change::Enable(Bytes::new()))), Err(Unauthorized::RootRoleMissing));
-    assert_eq!(users.authorize(Who::Anybody, Access::Root), Ok(()));
+    assert_eq!(users.authorize(Principal::Anonymous, Access::Root), Ok(()));
 }
 
 #[test]
@@ -69,11 +69,11 @@ fn a_user_may_do_what_their_roles_allow() {
     assert_eq!(users.authorize(alice(now), Access::Write(&w)), Ok(()));
     assert_eq!(users.authorize(alice(now), Access::Read(&w)), denied);
     assert_eq!(users.authorize(alice(now), Access::Root), denied);
-    assert_eq!(users.authorize(Who::User { name: "nobody", revision: now }, Access::Login), denied);
-    assert_eq!(users.authorize(Who::User { name: ROOT, revision: now }, Access::Root), Ok(()));
-    assert_eq!(users.authorize(Who::Anybody, Access::Open), Ok(()));
-    assert_eq!(users.authorize(Who::Anybody, Access::Login), Err(Unauthorized::UserEmpty));
-    assert_eq!(users.authorize(Who::Member, Access::Root), Ok(()));
+    assert_eq!(users.authorize(Principal::User { name: "nobody", revision: now }, Access::Login), denied);
+    assert_eq!(users.authorize(Principal::User { name: ROOT, revision: now }, Access::Root), Ok(()));
+    assert_eq!(users.authorize(Principal::Anonymous, Access::Open), Ok(()));
+    assert_eq!(users.authorize(Principal::Anonymous, Access::Login), Err(Unauthorized::UserEmpty));
+    assert_eq!(users.authorize(Principal::Member, Access::Root), Ok(()));
 }
 
 #[test]

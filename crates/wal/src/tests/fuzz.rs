@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use super::damage::written;
+use super::corruption::written;
 use super::*;
 use bellwether_fuzz::{explore, mutate};
 
@@ -91,8 +91,8 @@ fn check_prefix(sample: &Sample, which: usize, corrupt: &[u8], found: &[Entry]) 
 }
 
 #[test]
-fn recovery_of_damage_refuses_it_or_loses_only_a_torn_end() {
-    explore("recovery_of_damage", 64, recover_corrupt);
+fn recovery_of_corruption_refuses_it_or_loses_only_a_torn_end() {
+    explore("recovery_of_corruption", 64, recover_corrupt);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::cli::Failure;
 use crate::cli::formats::{self, Entry, FileFormat, Objects};
 use crate::cli::ui::output;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use bellwether_http::without_mark;
+use bellwether_http::strip_bom;
 
 pub struct Source {
     /// The name of the file in errors.
@@ -191,7 +191,7 @@ fn copy(mut from: impl Read) -> io::Result<File> {
     let (mut start, mut copied) = (start_of(&mut from)?, tempfile::tempfile()?);
     if is_utf16(&start) {
         from.read_to_end(&mut start)?;
-        start = without_mark(start.into()).into();
+        start = strip_bom(start.into()).into();
     }
     io::copy(&mut start.as_slice().chain(from), &mut copied)?;
     copied.rewind()?;

@@ -14,7 +14,7 @@ use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
 use bellwether_base::types::ElectionPolicy;
-use bellwether_lab::grader::{self, Audience, Options, Outcome, Part, Report, STAGES, Stage, StageReport};
+use bellwether_lab::grader::{self, ProgressListener, Options, Outcome, Part, Report, STAGES, Stage, StageReport};
 
 const HELP: &str = "\
 The command gets NODE_ID, PORT and PEERS as in the course chapter, an empty directory in DATA_DIR, and a copy of the \
@@ -202,7 +202,7 @@ impl Progress {
     }
 }
 
-impl Audience for Progress {
+impl ProgressListener for Progress {
     fn waits(&self, stage: &Stage, what: &str) {
         self.spinner.set_message(format!("{} {}: waiting for {what}", stage.number(), stage.name));
     }

@@ -17,7 +17,7 @@ use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBeha
 
 use crate::cli::ui::target::directory_of;
 use crate::cli::{Exit, Failure, formats};
-use bellwether_http::without_mark;
+use bellwether_http::strip_bom;
 
 type TemplateValue = minijinja::Value;
 
@@ -154,7 +154,7 @@ fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
 
 /// Reads a template, also one that an editor has saved with a byte-order mark.
 pub fn read(file: &Path) -> io::Result<String> {
-    let bytes = without_mark(std::fs::read(file)?.into());
+    let bytes = strip_bom(std::fs::read(file)?.into());
     Ok(formats::decode_file(&bytes).map_err(io::Error::other)?.to_owned())
 }
 

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::cli::connect::aside;
+use crate::cli::connect::best_effort;
 use crate::cli::ui::output::value_excerpt;
 
 /// A condition, as `POST /v1/txn` takes it.
@@ -36,7 +36,7 @@ pub async fn failed(client: &Client, conditions: &[Box<RawValue>], reply: &TxnRe
 
     let explain = async |(number, json): (usize, &RawValue)| {
         let condition: Condition = serde_json::from_str(json.get()).ok()?;
-        let found = aside::key_at(client, &condition.key, revision).await?;
+        let found = best_effort::key_at(client, &condition.key, revision).await?;
         let why = condition.why_not(json.get(), found.as_ref())?;
         Some(format!("condition {number} does not hold: {:?} {why}", condition.key))
     };

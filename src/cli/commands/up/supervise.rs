@@ -24,7 +24,7 @@ use crate::cli::local::control::{self, ControlRequest, DEFAULT_DIR};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::supervisor::{Done, NodeAction, NodeProcess, ProcessState, Reply};
-use bellwether_lab::Laboratory;
+use bellwether_lab::Lab;
 
 /// How long a start or a restart waits for the node. Without a majority it will not be ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,7 +84,7 @@ struct Supervisor {
     /// Says whether the examples have been printed.
     has_printed_examples: bool,
     hints: Hints,
-    lab: Option<Laboratory>,
+    lab: Option<Lab>,
 }
 
 /// Starts the cluster and runs it until a signal, until the command of `--run` has ended, or until all nodes have
@@ -206,7 +206,7 @@ impl Supervisor {
         let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
         let lab = plan
             .has_lab()
-            .then(|| Laboratory::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
+            .then(|| Lab::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
         Self { plan, client, terminal, slots, ended, has_printed_examples: false, hints, lab }
     }
 
@@ -216,7 +216,7 @@ impl Supervisor {
 
     fn start(&mut self, index: usize) -> Result<(), String> {
         let slot = &mut self.slots[index];
-        let lesson_flags = self.lab.as_ref().map(Laboratory::serve_flags).unwrap_or_default();
+        let lesson_flags = self.lab.as_ref().map(Lab::serve_flags).unwrap_or_default();
         let started =
             child::start(index, &slot.spec.with_flags(&lesson_flags), self.ended.clone(), &self.terminal);
         let commands = started.map_err(|error| format!("cannot start {}: {error}", slot.spec.name))?;

@@ -12,7 +12,7 @@ use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::{MemberListRequest, RangeRequest};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Access, Address, Target};
-use bellwether_testkit::{Certs, Cluster, NODES, PATIENCE, built};
+use bellwether_testkit::{Certs, Cluster, NODES, WAIT_TIMEOUT, built};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 
@@ -90,7 +90,7 @@ impl Programs {
         let cluster = cluster.with_tls(certs.clone(), None);
         cluster.launch_all()?;
         let nodes = Address::parse_all_for(&cluster.urls(), &as_root(certs)?)?;
-        let (target, end) = (EtcdTarget::of(nodes, None), Instant::now() + PATIENCE);
+        let (target, end) = (EtcdTarget::of(nodes, None), Instant::now() + WAIT_TIMEOUT);
         while let Err(error) = target.leader().await {
             cluster.check()?;
             ensure!(Instant::now() < end, "no leader: {error:#}");
@@ -102,7 +102,7 @@ impl Programs {
     /// Creates certificates, also for the clients root and alice.
     pub fn certificates(&self, asks_clients: bool) -> Result<Certs> {
         let certs = Certs::create(&self.bellwether()?, &self.place("certificates"), &["root", "alice"])?;
-        Ok(if asks_clients { certs.asking_clients() } else { certs })
+        Ok(if asks_clients { certs.with_client_cert_auth() } else { certs })
     }
 
     fn place(&self, name: &str) -> PathBuf {
@@ -126,7 +126,7 @@ async fn started(cluster: Cluster) -> Result<Cluster> {
 /// Returns when this node answers reads and knows the client URL of each member.
 async fn serves(cluster: &Cluster, url: &str) -> Result<()> {
     let members = cluster.len();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         cluster.check()?;
         match timeout(TRY, is_complete(url, members)).await {

@@ -28,7 +28,7 @@ const (
 	writers = 10
 	pause   = 10 * time.Millisecond
 	// A call without a reply is repeated after this time.
-	patience = 5 * time.Second
+	waitTime = 5 * time.Second
 	// No restart may take longer.
 	lockSeconds = 120
 	pageKeys    = 10_000
@@ -80,7 +80,7 @@ func main() {
 		select {
 		case revision := <-seen:
 			delete(written, revision)
-		case <-time.After(patience):
+		case <-time.After(waitTime):
 			log.Fatalln("the watcher missed", len(written), "writes")
 		}
 	}
@@ -114,7 +114,7 @@ func write(ctx context.Context, key string, stop chan struct{}) {
 			return
 		case <-time.After(pause):
 		}
-		attempt, cancel := context.WithTimeout(ctx, patience)
+		attempt, cancel := context.WithTimeout(ctx, waitTime)
 		reply, err := client.Put(attempt, key, fmt.Sprint(number))
 		cancel()
 		if err != nil {

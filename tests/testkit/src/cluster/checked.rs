@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Cluster;
 use crate::process::{Process, tail, wait_until_logged};
-use crate::{Certs, Failure, PATIENCE, Reply, Request, eventually};
+use crate::{Certs, Failure, WAIT_TIMEOUT, Reply, Request, eventually};
 
 impl Cluster {
     /// Starts a cluster, and waits until all nodes know the leader.
@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Waits until a started node responds. Panics if the node has ended.
     pub async fn wait_responding(&self, i: usize) {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
                 panic!("{} ended with {status}:\n{}", self.name(i), tail(&self.log_path(self.name(i))));
             }
@@ -91,7 +91,7 @@ impl Cluster {
 
     pub async fn try_start_with(&self, i: usize, env: &[(String, String)]) -> Result<(), Option<i32>> {
         self.spawn_with(i, env);
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             if let Some(status) = self.process(i).as_mut().and_then(Process::exited) {
                 return Ok(Err(status.code()));
             }
@@ -126,7 +126,7 @@ impl Cluster {
     /// Waits until a node ends by itself, and returns its exit code.
     pub async fn wait_exit(&self, i: usize) -> Option<i32> {
         let process = self.process(i).take();
-        process.expect("a started node").wait(PATIENCE).await.code()
+        process.expect("a started node").wait(WAIT_TIMEOUT).await.code()
     }
 
     /// Deletes the directory of a stopped node.
@@ -149,15 +149,15 @@ impl Cluster {
     }
 
     /// Whether the node's log contains this string.
-    pub fn told(&self, i: usize, what: &str) -> bool {
+    pub fn has_logged(&self, i: usize, what: &str) -> bool {
         self.log(i).contains(what)
     }
 
     /// Waits until the node's log contains this string.
     #[track_caller]
     pub fn wait_logged(&self, i: usize, what: &str) -> impl Future<Output = ()> {
-        eventually(PATIENCE, move || async move {
-            if self.told(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
+        eventually(WAIT_TIMEOUT, move || async move {
+            if self.has_logged(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
         })
     }
 
@@ -175,7 +175,7 @@ impl Cluster {
     /// Repeats a request until the reply has this status. Every attempt must be answered.
     #[track_caller]
     pub fn ask_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
-        eventually(PATIENCE, move || {
+        eventually(WAIT_TIMEOUT, move || {
             let asking = self.ask(i, request.clone());
             async move { expect_status(status, asking.await) }
         })
@@ -184,7 +184,7 @@ impl Cluster {
     /// Repeats a request until the reply has this status, also while the node does not respond.
     #[track_caller]
     pub fn send_until(&self, i: usize, request: Request, status: u16) -> impl Future<Output = Reply> {
-        eventually(PATIENCE, move || {
+        eventually(WAIT_TIMEOUT, move || {
             let sending = self.send(i, request.clone());
             async move { expect_status(status, sending.await.map_err(|error| error.to_string())?) }
         })
@@ -193,7 +193,7 @@ impl Cluster {
     /// Repeats a GET until the reply contains this string, and returns the reply's whole text.
     #[track_caller]
     pub fn wait_text(&self, i: usize, target: &str, text: &str) -> impl Future<Output = String> {
-        eventually(PATIENCE, move || async move {
+        eventually(WAIT_TIMEOUT, move || async move {
             let reply = self.get(i, target).await.text();
             if reply.contains(text) { Ok(reply) } else { Err(reply) }
         })
@@ -224,7 +224,7 @@ impl Cluster {
     /// Waits until the node responds with a status that meets this condition.
     #[track_caller]
     pub fn wait_status(&self, i: usize, holds: impl Fn(&Value) -> bool + Copy) -> impl Future<Output = ()> {
-        eventually(PATIENCE, move || async move {
+        eventually(WAIT_TIMEOUT, move || async move {
             let status = self.status(i).await?;
             if holds(&status) { Ok(()) } else { Err(format!("{} says {status}", self.name(i))) }
         })
@@ -237,12 +237,12 @@ impl Cluster {
 
     /// Waits until all running nodes are ready and agree on one leader, and returns the leader.
     pub async fn wait_leader(&self) -> usize {
-        eventually(PATIENCE, || self.agreed_leader()).await
+        eventually(WAIT_TIMEOUT, || self.agreed_leader()).await
     }
 
     /// Waits until the running nodes agree on a leader other than `old`.
     pub async fn wait_leader_other_than(&self, old: usize) -> usize {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let leader = self.agreed_leader().await?;
             if leader == old { Err(format!("{} still leads", self.name(old))) } else { Ok(leader) }
         })
@@ -251,7 +251,7 @@ impl Cluster {
 
     /// Waits until these nodes agree on a leader, whatever the others say.
     pub async fn wait_leader_among(&self, nodes: &[usize]) -> usize {
-        eventually(PATIENCE, || self.leader_among(nodes)).await
+        eventually(WAIT_TIMEOUT, || self.leader_among(nodes)).await
     }
 
     async fn agreed_leader(&self) -> Result<usize, String> {
@@ -283,7 +283,7 @@ impl Cluster {
 
     /// Waits until all running nodes have applied the same entries and have the same state.
     pub async fn wait_equal_hashes(&self) -> Value {
-        eventually(PATIENCE, || async {
+        eventually(WAIT_TIMEOUT, || async {
             let mut hashes = Vec::new();
             for i in (0..self.len()).filter(|i| self.runs(*i)) {
                 let reply = self.send(i, Request::get("/v1/state-hash")).await;

@@ -13,11 +13,11 @@
 
 mod log;
 mod snapshot;
-mod table;
+mod database;
 
 pub use log::{EtcdLog, LogEntry, entries_after, last_entry};
 pub use snapshot::{EtcdSnapshot, V2Node};
-pub use table::{DatabaseFile, EtcdDatabase};
+pub use database::{DatabaseFile, EtcdDatabase};
 
 use std::fmt::Display;
 use std::io;

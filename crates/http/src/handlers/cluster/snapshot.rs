@@ -12,7 +12,7 @@ use crate::reply::error::ApiResult;
 use crate::request::Request;
 use crate::request::params::SINCE;
 use bellwether_base::error::Error;
-use bellwether_node::session::{BackupParts, Rest};
+use bellwether_node::session::{BackupParts, ResumePoint};
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
     let (session, permit) = (request.session, request.shared.long_calls.enter()?);
@@ -53,11 +53,11 @@ pub async fn changes(request: &Request<'_>) -> ApiResult {
 
 /// The rest of a backup that a client has received in part. `If-Range` must have the backup's tag, and
 /// `Range` must go from a byte to the end. Otherwise the whole backup is sent, as HTTP allows.
-fn rest(headers: &HeaderMap) -> Option<Rest> {
+fn rest(headers: &HeaderMap) -> Option<ResumePoint> {
     let text = |name| headers.get(name)?.to_str().ok();
     let tag = text(header::IF_RANGE)?.strip_prefix('"')?.strip_suffix('"')?;
     let from = text(header::RANGE)?.strip_prefix("bytes=")?.strip_suffix('-')?;
-    Some(Rest { tag: u64::from_str_radix(tag, 16).ok()?, from: from.parse().ok()? })
+    Some(ResumePoint { tag: u64::from_str_radix(tag, 16).ok()?, from: from.parse().ok()? })
 }
 
 /// The permit is kept until the client has everything, or has left.
@@ -80,7 +80,7 @@ mod tests {
             let headers = [(header::RANGE, range), (header::IF_RANGE, tag)];
             rest(&headers.into_iter().map(|(name, text)| (name, HeaderValue::from_static(text))).collect())
         };
-        assert_eq!(asked("bytes=7-", "\"1f\""), Some(Rest { tag: 31, from: 7 }));
+        assert_eq!(asked("bytes=7-", "\"1f\""), Some(ResumePoint { tag: 31, from: 7 }));
         for (range, tag) in
             [("bytes=7-9", "\"1f\""), ("bytes=-7", "\"1f\""), ("7-", "\"1f\""), ("bytes=7-", "1f")]
         {

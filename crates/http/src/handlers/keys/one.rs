@@ -22,7 +22,7 @@ use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_VALUE_BYTES;
 use bellwether_base::error::Result;
 use bellwether_base::types::{Ack, MemberName, Revision};
-use bellwether_node::Leadership;
+use bellwether_node::RoleStatus;
 use bellwether_node::session::Written;
 use bellwether_node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, PutDone};
 
@@ -65,7 +65,7 @@ fn get_reply(
     key: &str,
     found: &KeyValue,
     written_ms: Option<u64>,
-    here: &Leadership,
+    here: &RoleStatus,
 ) -> ApiResult {
     let mut response = if conditions::is_unmodified(&headers, found.mod_revision, written_ms)? {
         let mut response = Response::new(Body::empty());
@@ -91,7 +91,7 @@ fn get_reply(
     let headers = response.headers_mut();
     headers.insert(header::ETAG, reply::etag(found.mod_revision));
     if let Some(date) = written_ms.map(reply::date) {
-        headers.insert(header::LAST_MODIFIED, bellwether_api::passing(date));
+        headers.insert(header::LAST_MODIFIED, bellwether_api::never_indexed(date));
     }
     // JSON and raw bytes have the same tag, so a cache must keep them apart.
     headers.insert(header::VARY, HeaderValue::from_static("Accept"));
@@ -113,7 +113,7 @@ pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult
     let (body, _reservation) = request.body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let is_raw = media::has_type(request.headers, OCTETS);
-    let body = if is_raw { body } else { value::without_mark(body) };
+    let body = if is_raw { body } else { value::strip_bom(body) };
     let sent = PutValue::parse(is_raw, &body)?;
     if let Some(permit) = permit {
         permit.end(body.len()).await;

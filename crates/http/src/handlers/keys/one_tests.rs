@@ -19,8 +19,8 @@ fn found(value: &'static [u8]) -> KeyValue {
     KeyValue { key, value, create_revision: 2, mod_revision: 7, version: 3, lease: 0 }
 }
 
-fn here() -> Leadership {
-    Leadership { role: Role::Follower, term: 4, leader: None, recovered: true }
+fn here() -> RoleStatus {
+    RoleStatus { role: Role::Follower, term: 4, leader: None, recovered: true }
 }
 
 fn written<T>(reply: Option<T>) -> Written<T> {

@@ -408,7 +408,7 @@ async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<
 pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (body, _reservation) = request.body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
-    let body = value::without_mark(body);
+    let body = value::strip_bom(body);
     let asked = TxnBody::parse(&body)?;
     let txn = panics::parse(|| asked.txn())??;
     let ttls = asked.ttls()?;

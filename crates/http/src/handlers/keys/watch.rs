@@ -31,7 +31,7 @@ use bellwether_etcd_api::mvccpb::Event;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
 use bellwether_node::session::{ReadOptions, Session, WatchEvent, Watches};
-use bellwether_node::{Delivery, Ended, RefusedWatch, Subject, WatchSpec};
+use bellwether_node::{Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
 /// longer, usually for a minute.
@@ -117,12 +117,12 @@ pub async fn wait_for_change(
         }
     };
 
-    let is_stopping = matches!(event, Some(Err(Ended::Stopping)));
+    let is_stopping = matches!(event, Some(Err(WatchEndReason::Stopping)));
     let quiet_until = match event {
         Some(Ok(WatchEvent::Delivery(Delivery::Events { events, .. }))) => {
             events.into_iter().next().map(|first| change_of(first).revision() - 1)
         }
-        None | Some(Ok(WatchEvent::Delivery(Delivery::Progress { .. })) | Err(Ended::Stopping)) => {
+        None | Some(Ok(WatchEvent::Delivery(Delivery::Progress { .. })) | Err(WatchEndReason::Stopping)) => {
             watches.given_upto()
         }
         // The client learns the reason from the next read.
@@ -154,11 +154,11 @@ fn refused(why: RefusedWatch) -> ApiError {
     }
 }
 
-fn ended(session: &Session, why: Ended) -> ApiError {
+fn ended(session: &Session, why: WatchEndReason) -> ApiError {
     match why {
-        Ended::Stopping => session.why_watches_stop().into(),
-        Ended::StateDiffers => Error::StateDiffers { why: "this node is in alarm".to_owned() }.into(),
-        Ended::LoggedOut => Error::from(Unauthorized::UserEmpty).into(),
+        WatchEndReason::Stopping => session.why_watches_stop().into(),
+        WatchEndReason::StateDiffers => Error::StateDiffers { why: "this node is in alarm".to_owned() }.into(),
+        WatchEndReason::LoggedOut => Error::from(Unauthorized::UserEmpty).into(),
     }
 }
 
@@ -290,8 +290,8 @@ impl WatchStream {
     }
 
     /// Encodes an event from the node's watches. The event may also end the stream.
-    fn encode_event(&mut self, event: Result<WatchEvent, Ended>) -> Result<Vec<u8>, ApiError> {
-        self.has_sent_all = matches!(event, Err(Ended::Stopping));
+    fn encode_event(&mut self, event: Result<WatchEvent, WatchEndReason>) -> Result<Vec<u8>, ApiError> {
+        self.has_sent_all = matches!(event, Err(WatchEndReason::Stopping));
         let delivery = match event.map_err(|why| ended(&self.session, why))? {
             WatchEvent::Delivery(delivery) => delivery,
             WatchEvent::Forbidden { why, .. } => return Err(why.into()),

@@ -16,7 +16,7 @@ use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Uri, Version};
 use prost::Message;
 
-use crate::target::together::Coalescing;
+use crate::target::coalesce::Coalescing;
 use crate::target::{Address, Driver};
 
 /// The receive window of a connection. It has room for ranges of 1,000 values by many clients, so that no

@@ -19,7 +19,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use crate::target::address::Stream;
-use crate::target::together::Coalescing;
+use crate::target::coalesce::Coalescing;
 use crate::target::{Address, Driver};
 
 /// The window of a shared connection in each direction. It is enough for 256 clients with small values, so

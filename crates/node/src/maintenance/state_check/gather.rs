@@ -17,7 +17,7 @@ use bellwether_raft::network::pool::{Lane, Peer};
 use bellwether_raft::view::MemberView;
 use bellwether_store::{STATE_HASH_FORMAT, StateHash};
 
-use super::judge::{HashStatus, Report, Verdict, compare_hashes};
+use super::verdict::{HashStatus, Report, Verdict, compare_hashes};
 
 /// Pause between two rounds of requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -82,7 +82,7 @@ async fn ask_all(
 }
 
 async fn ask(peer: Arc<Peer>, at: LogId) -> (MemberId, Option<HashStatus>) {
-    let answer = tokio::time::timeout(peer.timing().answer(), request_hash(&peer, at)).await;
+    let answer = tokio::time::timeout(peer.timing().response_timeout(), request_hash(&peer, at)).await;
     (peer.id(), answer.ok().flatten())
 }
 

@@ -20,7 +20,7 @@
 //! may do in elections, and `api` tells clients about the alarm.
 
 mod gather;
-mod judge;
+mod verdict;
 
 use std::collections::VecDeque;
 use std::io;
@@ -43,7 +43,7 @@ use bellwether_raft::election::Condition;
 use bellwether_raft::{Consensus, ProposeError};
 use bellwether_store::{MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher, Store};
 
-use self::judge::Verdict;
+use self::verdict::Verdict;
 
 /// The pause between two steps of reading the database: at least `MIN_PAUSE`, and `PAUSE_SHARE` times
 /// as long as the last step took. So a comparison takes a tenth of one core at most.
@@ -145,7 +145,7 @@ impl StateComparer {
             match hash(&self.workers, marked).await {
                 None => tracing::warn!("cannot read the database: this comparison is skipped"),
                 // The node restarts and repairs its database. An alarm would outlast that.
-                Some(Err(_)) if self.store.damage_found().is_some() => return,
+                Some(Err(_)) if self.store.corruption_found().is_some() => return,
                 Some(Err(error)) => self.raise(Alarm::unreadable(at, &error)).await,
                 Some(Ok(hash)) => {
                     self.checks.remember(at, hash);

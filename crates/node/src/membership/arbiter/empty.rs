@@ -13,7 +13,7 @@ use bellwether_base::types::ClusterId;
 use super::planted::{PlantedBug, is_planted};
 use super::{Arbiter, Link, Report, State};
 use crate::membership::bootstrap::decide::{self, LocalState, NoResponse, PeerResponse, Step};
-use crate::membership::bootstrap::founding::InitialCluster;
+use crate::membership::bootstrap::initial_cluster::InitialCluster;
 
 /// The time in which a running cluster calls a member whose port has just opened: a redial and a few heartbeats.
 const CALL_TIMEOUT: Duration = Duration::from_millis(200);

@@ -110,7 +110,7 @@ impl Registration {
     }
 
     /// Handles a member's request to check whether it could register, or to withdraw its registration.
-    pub async fn check_peer_start(
+    pub async fn check_peer_boot(
         &self,
         from: MemberId,
         last: &BootRecord,

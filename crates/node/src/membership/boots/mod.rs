@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_could_not_be_written_down_is_not_known() {
+    fn a_boot_that_could_not_be_persisted_is_not_known() {
         let disk = FakeDisk::new();
         let runs = load(&disk);
         accept(&runs, run(1, 1)).expect("accepted");

@@ -57,7 +57,7 @@ use bellwether_wal::{Log, Vote};
 use crate::membership::boots::{BootRecord, PeerBoots, Verdict};
 use crate::membership::bootstrap::decide::NoResponse;
 use crate::membership::directory::identity::Identity;
-use crate::membership::discovery::addresses::{Locator, SenderPlace};
+use crate::membership::discovery::addresses::{Locator, SenderAddress};
 use crate::membership::discovery::hello::{LocalNode, log_id_message};
 use crate::membership::discovery::refused;
 
@@ -167,7 +167,7 @@ impl Registration {
                 let unreachable = not_found(&member.url);
                 // A timeout keeps the results so far.
                 let asked =
-                    tokio::time::timeout(self.local.timing().introduction(), self.register_fully(member.id));
+                    tokio::time::timeout(self.local.timing().callback_timeout(), self.register_fully(member.id));
                 asked.map(|asked| asked.unwrap_or(Err(unreachable)))
             };
             let asking_prompt = async {
@@ -320,7 +320,7 @@ impl Registration {
     pub async fn register_before_answering(
         &self,
         member: MemberId,
-        place: &SenderPlace,
+        place: &SenderAddress,
     ) -> Result<(), Status> {
         if self.progress.is_first_run {
             return Ok(());
@@ -440,7 +440,7 @@ impl Registration {
                 }
             })
         };
-        tokio::time::timeout(self.local.timing().introduction(), call).await.map_err(|_| unreachable())?
+        tokio::time::timeout(self.local.timing().callback_timeout(), call).await.map_err(|_| unreachable())?
     }
 
     /// This node may become the leader, and must know its own new address then.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
-use super::founding::{InitialCluster, InitialMember};
+use super::initial_cluster::{InitialCluster, InitialMember};
 
 /// The bootstrap state of this node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,7 +11,7 @@ use hashbrown::{HashMap, HashSet};
 use super::decide::{
     BootstrappedCluster, DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step, decide, must_abandon,
 };
-use super::founding::InitialCluster;
+use super::initial_cluster::InitialCluster;
 use bellwether_base::types::{ClusterId, Incarnation, MemberName};
 
 const NODES: usize = 3;
@@ -79,7 +79,7 @@ fn initial_members(set: &Set) -> InitialCluster {
 }
 
 fn make_initial_members(set: &Set) -> InitialCluster {
-    let initial_member = |node: usize| super::founding::InitialMember {
+    let initial_member = |node: usize| super::initial_cluster::InitialMember {
         name: name(node),
         incarnation: incarnation(node, set[node]),
         url: url(node),
@@ -359,7 +359,7 @@ fn walk(start: World) -> usize {
 }
 
 #[test]
-fn one_cluster_comes_to_be_whatever_the_order_and_whoever_is_killed() {
+fn one_cluster_is_bootstrapped_in_any_order_with_any_node_killed() {
     let states = walk(World { kills: 1, ..World::default() });
     println!("{states} states");
     assert!(states > 1_000, "the walk saw only {states} states");
@@ -367,7 +367,7 @@ fn one_cluster_comes_to_be_whatever_the_order_and_whoever_is_killed() {
 
 #[test]
 #[ignore = "long: .ci/full long"]
-fn one_cluster_comes_to_be_whoever_is_killed_and_wiped() {
+fn one_cluster_is_bootstrapped_with_any_node_wiped() {
     let states = walk(World { wipes: 1, ..World::default() });
     println!("{states} states");
     assert!(states > 10_000, "the walk saw only {states} states");

@@ -16,5 +16,5 @@
 
 pub mod decide;
 mod explore;
-pub mod founding;
+pub mod initial_cluster;
 pub mod run;

@@ -14,7 +14,7 @@ use bellwether_raft::Consensus;
 use bellwether_wal::{Log, Vote};
 
 use super::decide::{DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step, must_abandon};
-use super::founding::{InitialCluster, member_id};
+use super::initial_cluster::{InitialCluster, member_id};
 use crate::membership::arbiter::{Arbiter, EmptyNode, Link, ProbeResult};
 use crate::membership::changes::join;
 use crate::membership::directory::identity::{Identity, Membership, Origin};
@@ -74,7 +74,7 @@ fn me(local: &LocalNode, known_before: BTreeSet<Incarnation>) -> LocalState {
         name: identity.name.clone(),
         incarnation: identity.incarnation,
         advertise: local.config.advertise_url.clone(),
-        recorded: identity.founders().cloned(),
+        recorded: identity.initial_cluster().cloned(),
         refused: identity.refused.clone(),
         known_before,
         own_url: local.config.own_url(),
@@ -117,7 +117,7 @@ impl Bootstrap {
         let local = &*self.local;
         let mut waiting = WaitLogger { since: tokio::time::Instant::now(), last_logged: None };
         loop {
-            if let Some(bootstrapped) = local.identity.lock().begun() {
+            if let Some(bootstrapped) = local.identity.lock().member_ids() {
                 return Ok(bootstrapped);
             }
 
@@ -210,7 +210,7 @@ impl Bootstrap {
     /// Seeds the log before the identity records that it exists. A crash in between leaves a seed entry that the next
     /// boot discards.
     async fn seed_cluster(&self) -> io::Result<()> {
-        let Some(set) = self.local.identity.lock().founders().cloned() else {
+        let Some(set) = self.local.identity.lock().initial_cluster().cloned() else {
             return Err(io::Error::other("cannot bootstrap: no initial cluster is recorded"));
         };
         bellwether_raft::seed(&self.log, &set.members()).await?;
@@ -234,7 +234,7 @@ impl Bootstrap {
         // The vote makes the log non-blank. A member with a blank log has lost its state, and must not start.
         self.log.save_vote(Vote { term: 0, voted_for: member.0, committed: false }).await?;
         self.local.change_identity(|identity| {
-            if let Some(given_up) = identity.founders().map(InitialCluster::cluster) {
+            if let Some(given_up) = identity.initial_cluster().map(InitialCluster::cluster) {
                 identity.refuse(given_up);
             }
             identity.membership = Membership::Bootstrapped { cluster, member, origin: Origin::Joined };
@@ -246,7 +246,7 @@ impl Bootstrap {
     /// Returns only if this node has bootstrapped a cluster that can never have a majority, and has committed nothing.
     pub async fn until_abandoned(&self, consensus: &Consensus) -> Exit {
         let local = &*self.local;
-        let initial_members = local.identity.lock().founders().cloned();
+        let initial_members = local.identity.lock().initial_cluster().cloned();
         let has_only_seed = || self.log.last_id().is_some_and(|last| last.index == 0);
 
         while let Some(set) = initial_members.as_ref().filter(|_| has_only_seed()) {
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
     use crate::Node;
     use crate::config::{Config, Settings};
-    use crate::membership::bootstrap::founding::InitialMember;
+    use crate::membership::bootstrap::initial_cluster::InitialMember;
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_base::env::{Security, Threads, Workers, World, clock, net};
 
@@ -354,7 +354,7 @@ mod tests {
         disk.crash(&mut rng);
         let context = format!("{transition:?}, cut at {operations}, seed {seed}");
         let node = open(&disk).unwrap_or_else(|error| panic!("{context}: {error}"));
-        let bootstrapped = node.shared.local.identity.lock().begun().is_some();
+        let bootstrapped = node.shared.local.identity.lock().member_ids().is_some();
         assert!(bootstrapped || done.is_err(), "{context}: the bootstrap was lost");
         let log = &node.shared.log;
         let remembers = log.vote().is_some() || log.last_id().is_some();
@@ -364,7 +364,7 @@ mod tests {
 
     /// After a power loss at any point, a node has both a log and an identity that names its cluster, or neither.
     #[tokio::test]
-    async fn a_begun_node_has_its_log_wherever_the_power_goes() {
+    async fn a_bootstrapped_node_has_its_log_after_a_power_cut_at_any_point() {
         for transition in [Transition::Bootstrap, Transition::PersistJoin] {
             for operations in 0.. {
                 let mut cut = false;

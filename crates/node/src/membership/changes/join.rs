@@ -19,10 +19,10 @@ use crate::health::Exit;
 use bellwether_base::advice::RECOVER;
 use bellwether_base::proto::peer::{self as pb, join_reply};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
-use bellwether_raft::types::{Aim, Member};
+use bellwether_raft::types::{PromotionPlan, Member};
 use bellwether_raft::view::{MemberView, View};
 
-use crate::membership::bootstrap::founding::member_id;
+use crate::membership::bootstrap::initial_cluster::member_id;
 use crate::membership::bootstrap::run::{Hellos, responded};
 use crate::membership::changes::steps::{Cause, Step};
 use crate::membership::changes::{Members, leads_as_voter};
@@ -134,7 +134,7 @@ async fn send_join_request(
         let reply = client.join(request).await.map_err(|status| status.message().to_owned())?;
         reply.into_inner().result.ok_or_else(|| "the reply is unknown to this version".to_owned())
     };
-    tokio::time::timeout(local.timing().introduction(), call)
+    tokio::time::timeout(local.timing().callback_timeout(), call)
         .await
         .map_err(|_| "no answer in time".to_owned())?
 }
@@ -178,8 +178,8 @@ impl JoiningNode {
         })
     }
 
-    fn member(&self, url: &str, aim: Aim) -> Member {
-        Member { name: self.name.clone(), url: url.to_owned(), incarnation: self.incarnation, aim }
+    fn member(&self, url: &str, promotion: PromotionPlan) -> Member {
+        Member { name: self.name.clone(), url: url.to_owned(), incarnation: self.incarnation, promotion }
     }
 
     async fn responds_at(&self, local: &LocalNode, url: &str) -> bool {
@@ -196,7 +196,7 @@ struct Slot {
 
 /// Handles a join request. An accepted node is a member from then on. `members` is `None` until this node has a
 /// cluster.
-pub async fn let_in(
+pub async fn handle_join(
     members: Option<&Members>,
     request: pb::JoinRequest,
     from: Option<IpAddr>,
@@ -266,13 +266,13 @@ async fn find_slot(
     let same_name = || view.members.iter().filter(|member| member.name == joiner.name);
     let learners = || same_name().filter(|member| !member.voter);
     if let Some(old) = same_name().find(|member| member.voter).or_else(|| learners().next()) {
-        let aim = if old.voter { Aim::Replace(old.id) } else { old.aim };
+        let promotion = if old.voter { PromotionPlan::Replace(old.id) } else { old.promotion };
         if old.voter {
             check_quorum_without(view, old)?;
         }
         check_same_address(local, old, joiner).await?;
         let dropped = learners().map(|learner| learner.id).collect();
-        return Ok(Slot { id, member: joiner.member(&old.url, aim), dropped });
+        return Ok(Slot { id, member: joiner.member(&old.url, promotion), dropped });
     }
 
     // Otherwise it may be a member that was added by URL, or taken over from etcd, and has not started yet.
@@ -282,7 +282,7 @@ async fn find_slot(
         let moved = joiner.urls.iter().filter(|_| joiner.etcd_member == awaited.id.0);
         for url in std::iter::once(&awaited.url).chain(moved) {
             if joiner.responds_at(local, url).await {
-                return Ok(Slot { id: awaited.id, member: joiner.member(url, awaited.aim), dropped });
+                return Ok(Slot { id: awaited.id, member: joiner.member(url, awaited.promotion), dropped });
             }
         }
     }
@@ -296,10 +296,10 @@ async fn find_slot(
             names.join(", ")
         )));
     }
-    let aim = if joiner.stays_learner { Aim::Learn } else { Aim::Vote };
+    let promotion = if joiner.stays_learner { PromotionPlan::StayLearner } else { PromotionPlan::Promote };
     for url in &joiner.urls {
         if joiner.responds_at(local, url).await {
-            return Ok(Slot { id, member: joiner.member(url, aim), dropped });
+            return Ok(Slot { id, member: joiner.member(url, promotion), dropped });
         }
     }
     Err(wait(format!(

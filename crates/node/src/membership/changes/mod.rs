@@ -2,7 +2,7 @@
 //!
 //! An operator adds, removes, promotes and moves members ([`Members::change`]). A new member starts as a learner, which
 //! does not count towards the quorum, so adding one cannot cause quorum loss. The leader promotes the learner once it
-//! has caught up ([`Members::look_after`]).
+//! has caught up ([`Members::reconcile`]).
 
 pub mod join;
 mod steps;
@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::health::{Health, not_leader};
-use crate::leader_transfer::Mover;
-use crate::leader_transfer::{LeaderTransfer, soon};
+use crate::leader_transfer::TransferInitiator;
+use crate::leader_transfer::{LeaderTransfer, wait_until};
 use crate::requests::Requests;
 use crate::writes::formats::Versions;
 use bellwether_base::env::planted::{Bug, is_planted};
@@ -28,7 +28,7 @@ use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
 use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName};
 use bellwether_raft::network::connection::authority;
 use bellwether_raft::network::progress::SnapshotProgress;
-use bellwether_raft::types::{Aim, Member, decode_membership};
+use bellwether_raft::types::{PromotionPlan, Member, decode_membership};
 use bellwether_raft::view::{MemberView, View, first_http};
 use bellwether_raft::{Consensus, ProposeError};
 
@@ -77,7 +77,7 @@ impl MemberStatus {
             url: member.url,
             client_urls,
             voter,
-            stays_learner: !voter && member.aim == Aim::Learn,
+            stays_learner: !voter && member.promotion == PromotionPlan::StayLearner,
             has_started: member.incarnation != Incarnation::NONE,
             matched: None,
             round_trip: None,
@@ -166,7 +166,7 @@ impl Members {
         if change == Change::Remove(self.consensus.me().0)
             && self
                 .leader_transfer
-                .move_leader(None, Mover::Cluster, self.local.config.request_timeout)
+                .move_leader(None, TransferInitiator::Cluster, self.local.config.request_timeout)
                 .await
                 .is_ok()
         {
@@ -209,7 +209,7 @@ impl Members {
     }
 
     /// Handles a change that another member has forwarded.
-    pub async fn change_for(self: &Arc<Self>, change: Option<Change>) -> pb::ChangeMembersReply {
+    pub async fn handle_forwarded_change(self: &Arc<Self>, change: Option<Change>) -> pb::ChangeMembersReply {
         let Some(change) = change else { return refused(Unfit::NotLeader, String::new()) };
         let result = match self.change_as_leader(change).await {
             Ok(member) => Outcome::Done(member.0),
@@ -246,7 +246,7 @@ impl Members {
                 }
                 let id = MemberId(u64::from_le_bytes(random::bytes()).max(1));
                 let added = placeholder_member(&new)?;
-                if added.aim == Aim::Learn {
+                if added.promotion == PromotionPlan::StayLearner {
                     check_learner_limit(&view.members, self.local.config.max_learners)?;
                 }
                 (id, Step::Set(id, added, BTreeSet::new()))
@@ -272,7 +272,7 @@ impl Members {
             }
             Change::Promote(id) => {
                 let member = find(id)?;
-                if member.voter || member.aim != Aim::Learn {
+                if member.voter || member.promotion != PromotionPlan::StayLearner {
                     return Err(unfit(Unfit::NotALearner, format!("{} is not a learner", member.name)));
                 }
                 if !is_caught_up(consensus, member) {
@@ -294,7 +294,7 @@ impl Members {
 
     /// On the leader: completes changes that a crash has interrupted, promotes learners that have caught up, and writes
     /// the new addresses of moved members to the membership.
-    pub async fn look_after(self: Arc<Self>) {
+    pub async fn reconcile(self: Arc<Self>) {
         let mut silent = SilentMembers::default();
         let mut ticks = self.consensus.ticks(POLL_INTERVAL);
         loop {
@@ -319,9 +319,9 @@ impl Members {
         let consensus = &self.consensus;
         let view = self.complete_last_change().await?;
 
-        let wants_to_vote = |member: &&MemberView| match member.aim {
-            Aim::Learn => self.local.config.autopilot && member.has_started(),
-            Aim::Vote | Aim::Replace(_) => true,
+        let wants_to_vote = |member: &&MemberView| match member.promotion {
+            PromotionPlan::StayLearner => self.local.config.autopilot && member.has_started(),
+            PromotionPlan::Promote | PromotionPlan::Replace(_) => true,
         };
         let learners = view.members.iter().filter(|member| !member.voter);
         let Some(ready) = learners.filter(wants_to_vote).find(|learner| is_caught_up(consensus, learner))
@@ -332,14 +332,14 @@ impl Members {
             return Ok(());
         };
 
-        let replaced = match ready.aim {
-            Aim::Replace(old) => view.member(old).filter(|old| old.voter),
-            Aim::Learn | Aim::Vote => None,
+        let replaced = match ready.promotion {
+            PromotionPlan::Replace(old) => view.member(old).filter(|old| old.voter),
+            PromotionPlan::StayLearner | PromotionPlan::Promote => None,
         };
         if replaced.is_some_and(|old| old.id == consensus.me())
             && self
                 .leader_transfer
-                .move_leader(None, Mover::Cluster, consensus.timing().allow(POLL_INTERVAL, 3))
+                .move_leader(None, TransferInitiator::Cluster, consensus.timing().allow(POLL_INTERVAL, 3))
                 .await
                 .is_ok()
         {
@@ -365,14 +365,14 @@ impl Members {
         let leading = || Some(consensus.view()).filter(|view| leads_as_voter(consensus.me(), view));
         leading().ok_or(ProposeError::NotLeader)?;
 
-        let prompt = consensus.timing().prompt();
-        soon(Instant::now() + prompt, || consensus.view().membership_committed).await;
+        let prompt = consensus.timing().catch_up_timeout();
+        wait_until(Instant::now() + prompt, || consensus.view().membership_committed).await;
 
         if consensus.view().joint {
             self.take_step(Step::Complete, Cause::Cluster).await?;
             tracing::warn!("completed an interrupted change of the membership");
             // It may have removed this node.
-            soon(Instant::now() + prompt, || !consensus.view().joint).await;
+            wait_until(Instant::now() + prompt, || !consensus.view().joint).await;
         }
         leading().filter(|view| !view.joint).ok_or(ProposeError::NotLeader)
     }
@@ -396,10 +396,10 @@ pub fn placeholder_member(new: &NewMember) -> Result<Member> {
         name: MemberName::parse(&name).map_err(Error::Invalid)?,
         url: new.url.clone(),
         incarnation: Incarnation::NONE,
-        aim: match (new.replaces, new.stays_learner) {
-            (0, true) => Aim::Learn,
-            (0, false) => Aim::Vote,
-            (old, _) => Aim::Replace(MemberId(old)),
+        promotion: match (new.replaces, new.stays_learner) {
+            (0, true) => PromotionPlan::StayLearner,
+            (0, false) => PromotionPlan::Promote,
+            (old, _) => PromotionPlan::Replace(MemberId(old)),
         },
     })
 }
@@ -416,7 +416,7 @@ fn check_url_is_free(members: &[MemberView], url: &str, except: Option<MemberId>
 
 /// Refuses another learner at the limit of `MAX_LEARNERS`.
 fn check_learner_limit(members: &[MemberView], limit: Option<usize>) -> Result<()> {
-    let learners = members.iter().filter(|member| !member.voter && member.aim == Aim::Learn).count();
+    let learners = members.iter().filter(|member| !member.voter && member.promotion == PromotionPlan::StayLearner).count();
     if limit.is_none_or(|limit| learners < limit) {
         return Ok(());
     }
@@ -451,7 +451,7 @@ async fn check_quorum_responds(
     };
     let is_enough = |(all, answering): (usize, usize)| answering > all / 2;
 
-    if soon(asked + consensus.timing().prompt(), || is_enough(count())).await {
+    if wait_until(asked + consensus.timing().catch_up_timeout(), || is_enough(count())).await {
         return Ok(());
     }
 
@@ -523,8 +523,8 @@ mod tests {
 
     #[test]
     fn only_learners_count_towards_their_limit() {
-        let member = |voter, aim| MemberView { voter, aim, ..MemberView::default() };
-        let members = [member(true, Aim::Learn), member(false, Aim::Vote), member(false, Aim::Learn)];
+        let member = |voter, promotion| MemberView { voter, promotion, ..MemberView::default() };
+        let members = [member(true, PromotionPlan::StayLearner), member(false, PromotionPlan::Promote), member(false, PromotionPlan::StayLearner)];
         for (limit, allowed) in [(None, true), (Some(2), true), (Some(1), false), (Some(0), false)] {
             assert_eq!(check_learner_limit(&members, limit).is_ok(), allowed, "{limit:?}");
         }

@@ -59,7 +59,7 @@ impl Members {
             }
         };
         for (operation, subject) in effects {
-            self.requests.note_own(operation, subject, began, outcome);
+            self.requests.note_internal_write(operation, subject, began, outcome);
         }
         done
     }

@@ -17,7 +17,7 @@ use bellwether_bolt::ReadAt;
 use bellwether_store::BackupFile;
 
 use super::identity::{Identity, Membership};
-use super::restore::{REVISIONS_AHEAD, found_with};
+use super::restore::{REVISIONS_AHEAD, bootstrap_from};
 use super::survivors::Survivor;
 use crate::config::Config;
 use crate::data_dir;
@@ -43,7 +43,7 @@ pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
     }
     if recovers {
         let backup = BackupFile::open(FileReader(disk.open(BACKUP, false)?), false)?;
-        let restored = found_with(config, world, &backup, REVISIONS_AHEAD).await?;
+        let restored = bootstrap_from(config, world, &backup, REVISIONS_AHEAD).await?;
         tracing::warn!("Bootstrapped a new cluster with the {} keys of this node", restored.keys);
     }
     if recovers || has_backup {
@@ -69,7 +69,7 @@ pub fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
     new.kept.clone_from(&old.kept);
 
     if old.departure.as_ref().is_some_and(|departure| !departure.keeps_data) {
-        data_dir::forget_member(disk)?;
+        data_dir::delete_member_files(disk)?;
         return new.save(disk);
     }
 
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_departure_is_completed_wherever_the_power_goes() {
+    async fn a_departure_is_completed_after_a_power_cut_at_any_point() {
         for recovers in [false, true] {
             let original = departing(recovers).await;
             for operations in 0.. {
@@ -167,7 +167,7 @@ mod tests {
                 let node = Node::open_or_repair(config(), world(&disk), Arc::default()).await;
                 let node = node.unwrap_or_else(|error| panic!("cut at {operations}: {error}"));
                 let identity = node.shared.local.identity.lock().clone();
-                assert_eq!(identity.begun().is_some(), recovers, "cut at {operations}");
+                assert_eq!(identity.member_ids().is_some(), recovers, "cut at {operations}");
                 assert_eq!(node.shared.store.stats().keys, u64::from(recovers), "cut at {operations}");
                 let [subdirectory] = &identity.kept[..] else {
                     panic!("cut at {operations}: {:?}", identity.kept)

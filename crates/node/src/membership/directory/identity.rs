@@ -17,7 +17,7 @@ use bellwether_raft::types::encode_member;
 use crate::health::Alarm;
 use crate::membership::arbiter::Record;
 use crate::membership::boots::BootRecord;
-use crate::membership::bootstrap::founding::{InitialCluster, InitialMember, member_id};
+use crate::membership::bootstrap::initial_cluster::{InitialCluster, InitialMember, member_id};
 use crate::membership::invalid;
 
 /// The number of boots that a directory remembers once a member has accepted the newest. A member that was down for
@@ -119,7 +119,7 @@ impl Identity {
     }
 
     /// Counts this boot, durably.
-    pub fn count_start(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    pub fn count_boot(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.run.starts += 1;
         self.nonces.push(self.run.nonce);
         self.keep_boots(MAX_BOOTS_KEPT);
@@ -210,7 +210,7 @@ impl Identity {
 
     /// Whether this is a member whose data the next boot sets aside.
     pub fn is_departing(&self) -> bool {
-        self.departure.is_some() && self.begun().is_some()
+        self.departure.is_some() && self.member_ids().is_some()
     }
 
     /// Whether a member has proven that this directory is an older copy.
@@ -223,7 +223,7 @@ impl Identity {
         self.refused.insert(cluster);
     }
 
-    pub fn founders(&self) -> Option<&InitialCluster> {
+    pub fn initial_cluster(&self) -> Option<&InitialCluster> {
         match &self.membership {
             Membership::Agreed(set) | Membership::Bootstrapped { origin: Origin::InitialMember(set), .. } => {
                 Some(set)
@@ -233,11 +233,11 @@ impl Identity {
     }
 
     /// The log format with which this node has bootstrapped its cluster, or 0.
-    pub fn founding_format(&self) -> u32 {
-        if self.founders().is_some() { self.first_format } else { 0 }
+    pub fn bootstrap_format(&self) -> u32 {
+        if self.initial_cluster().is_some() { self.first_format } else { 0 }
     }
 
-    pub fn begun(&self) -> Option<(ClusterId, MemberId)> {
+    pub fn member_ids(&self) -> Option<(ClusterId, MemberId)> {
         match self.membership {
             Membership::Bootstrapped { cluster, member, .. } => Some((cluster, member)),
             _ => None,
@@ -311,7 +311,7 @@ mod tests {
 
     fn start(disk: &FakeDisk) -> io::Result<Identity> {
         let mut identity = Identity::read(disk)?.unwrap_or_else(|| Identity::new(&name()));
-        identity.count_start(disk).map(|()| identity)
+        identity.count_boot(disk).map(|()| identity)
     }
 
     /// Takes an identity through all its states. Each one is durable before the next.
@@ -362,7 +362,7 @@ mod tests {
     /// A state that a peer may have seen must survive a crash. The boot count must never repeat, because it detects
     /// copies.
     #[test]
-    fn no_step_is_taken_back_and_no_start_counted_twice_wherever_the_power_goes() {
+    fn a_power_cut_never_reverts_the_identity_or_repeats_a_boot_count() {
         let mut all = Vec::new();
         lifecycle(&FakeDisk::new(), &mut all).expect("nothing fails");
         for operations in 0.. {

@@ -35,11 +35,11 @@ use bellwether_base::env::{Disk, Workers};
 use bellwether_base::proto::data::Peers;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
 use bellwether_raft::types::{RaftMembership, decode_membership_bytes};
-use bellwether_store::repair::{DAMAGED_FILE, has_damaged_file};
-use bellwether_store::{DamagedTable, FoundTable, Users};
-use bellwether_wal::FoundLog;
+use bellwether_store::repair::{CORRUPT_FILE, has_corrupt_file};
+use bellwether_store::{CorruptDatabase, CheckedDatabase, Users};
+use bellwether_wal::CheckedLog;
 
-use crate::membership::bootstrap::founding::member_id;
+use crate::membership::bootstrap::initial_cluster::member_id;
 use crate::membership::directory::identity::{Identity, Membership};
 use crate::membership::invalid;
 
@@ -79,12 +79,12 @@ pub enum State {
     /// The log ends before the database.
     LogOutdated {
         log: LogIndex,
-        table: LogIndex,
+        database: LogIndex,
     },
     DatabaseMissing,
     /// The database ends before an entry that it once had.
     DatabaseOutdated {
-        table: LogIndex,
+        database: LogIndex,
         reached: LogIndex,
     },
     /// The database is corrupt, outdated or of another cluster, and everything else is intact.
@@ -100,8 +100,8 @@ pub struct Directory {
     pub state: State,
     /// A new identity, which is not on disk yet, if the directory has none.
     pub identity: Identity,
-    pub log: FoundLog,
-    pub table: Option<FoundTable>,
+    pub log: CheckedLog,
+    pub database: Option<CheckedDatabase>,
 }
 
 impl Directory {
@@ -110,8 +110,8 @@ impl Directory {
         let mut found = Self {
             state: State::Empty,
             identity: Identity::new(name),
-            log: FoundLog::default(),
-            table: None,
+            log: CheckedLog::default(),
+            database: None,
         };
         found.state = found.classify(disk, workers).unwrap_or_else(|error| match error.kind() {
             io::ErrorKind::InvalidData => State::Corrupt(error),
@@ -142,16 +142,16 @@ impl Directory {
         }
 
         // Both are read in full and are independent, so they are read in parallel.
-        let (log, table) =
-            workers.both("log-open", || FoundLog::read(disk), || FoundTable::read(disk, workers))?;
-        let is_member = self.identity.begun().is_some();
-        let corruption = match table {
-            Err(error) if is_member && DamagedTable::is(&error) => Some(error.to_string()),
-            Ok(None) if is_member && has_damaged_file(disk)? => {
-                Some(format!("DATA_DIR/state.redb is missing, and the last one is kept as {DAMAGED_FILE}"))
+        let (log, database) =
+            workers.both("log-open", || CheckedLog::read(disk), || CheckedDatabase::read(disk, workers))?;
+        let is_member = self.identity.member_ids().is_some();
+        let corruption = match database {
+            Err(error) if is_member && CorruptDatabase::is(&error) => Some(error.to_string()),
+            Ok(None) if is_member && has_corrupt_file(disk)? => {
+                Some(format!("DATA_DIR/state.redb is missing, and the last one is kept as {CORRUPT_FILE}"))
             }
-            table => {
-                self.table = table?;
+            database => {
+                self.database = database?;
                 None
             }
         };
@@ -174,7 +174,7 @@ impl Directory {
     /// Whether the database lists members, but none of this cluster. A new member's database may predate its own join.
     /// A member id is derived from the cluster id, unless it was taken over from etcd.
     fn has_foreign_database(&self, peers: &Peers) -> bool {
-        let Some(((cluster, me), membership)) = self.identity.begun().zip(self.membership()) else {
+        let Some(((cluster, me), membership)) = self.identity.member_ids().zip(self.membership()) else {
             return false;
         };
         !membership.nodes().any(|(id, member)| {
@@ -193,10 +193,10 @@ impl Directory {
         let has_others = !peers.runs.is_empty() || !self.is_sole_voter();
         match state {
             State::DatabaseCorrupt(_) if self.log.is_blank() => State::LogMissing,
-            State::DatabaseCorrupt(_) if log < reached => State::LogOutdated { log, table: reached },
+            State::DatabaseCorrupt(_) if log < reached => State::LogOutdated { log, database: reached },
             // One flipped bit in its header takes a database back to its previous commit.
-            State::DatabaseOutdated { table, reached: needed } if log >= reached && has_others => {
-                State::DatabaseCorrupt(outdated(table, needed))
+            State::DatabaseOutdated { database, reached: needed } if log >= reached && has_others => {
+                State::DatabaseCorrupt(outdated(database, needed))
             }
             state => state,
         }
@@ -205,48 +205,48 @@ impl Directory {
     /// Whether the log or the database has more than the seed entry. A restored database is at that entry too, but it
     /// has revisions or users, and its log has purged the entry.
     fn has_data(&self) -> bool {
-        let in_database = |FoundTable { applied, revision, .. }: &FoundTable| {
+        let in_database = |CheckedDatabase { applied, revision, .. }: &CheckedDatabase| {
             index(applied.last) > 0 || *revision > 1 || applied.users.revision() > Users::default().revision()
         };
         index(self.log.last_id()) > 0
             || self.log.last_purged().is_some()
-            || self.table.as_ref().is_some_and(in_database)
+            || self.database.as_ref().is_some_and(in_database)
     }
 
     fn compare_parts(&self) -> State {
         if self.log.is_blank() {
             return State::LogMissing;
         }
-        let Some(found) = &self.table else { return State::DatabaseMissing };
+        let Some(found) = &self.database else { return State::DatabaseMissing };
         let last = self.log.last_id();
         let applied = found.applied.last;
         let purged = self.log.last_purged();
 
         // The database must have every entry that the log has purged, or that the identity has recorded for it.
-        let table = index(applied);
+        let database = index(applied);
         let reached = index(purged).max(self.identity.table_index.unwrap_or_default());
-        if table < reached || (applied.is_none() && purged.is_some()) {
-            return State::DatabaseOutdated { table, reached };
+        if database < reached || (applied.is_none() && purged.is_some()) {
+            return State::DatabaseOutdated { database, reached };
         }
 
         // A snapshot from the leader reaches the database before the log, and older versions do not record that.
         let may_be_received =
             found.is_received || (self.identity.table_index.is_none() && !self.is_sole_voter());
-        if (last < applied || index(last) < table) && !may_be_received {
-            return State::LogOutdated { log: index(last), table };
+        if (last < applied || index(last) < database) && !may_be_received {
+            return State::LogOutdated { log: index(last), database };
         }
         State::Member
     }
 
     /// Whether this node is known to be the only voter of its cluster.
     fn is_sole_voter(&self) -> bool {
-        let me = self.identity.begun().map(|(_, member)| member.0);
+        let me = self.identity.member_ids().map(|(_, member)| member.0);
         self.membership().is_some_and(|membership| membership.voter_ids().eq(me))
     }
 
     /// The members according to the database.
     fn membership(&self) -> Option<RaftMembership> {
-        let membership = Some(&self.table.as_ref()?.applied.membership).filter(|it| it.at.is_some())?;
+        let membership = Some(&self.database.as_ref()?.applied.membership).filter(|it| it.at.is_some())?;
         decode_membership_bytes(&membership.bytes).ok()
     }
 
@@ -280,13 +280,13 @@ impl Directory {
                 "DATA_DIR/identity is older than the data beside it: it names no cluster".to_owned()
             }
             State::LogMissing => "this data directory belongs to a cluster, but its log is missing (DATA_DIR/log), and with it the votes and the last writes of this node".to_owned(),
-            State::LogOutdated { log, table } => format!(
-                "the end of DATA_DIR/log is missing: the log ends at entry {log}, but state.redb has reached entry {table}"
+            State::LogOutdated { log, database } => format!(
+                "the end of DATA_DIR/log is missing: the log ends at entry {log}, but state.redb has reached entry {database}"
             ),
             State::DatabaseMissing => {
                 "this data directory belongs to a cluster, but DATA_DIR/state.redb, which has its keys, is missing".to_owned()
             }
-            State::DatabaseOutdated { table, reached } => outdated(*table, *reached),
+            State::DatabaseOutdated { database, reached } => outdated(*database, *reached),
             State::Corrupt(error) => error.to_string(),
         };
         let advice = if self.is_sole_voter() { SALVAGE } else { MOVE_ASIDE };
@@ -302,15 +302,15 @@ impl Directory {
     }
 
     /// Removes the unfinished work of earlier boots from a usable directory.
-    pub fn tidy(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    pub fn discard_unfinished(&mut self, disk: &dyn Disk) -> io::Result<()> {
         if matches!(self.state, State::WithoutCluster | State::UnfinishedTakeover) {
             assert!(
-                self.identity.begun().is_none(),
+                self.identity.member_ids().is_none(),
                 "the log and the database of a member are never discarded"
             );
-            self.log = FoundLog::default();
-            self.table = None;
-            data_dir::forget_log_and_store(disk)?;
+            self.log = CheckedLog::default();
+            self.database = None;
+            data_dir::delete_log_and_database(disk)?;
         }
         if is_unfinished(disk)? { remove_unfinished_marker(disk) } else { Ok(()) }
     }
@@ -336,12 +336,12 @@ impl Directory {
         }
 
         let mut identity = self.identity;
-        identity.count_start(disk)?;
+        identity.count_boot(disk)?;
 
         // The marker must be durable before any data is written, so that a crash leaves no unmarked partial copy.
         disk.open(UNFINISHED_MARKER, true)?.sync()?;
         disk.sync_dir("")?;
-        data_dir::forget_log_and_store(disk)?;
+        data_dir::delete_log_and_database(disk)?;
         Ok(PendingImport { identity })
     }
 }
@@ -364,8 +364,8 @@ impl PendingImport {
     }
 }
 
-fn outdated(table: LogIndex, reached: LogIndex) -> String {
-    format!("DATA_DIR/state.redb is an older copy: it ends at entry {table}, but had reached entry {reached}")
+fn outdated(database: LogIndex, reached: LogIndex) -> String {
+    format!("DATA_DIR/state.redb is an older copy: it ends at entry {database}, but had reached entry {reached}")
 }
 
 /// The message for a node that is no longer a member.
@@ -376,7 +376,7 @@ pub fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> Strin
 }
 
 fn without_identity(disk: &dyn Disk) -> io::Result<State> {
-    let mut remains = data_dir::remains(disk)?;
+    let mut remains = data_dir::leftover_files(disk)?;
     remains.extend(is_unfinished(disk)?.then(|| UNFINISHED_MARKER.to_owned()));
     // These names may be anything else of the user's, such as plain files.
     let has_files = |dir: &str| disk.list(dir).is_ok_and(|files| !files.is_empty());

@@ -17,15 +17,15 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::data_dir::{self, clean_shutdown};
-use bellwether_base::advice::{AFTER_REPAIR, MOVE_ASIDE, SALVAGE, START_A_SOUND_MEMBER};
+use bellwether_base::advice::{AFTER_REPAIR, MOVE_ASIDE, SALVAGE, START_A_HEALTHY_MEMBER};
 use bellwether_base::env::{Workers, World};
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ClusterId, LogId, MemberId};
 use bellwether_raft::network::connection::root_cause;
 use bellwether_raft::network::fetch::{FetchError, fetch};
 use bellwether_store::ReceivedSnapshot;
-use bellwether_store::repair::{self, DAMAGED_FILE};
-use bellwether_wal::FoundLog;
+use bellwether_store::repair::{self, CORRUPT_FILE};
+use bellwether_wal::CheckedLog;
 
 use crate::membership::directory::identity::Identity;
 use crate::membership::discovery::hello::{Hello, LocalNode};
@@ -43,15 +43,15 @@ struct Repair {
     workers: Workers,
     cluster: ClusterId,
     me: MemberId,
-    log: FoundLog,
+    log: CheckedLog,
 }
 
 /// Repairs the database of a directory that is intact otherwise. `cause` describes the corruption.
-pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Result<()> {
+pub async fn repair_database(config: &Config, world: &World, cause: &str) -> io::Result<()> {
     let disk = world.disk.clone();
-    let read = move || io::Result::Ok((Identity::read(&*disk)?, FoundLog::read(&*disk)?));
+    let read = move || io::Result::Ok((Identity::read(&*disk)?, CheckedLog::read(&*disk)?));
     let (identity, log) = world.workers.run_blocking(read).await??;
-    let member = identity.and_then(|identity| Some((identity.begun()?, identity)));
+    let member = identity.and_then(|identity| Some((identity.member_ids()?, identity)));
     let ((cluster, me), identity) = member.ok_or_else(|| invalid(cause))?;
 
     // Another member's database would contradict the entries that only this node still has.
@@ -74,7 +74,7 @@ pub async fn repair_table(config: &Config, world: &World, cause: &str) -> io::Re
 
     tracing::error!("{cause}. Looking for a member that can send an intact database");
     let repaired = repair.run(urls, cause).await;
-    repaired.and(repair::tidy(&*world.disk))
+    repaired.and(repair::clean_up(&*world.disk))
 }
 
 impl Repair {
@@ -84,7 +84,7 @@ impl Repair {
         let me = self.me.0;
 
         let initial_members =
-            self.local.identity.lock().founders().map(|set| set.members()).unwrap_or_default();
+            self.local.identity.lock().initial_cluster().map(|set| set.members()).unwrap_or_default();
         let initial_members = initial_members.into_iter().map(|(id, member)| (id.0, member.url));
         let peers = data_dir::load_peers(disk)?.unwrap_or_default();
         let met = peers.runs.into_iter().map(|it| (it.member, it.url));
@@ -108,7 +108,7 @@ impl Repair {
                     Ok((snapshot, last)) => {
                         self.install(snapshot, last).await?;
                         tracing::warn!(
-                            "Repaired the database with a snapshot from {name}, up to log entry {last}. The corrupt one is kept as DATA_DIR/{DAMAGED_FILE}. {AFTER_REPAIR}"
+                            "Repaired the database with a snapshot from {name}, up to log entry {last}. The corrupt one is kept as DATA_DIR/{CORRUPT_FILE}. {AFTER_REPAIR}"
                         );
                         return Ok(());
                     }
@@ -127,7 +127,7 @@ impl Repair {
             false => Vec::from_iter(reasons.into_values()).join("; "),
         };
         Err(invalid(format!(
-            "{cause}, and no member has sent an intact database ({found}). Nothing was changed. {START_A_SOUND_MEMBER}. {MOVE_ASIDE}"
+            "{cause}, and no member has sent an intact database ({found}). Nothing was changed. {START_A_HEALTHY_MEMBER}. {MOVE_ASIDE}"
         )))
     }
 

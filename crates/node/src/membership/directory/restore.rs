@@ -19,7 +19,7 @@ use bellwether_base::types::{LogId, Revision};
 use bellwether_store::{BackupFile, Restored};
 use bellwether_wal::Log;
 
-use crate::membership::bootstrap::founding::{InitialCluster, InitialMember, member_id};
+use crate::membership::bootstrap::initial_cluster::{InitialCluster, InitialMember, member_id};
 use crate::membership::directory::Directory;
 use crate::membership::directory::identity::{Membership, Origin};
 
@@ -28,7 +28,7 @@ pub const REVISIONS_AHEAD: Revision = 1_000_000_000;
 
 /// Restores a backup into the empty directory of a node that has not started. Its history begins `ahead` revisions
 /// after the end of the backup.
-pub async fn found_with<R: ReadAt + Sync>(
+pub async fn bootstrap_from<R: ReadAt + Sync>(
     config: &Config,
     world: &World,
     backup: &BackupFile<R>,
@@ -46,7 +46,7 @@ pub async fn found_with<R: ReadAt + Sync>(
     let name = import.identity.name.clone();
     let incarnation = import.identity.incarnation;
     let set = InitialCluster::new(vec![InitialMember { name: name.clone(), incarnation, url }]);
-    let membership = bellwether_raft::founding_membership(&set.members())?;
+    let membership = bellwether_raft::initial_membership(&set.members())?;
     let restored = backup.restore_at(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
 
     let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;

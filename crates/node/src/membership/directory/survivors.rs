@@ -23,9 +23,9 @@ use bellwether_base::proto::log::CommandBatch;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 use bellwether_doctor::Side;
 use bellwether_raft::types::decode_membership_bytes;
-use bellwether_store::{Backup, FoundTable, LostRows, Salvaged, Store};
-use bellwether_wal::salvage::{self, Stretch};
-use bellwether_wal::{Entry, EntryKind, FoundLog};
+use bellwether_store::{Backup, CheckedDatabase, LostRows, Salvaged, Store};
+use bellwether_wal::salvage::{self, EntryRange};
+use bellwether_wal::{Entry, EntryKind, CheckedLog};
 
 use crate::membership::directory::identity::{Identity, Membership};
 use crate::membership::directory::{Directory, State};
@@ -77,11 +77,11 @@ impl Survivor {
 
         let identity = unless_corrupt(Identity::read(disk.as_ref()), &mut flaws)?.flatten();
         let directory = identity.as_ref().map(|it| Directory::inspect(disk.as_ref(), &it.name, workers));
-        let (can_start, table) = match directory {
-            Some(Directory { state: State::Member, table, identity, .. }) => {
+        let (can_start, database) = match directory {
+            Some(Directory { state: State::Member, database, identity, .. }) => {
                 let is_fenced = identity.record.fence.is_some();
                 flaws.extend(is_fenced.then(|| "its history differs from that of other members".to_owned()));
-                (!is_fenced, table)
+                (!is_fenced, database)
             }
             Some(Directory { state: State::UnfinishedRestore | State::UnfinishedTakeover, .. }) => {
                 return Err(invalid("the directory has only a part of a backup, or of the data of etcd"));
@@ -90,27 +90,27 @@ impl Survivor {
                 if let Some(Directory { state: State::Refused(_), .. }) = other {
                     flaws.push("a member has refused this directory as an older copy".to_owned());
                 }
-                unless_corrupt(FoundLog::read(disk.as_ref()), &mut flaws)?;
-                let table = match unless_corrupt(FoundTable::read(disk.as_ref(), workers), &mut flaws)? {
-                    Some(table) => table,
+                unless_corrupt(CheckedLog::read(disk.as_ref()), &mut flaws)?;
+                let database = match unless_corrupt(CheckedDatabase::read(disk.as_ref(), workers), &mut flaws)? {
+                    Some(database) => database,
                     None => salvage_database(&disk, workers, &mut flaws, &mut has_gaps)?,
                 };
-                (false, table)
+                (false, database)
             }
         };
 
-        let table = table.filter(|table| table.applied.last.is_some());
-        let has_database = table.is_some();
-        let committed = table.as_ref().and_then(|table| table.applied.last).map_or(0, |last| last.index);
+        let database = database.filter(|database| database.applied.last.is_some());
+        let has_database = database.is_some();
+        let committed = database.as_ref().and_then(|database| database.applied.last).map_or(0, |last| last.index);
         if !has_database {
             disk.remove("state.redb")?;
         }
-        let store = Store::start(table, disk.clone(), workers, 0, Arc::new(Metrics::default()))?;
+        let store = Store::start(database, disk.clone(), workers, 0, Arc::new(Metrics::default()))?;
         store.log_is_durable_upto(LogIndex::MAX - 1);
 
-        for stretch in salvage::stretches(disk.as_ref())? {
+        for entry_range in salvage::entry_ranges(disk.as_ref())? {
             let next = next_index(&store);
-            let first = stretch.indexes().start;
+            let first = entry_range.indexes().start;
             if first > next && has_database {
                 flaws.push(format!(
                     "the log has entries from {first} on, which are left out, because the database ends before entry {next}"
@@ -124,7 +124,7 @@ impl Survivor {
                     first - 1
                 ));
             }
-            apply(&stretch, &store, config)?;
+            apply(&entry_range, &store, config)?;
         }
 
         let applied = store.applied();
@@ -177,9 +177,9 @@ impl Survivor {
     /// equal up to it (Raft, section 5.3), so the result is a state that the cluster could have had.
     pub fn continue_with(&mut self, other: &Survivor, config: &Config) -> io::Result<()> {
         let Some(last) = self.last.filter(|last| Some(*last) < other.last) else { return Ok(()) };
-        for stretch in salvage::stretches(other.disk.as_ref())? {
-            if stretch.indexes().contains(&last.index) && stretch.read(last.index, 0)?[0].id == last {
-                apply(&stretch, &self.store, config)?;
+        for entry_range in salvage::entry_ranges(other.disk.as_ref())? {
+            if entry_range.indexes().contains(&last.index) && entry_range.read(last.index, 0)?[0].id == last {
+                apply(&entry_range, &self.store, config)?;
             }
         }
 
@@ -224,10 +224,10 @@ impl Survivor {
 
     fn entries_up_to(&self, last: LogIndex) -> io::Result<BTreeMap<LogIndex, Entry>> {
         let mut entries = BTreeMap::new();
-        for stretch in salvage::stretches(self.disk.as_ref())? {
-            let first = stretch.indexes().start.max(last.saturating_sub(COMPARED_ENTRIES));
-            for index in first..stretch.indexes().end.min(last + 1) {
-                entries.extend(stretch.read(index, 0)?.into_iter().take(1).map(|entry| (index, entry)));
+        for entry_range in salvage::entry_ranges(self.disk.as_ref())? {
+            let first = entry_range.indexes().start.max(last.saturating_sub(COMPARED_ENTRIES));
+            for index in first..entry_range.indexes().end.min(last + 1) {
+                entries.extend(entry_range.read(index, 0)?.into_iter().take(1).map(|entry| (index, entry)));
             }
         }
         Ok(entries)
@@ -259,16 +259,16 @@ fn salvage_database(
     workers: &Workers,
     flaws: &mut Vec<String>,
     has_gaps: &mut bool,
-) -> io::Result<Option<FoundTable>> {
+) -> io::Result<Option<CheckedDatabase>> {
     // The log is complete if its stretches cover all indexes from 0 without a gap.
-    let stretches = salvage::stretches(disk.as_ref())?;
+    let entry_ranges = salvage::entry_ranges(disk.as_ref())?;
     let reach =
-        |next, stretch: &Stretch| Some(stretch.indexes()).filter(|it| it.start <= next).map(|it| it.end);
-    if stretches.iter().try_fold(0, reach).is_some_and(|end| end > 0) {
+        |next, entry_range: &EntryRange| Some(entry_range.indexes()).filter(|it| it.start <= next).map(|it| it.end);
+    if entry_ranges.iter().try_fold(0, reach).is_some_and(|end| end > 0) {
         return Ok(None);
     }
 
-    let Salvaged { mended_pages, lost, keys, lost_leases } = match bellwether_store::salvage(disk) {
+    let Salvaged { repaired_pages, lost, keys, lost_leases } = match bellwether_store::salvage(disk) {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
             flaws.push(format!("nothing of the database can be salvaged: {error}"));
             return Ok(None);
@@ -277,9 +277,9 @@ fn salvage_database(
     };
 
     *has_gaps = !lost.is_empty() || lost_leases > 0;
-    if mended_pages > 0 {
+    if repaired_pages > 0 {
         flaws.push(format!(
-            "a flipped bit was found by its checksum and put right, in {mended_pages} of its pages"
+            "a flipped bit was found by its checksum and put right, in {repaired_pages} of its pages"
         ));
     }
     if !*has_gaps {
@@ -297,7 +297,7 @@ fn salvage_database(
             "lost: {lost_leases} leases. Their keys go after a minute, unless they are renewed"
         ));
     }
-    FoundTable::read(disk.as_ref(), workers)
+    CheckedDatabase::read(disk.as_ref(), workers)
 }
 
 /// Turns corruption into a flaw. Other errors, such as a missing permission, are no reason to leave data out.
@@ -316,9 +316,9 @@ fn next_index(store: &Store) -> LogIndex {
 }
 
 /// Applies the entries that the store does not have.
-fn apply(stretch: &Stretch, store: &Store, config: &Config) -> io::Result<()> {
-    while next_index(store) < stretch.indexes().end {
-        for entry in stretch.read(next_index(store), READ_BYTES)? {
+fn apply(entry_range: &EntryRange, store: &Store, config: &Config) -> io::Result<()> {
+    while next_index(store) < entry_range.indexes().end {
+        for entry in entry_range.read(next_index(store), READ_BYTES)? {
             // The database came from a later leader, which has replaced the rest of this log.
             if store.applied().last.is_some_and(|last| entry.id.term < last.term) {
                 return Ok(());

@@ -8,7 +8,7 @@
 //! 2. A node that cannot reach a member searches its own `PEERS`, and asks the nodes that it finds there
 //!    ([`Locator::relocate`]), so all members may move at once.
 //! 3. A node that calls a member later and does not reach it looks in the same places
-//!    ([`Locator::look_for_silent`]).
+//!    ([`Locator::relocate_silent_members`]).
 //! 4. An address counts only when the member itself responds there. It is persisted before it is used
 //!    ([`Locator::note_move`]).
 //! 5. The leader puts the new address into the membership (`changes`), where `/status`,
@@ -34,14 +34,14 @@ use crate::membership::discovery::hello::{Hello, LocalNode};
 
 /// The hints in a message about the address of its sender.
 #[derive(Clone, Debug, Default)]
-pub struct SenderPlace {
+pub struct SenderAddress {
     /// The URL that the sender believes it has. Empty from version 0.2.0.
     pub url: String,
     /// The source address of the connection.
     pub ip: Option<IpAddr>,
 }
 
-impl SenderPlace {
+impl SenderAddress {
     /// The URLs to try, the best first.
     pub fn urls(&self) -> Vec<String> {
         if self.url.is_empty() {
@@ -99,7 +99,7 @@ impl Locator {
     }
 
     /// Looks for members that this node called and did not reach, though they may be alive elsewhere.
-    pub async fn look_for_silent(self: Arc<Self>) {
+    pub async fn relocate_silent_members(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RELOCATE_INTERVAL).await;
             for member in self.consensus.view().members {
@@ -162,7 +162,7 @@ impl Locator {
 
     /// Locates a sender that this node's log does not list yet: at the URL that it reports, at its source address, or
     /// at the URL that other members have for it.
-    pub async fn find_unnamed(&self, member: MemberId, place: &SenderPlace) {
+    pub async fn find_unnamed(&self, member: MemberId, place: &SenderAddress) {
         let found = match self.responding_urls(member, None, &place.urls()).await.into_iter().next() {
             Some((url, _)) => Some(url),
             None => self.search(member).await.into_iter().next(),
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_sender_is_tried_where_it_says_and_where_it_calls_from() {
-        let place = |url: &str, ip: &str| SenderPlace { url: url.to_owned(), ip: ip.parse().ok() };
+        let place = |url: &str, ip: &str| SenderAddress { url: url.to_owned(), ip: ip.parse().ok() };
         assert_eq!(
             place("http://node-4:4000", "10.0.0.4").urls(),
             ["http://node-4:4000", "http://10.0.0.4:4000"]

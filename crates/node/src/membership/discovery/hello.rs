@@ -24,7 +24,7 @@ use bellwether_raft::timing::Timing;
 use bellwether_raft::types::{decode_member, encode_member};
 
 use crate::membership::bootstrap::decide::{BootstrappedCluster, DiscoveredPeer, PeerResponse};
-use crate::membership::bootstrap::founding::{InitialCluster, InitialMember};
+use crate::membership::bootstrap::initial_cluster::{InitialCluster, InitialMember};
 use crate::membership::directory::identity::Identity;
 use crate::membership::directory::small_files::SmallFiles;
 use crate::membership::discovery::hello_times::HelloTimes;
@@ -224,10 +224,10 @@ impl LocalNode {
         let me = self.introduction();
         let knows = self.discovered_peers.lock().clone();
         let identity = self.identity.lock();
-        let founders = identity.founders().map(|set| set.members()).unwrap_or_default();
+        let founders = identity.initial_cluster().map(|set| set.members()).unwrap_or_default();
         let founders: Vec<_> = founders.iter().map(|(id, member)| encode_member(id.0, member)).collect();
-        let begun = identity.begun();
-        let founders_cluster = identity.founders().map(InitialCluster::cluster);
+        let ids = identity.member_ids();
+        let initial_cluster_id = identity.initial_cluster().map(InitialCluster::cluster);
         pb::HelloReply {
             me: Some(me),
             knows: knows
@@ -238,13 +238,13 @@ impl LocalNode {
                     incarnation: known.incarnation.to_bytes(),
                 })
                 .collect(),
-            cluster: begun.map(|(cluster, _)| cluster).or(founders_cluster).map_or(0, |cluster| cluster.0),
-            member: begun.map_or(0, |(_, member)| member.0),
-            begun: begun.is_some(),
+            cluster: ids.map(|(cluster, _)| cluster).or(initial_cluster_id).map_or(0, |cluster| cluster.0),
+            member: ids.map_or(0, |(_, member)| member.0),
+            begun: ids.is_some(),
             // Until the engine runs, the initial members are the members.
             membership: consensus.map(membership).or_else(|| {
                 let members = founders.clone();
-                begun.map(|_| Membership { format: 0, configs: Vec::new(), members })
+                ids.map(|_| Membership { format: 0, configs: Vec::new(), members })
             }),
             founders,
             membership_is_committed: consensus.is_some_and(|consensus| consensus.view().membership_committed),
@@ -255,7 +255,7 @@ impl LocalNode {
             peers: self.config.peers.len() as u32,
             etcd: identity.etcd.clone(),
             report: None,
-            kept: if begun.is_none() { identity.kept.clone() } else { Vec::new() },
+            kept: if ids.is_none() { identity.kept.clone() } else { Vec::new() },
         }
     }
 }

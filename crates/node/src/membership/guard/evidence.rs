@@ -6,7 +6,7 @@ use std::io;
 use bellwether_base::proto::data::Restore;
 use bellwether_base::proto::peer::{self as pb, report};
 use bellwether_base::types::{ClusterId, MemberId, MemberName};
-use bellwether_raft::types::{Aim, decode_member};
+use bellwether_raft::types::{PromotionPlan, decode_member};
 use bellwether_store::{Store, Users};
 use bellwether_wal::Log;
 
@@ -93,7 +93,7 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         true => members.iter().map(|(id, _)| *id).collect(),
         false => membership.configs.iter().flat_map(|set| &set.voters).map(|id| MemberId(*id)).collect(),
     };
-    let stays_learner = members.iter().any(|(id, it)| *id == member && it.aim == Aim::Learn);
+    let stays_learner = members.iter().any(|(id, it)| *id == member && it.promotion == PromotionPlan::StayLearner);
 
     // An older version says nothing about its data, so it may have some.
     let state = if leader.is_some() { report::State::Serving } else { report::State::Held };

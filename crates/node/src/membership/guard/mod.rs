@@ -41,7 +41,7 @@ use super::boots::{BootRecord, PeerBoots};
 use super::directory::identity::{Identity, Membership};
 use super::directory::removed;
 use super::directory::small_files::SmallFiles;
-use super::discovery::addresses::SenderPlace;
+use super::discovery::addresses::SenderAddress;
 use super::discovery::hello::LocalNode;
 use crate::health::{Exit, Gate, Health};
 
@@ -85,7 +85,7 @@ impl Guard {
             news: Notify::new(),
             is_cleared: watch::Sender::new(false),
             log_reads: local.small_files.separate(),
-            ids: local.identity.lock().begun().map_or_else(OnceLock::new, OnceLock::from),
+            ids: local.identity.lock().member_ids().map_or_else(OnceLock::new, OnceLock::from),
             local: local.clone(),
             log,
             store,
@@ -102,7 +102,7 @@ impl Guard {
     /// The reply to another node's hello. `consensus` is `None` while this node takes no part in it.
     ///
     /// A node that is about to set its data aside gives none, because nobody must count on that data.
-    pub async fn answer(
+    pub async fn handle_hello(
         &self,
         consensus: Option<&Consensus>,
         request: &pb::HelloRequest,
@@ -167,7 +167,7 @@ impl Guard {
 
     /// Notes a message from a node that is not a member, as far as this node knows.
     pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>, is_in_its_settings: bool) {
-        for url in (SenderPlace { url: header.url.clone(), ip }).urls() {
+        for url in (SenderAddress { url: header.url.clone(), ip }).urls() {
             if self.inbox.lock().note_call(url, MemberId(header.to), is_in_its_settings) {
                 self.news.notify_one();
             }
@@ -227,7 +227,7 @@ impl Guard {
 
     /// Opens both gates for a node that has just bootstrapped or joined its cluster.
     pub fn note_new_cluster(&self) {
-        let ids = self.local.identity.lock().begun().expect("it has a cluster");
+        let ids = self.local.identity.lock().member_ids().expect("it has a cluster");
         assert_eq!(*self.ids.get_or_init(|| ids), ids, "a boot has one cluster");
         self.arbiter.lock().on_new_cluster(Instant::now());
         self.health.set_gate(Gate::Open);

@@ -40,7 +40,7 @@ pub struct Contender {
 }
 
 /// A place at the head of its queue.
-pub struct Served {
+pub struct Acquisition {
     pub lease: i64,
     pub ttl_s: i64,
     pub fencing_token: Revision,
@@ -58,7 +58,7 @@ enum Undo {
 
 impl Contender {
     /// Returns when the client is at the head of the queue. `None`: another client still is, and this one has left.
-    pub async fn contend(self) -> Result<Option<Served>> {
+    pub async fn contend(self) -> Result<Option<Acquisition>> {
         let (mut client, reply) = oneshot::channel();
         tokio::spawn(async move {
             let mut undo = Undo::Nothing;
@@ -74,7 +74,7 @@ impl Contender {
         reply.await.unwrap_or(Err(Error::Stopping))
     }
 
-    async fn serve(&self, undo: &mut Undo, client_gone: impl Future<Output = ()>) -> Result<Option<Served>> {
+    async fn serve(&self, undo: &mut Undo, client_gone: impl Future<Output = ()>) -> Result<Option<Acquisition>> {
         let Self { session, queue, timeout, .. } = self;
         let (deadline, mut client_gone) = (Instant::now() + self.wait, std::pin::pin!(client_gone));
 
@@ -107,7 +107,7 @@ impl Contender {
                 ttl_s = session.renew_lease(lease, *timeout).await?;
             }
             let (fencing_token, revision) = (place.created, session.revision().max(place.created));
-            return Ok(Some(Served { lease, ttl_s, fencing_token, revision }));
+            return Ok(Some(Acquisition { lease, ttl_s, fencing_token, revision }));
         }
     }
 

@@ -24,7 +24,7 @@ use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
 use bellwether_store::{Access, Store};
 
-pub use self::contender::{Contender, Served};
+pub use self::contender::{Contender, Acquisition};
 use super::ops::{
     Change, Compare, Comparison, Delete, Deleted, HistoryReader, KeyRange, KeyValue, PageLimit, Put,
     RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
@@ -56,7 +56,7 @@ pub struct Place {
 }
 
 /// A place in the queue that was just taken, or that the lease already had.
-pub struct LinedUp {
+pub struct QueueEntry {
     pub place: Place,
     /// No other contender is before this place.
     pub first: bool,
@@ -146,7 +146,7 @@ fn if_created_at(key: Bytes, created: i64, then: TxnOp) -> Txn {
 impl Session {
     /// Takes a place in the queue `name`, or finds the place that the lease already has. Lease 0: a
     /// lease is made for the place.
-    pub async fn line_up(&self, name: &[u8], lease: i64, value: Bytes, timeout: Duration) -> Result<LinedUp> {
+    pub async fn line_up(&self, name: &[u8], lease: i64, value: Bytes, timeout: Duration) -> Result<QueueEntry> {
         let queue = Queue::of(name);
         if lease != 0 {
             return self.take_place(&queue, lease, false, value, timeout).await;
@@ -169,7 +169,7 @@ impl Session {
         own_lease: bool,
         value: Bytes,
         timeout: Duration,
-    ) -> Result<LinedUp> {
+    ) -> Result<QueueEntry> {
         let key = queue.key(lease);
         let txn = queue.line_up(&key, lease, value);
         let (done, at) = self.txn(txn, WriteOptions::committed(timeout)).await.and_then(Written::applied)?;
@@ -188,7 +188,7 @@ impl Session {
         let first = head.kvs.first().is_none_or(|head| head.create_revision == created);
         let place =
             Place { key, created, lease, own_lease, renewed_ttl_s: own_lease.then_some(OWN_LEASE_TTL_S) };
-        Ok(LinedUp { place, first, found, revision, at })
+        Ok(QueueEntry { place, first, found, revision, at })
     }
 
     /// Like [`Session::await_turn`], and keeps the lease alive meanwhile unless that is left to the client.

@@ -50,7 +50,7 @@ async fn a_watch_from_the_future_waits_for_it() {
 
 /// A client may continue its watch on a node that is behind the client's last one.
 #[tokio::test]
-async fn a_watch_from_the_future_hears_nothing_of_what_comes_before() {
+async fn a_watch_from_the_future_receives_no_earlier_events() {
     tokio::time::pause();
     let mut fixture = Fixture::new();
     let (hub, _) = hub(&fixture, Limits::default());
@@ -92,7 +92,7 @@ async fn filters_leave_out_puts_or_deletes() {
 }
 
 #[tokio::test]
-async fn replaced_values_are_sent_on_request_even_from_the_table() {
+async fn replaced_values_are_sent_on_request_even_from_the_database() {
     let mut fixture = Fixture::new();
     fixture.apply(vec![put("a", "old")]);
     fixture.flush().await;
@@ -162,7 +162,7 @@ async fn a_watch_below_the_compacted_revision_is_cancelled() {
 
 /// This also holds for watches that begin when the revision is already compacted.
 #[tokio::test]
-async fn a_deletion_at_the_compacted_revision_is_told() {
+async fn a_deletion_at_the_compacted_revision_is_delivered() {
     let mut fixture = Fixture::new();
     fixture.apply(vec![put("a", "1"), put("a", "2"), delete("a", "")]);
     let (hub, _) = hub(&fixture, Limits::default());
@@ -310,8 +310,8 @@ async fn when_the_node_stops_all_streams_end() {
     stream.create(spec(one("a"), None)).expect("created");
     let waiting = tokio::spawn(async move { stream.next().await });
     tokio::task::yield_now().await;
-    hub.end(Ended::Stopping);
-    assert_eq!(waiting.await.expect("no panic"), Err(Ended::Stopping));
+    hub.end(WatchEndReason::Stopping);
+    assert_eq!(waiting.await.expect("no panic"), Err(WatchEndReason::Stopping));
 }
 
 /// The feed wakes waiting streams. It ends them when it can't continue.
@@ -334,7 +334,7 @@ async fn the_feed_follows_what_is_applied() {
     }
     drop(applied);
     feeding.await.expect("no panic");
-    assert_eq!(stream.next().await, Err(Ended::Stopping));
+    assert_eq!(stream.next().await, Err(WatchEndReason::Stopping));
 }
 
 #[tokio::test]
@@ -350,7 +350,7 @@ async fn a_state_that_cannot_be_trusted_is_not_shown() {
         let (hub, applied, is_healthy) = (hub.clone(), applied.subscribe(), is_healthy.clone());
         async move { hub.feed(applied, move || is_healthy.load(Ordering::Relaxed)).await }
     });
-    assert_eq!(stream.next().await, Err(Ended::StateDiffers));
+    assert_eq!(stream.next().await, Err(WatchEndReason::StateDiffers));
 
     // The alarm is lifted, so a client can continue its watch where it ended.
     is_healthy.store(true, Ordering::Relaxed);
@@ -358,7 +358,7 @@ async fn a_state_that_cannot_be_trusted_is_not_shown() {
         let mut stream = hub.open_stream().expect("room");
         stream.create(spec(one("a"), Some(2))).expect("created");
         match stream.next().await {
-            Err(Ended::StateDiffers) => tokio::task::yield_now().await,
+            Err(WatchEndReason::StateDiffers) => tokio::task::yield_now().await,
             event => break event,
         }
     };

@@ -398,7 +398,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_watcher_is_told_exactly_what_happened(steps in proptest::collection::vec(step(), 1..80)) {
+    fn every_watcher_receives_exactly_its_events(steps in proptest::collection::vec(step(), 1..80)) {
         run_history(small_limits(), steps);
     }
 

@@ -246,9 +246,9 @@ impl Model {
         let (now, cluster) = (self.now, self.cluster(i));
         let random = RANDOM[self.nodes[i].campaigns % RANDOM.len()];
         let election = &mut self.process(i).election;
-        let was_silent = election.standing.is_silent;
+        let was_silent = election.published.is_silent;
         let actions = election.on_tick(now, random, &cluster);
-        if election.standing.is_silent && !was_silent {
+        if election.published.is_silent && !was_silent {
             self.note(&format!("{} hears no majority any more, and falls silent", name(i)));
         }
 
@@ -272,7 +272,7 @@ impl Model {
     /// Tells the election if the leader's process has ended, because its machine closes the port.
     fn probe(&mut self, i: usize) {
         let (now, engine) = (self.now, self.cluster(i).engine);
-        let Some(contact) = self.process(i).election.standing.followed(now, &engine) else { return };
+        let Some(contact) = self.process(i).election.published.followed(now, &engine) else { return };
         let leader = &self.nodes[index(contact.leader)];
         let refuses = leader.process.is_none() && !leader.is_off && !leader.is_cut && !self.nodes[i].is_cut;
         if refuses && self.process(i).election.on_port_closed(contact) {
@@ -281,7 +281,7 @@ impl Model {
     }
 
     fn send_heartbeats(&mut self, leader: usize) {
-        if !self.leads(leader) || self.process(leader).election.standing.is_silent {
+        if !self.leads(leader) || self.process(leader).election.published.is_silent {
             return;
         }
         let (now, vote) = (self.now, self.nodes[leader].vote);

@@ -41,11 +41,11 @@ impl Application for App {
         self.0.handle(request, remote)
     }
 
-    fn life(&self, path: &str) -> Life {
+    fn deadline_class(&self, path: &str) -> DeadlineClass {
         match path {
-            SNAPSHOT | DEFRAGMENT => Life::Transfer,
-            WATCH | KEEP_ALIVE | "/v3lockpb.Lock/Lock" | "/bellwether.peer.v1.Peer/Append" => Life::Client,
-            _ => Life::Bounded,
+            SNAPSHOT | DEFRAGMENT => DeadlineClass::Transfer,
+            WATCH | KEEP_ALIVE | "/v3lockpb.Lock/Lock" | "/bellwether.peer.v1.Peer/Append" => DeadlineClass::Client,
+            _ => DeadlineClass::Bounded,
         }
     }
 
@@ -144,7 +144,7 @@ fn no_deadlines() -> Limits {
         header_read_timeout: NEVER,
         idle_timeout: NEVER,
         idle_timeout_when_full: NEVER,
-        request_life: NEVER,
+        max_request_duration: NEVER,
         unread_timeout: NEVER,
         ping_interval: NEVER,
         ping_timeout: NEVER,
@@ -291,7 +291,7 @@ async fn a_client_that_does_not_finish_its_handshake_is_cut_off() {
 
 #[tokio::test]
 async fn a_request_that_never_ends_is_cut_off_and_a_call_is_not() {
-    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut peer = member(&running).await;
     let call = request("/bellwether.peer.v1.Peer/Append", "application/grpc");
     let mut call = peer.send_request(call).await.expect("served").into_body();
@@ -315,7 +315,7 @@ async fn an_idle_connection_is_closed_and_a_used_one_served() {
 }
 
 #[tokio::test]
-async fn past_the_cap_clients_hear_503_and_members_are_served() {
+async fn past_the_limit_clients_get_503_and_members_are_served() {
     let limits = Limits { max_connections: 1, reserved_connections: 1, ..no_deadlines() };
     let running = start(limits).await;
     let _first = running.kept_alive().await;
@@ -376,7 +376,7 @@ async fn beyond_the_streams_of_a_connection_there_is_an_answer() {
 
 /// Unknown connections that stay silent, however many they are, do not keep a member out.
 #[tokio::test]
-async fn in_the_reserve_a_newcomer_takes_a_silent_stranger_s_place() {
+async fn in_the_reserve_a_new_connection_evicts_a_silent_one() {
     let limits = Limits { max_connections: 1, reserved_connections: 2, ..no_deadlines() };
     let running = start(limits).await;
     let _first = running.kept_alive().await;
@@ -418,7 +418,7 @@ async fn at_the_limit_idle_connections_make_room() {
 /// Only members, and a few paths, have streams that may last. Any client can send a header.
 #[tokio::test]
 async fn a_client_does_not_stay_for_ever_by_calling_itself_grpc() {
-    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut client = running.connect().await;
     let slow = b"GET /slow HTTP/1.1\r\nHost: a\r\nContent-Type: application/grpc\r\n\r\n";
     client.write_all(slow).await.expect("sent");
@@ -433,7 +433,7 @@ const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 #[tokio::test]
 async fn an_endless_call_has_no_deadline() {
-    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let call = request(KEEP_ALIVE, "application/grpc");
     let mut call = client.send_request(call).await.expect("served").into_body();
@@ -450,7 +450,7 @@ async fn an_endless_call_has_no_deadline() {
 
 #[tokio::test]
 async fn over_http1_an_endless_call_has_no_deadline_either() {
-    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut client = running.connect().await;
     client
         .write_all(b"GET /v3lockpb.Lock/Lock HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
@@ -476,7 +476,7 @@ async fn only_an_unread_download_is_cut_off() {
 }
 
 async fn only_an_unread_reply_is_cut_off(path: &str) {
-    let running = start(Limits { unread_timeout: SHORT, request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { unread_timeout: SHORT, max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut reader = http2(&running).await;
     let reading = reader.send_request(request(path, "application/grpc")).await.expect("served");
     let read = tokio::spawn(async move {

@@ -38,7 +38,7 @@ async fn stopping_waits_for_requests_under_way() {
 
 #[tokio::test]
 async fn stopping_waits_for_long_work_that_has_no_deadline() {
-    let running = start(Limits { request_life: SHORT, ..no_deadlines() }).await;
+    let running = start(Limits { max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut client = http2(&running).await;
     let reply = tokio::spawn(client.send_request(request(DEFRAGMENT, "application/grpc")));
     running.begun.acquire().await.expect("never closed").forget();

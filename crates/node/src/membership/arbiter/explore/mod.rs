@@ -412,7 +412,7 @@ fn any_three_actions_of_an_operator_leave_one_cluster() {
 }
 
 #[test]
-fn every_mistake_of_the_arbiter_is_noticed() {
+fn every_planted_bug_of_the_arbiter_is_detected() {
     use OperatorAction::{Configure, Recover, Restore, RollBack, Switch, Wipe};
     const OTHERS: OperatorAction = Switch(&[1, 2, LEARNER]);
     const AROUND: OperatorAction = Switch(&[0, 2, LEARNER]);

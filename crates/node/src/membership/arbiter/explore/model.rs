@@ -18,7 +18,7 @@ use crate::membership::boots::BootRecord;
 use crate::membership::bootstrap::decide::{
     BootstrappedCluster, DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step,
 };
-use crate::membership::bootstrap::founding::InitialCluster;
+use crate::membership::bootstrap::initial_cluster::InitialCluster;
 
 pub const NODES: usize = 4;
 const ROUND: Duration = Duration::from_millis(100);

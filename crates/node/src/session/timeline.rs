@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, CLOCKS_DIFFER_MS, NoRevision, Present, Store, Times};
+use bellwether_store::{Access, MAX_CLOCK_SKEW_MS, NoRevision, TimelineContext, Store, Times};
 
 use super::Session;
 
@@ -44,7 +44,7 @@ impl Timeline<'_> {
     /// The earliest and the latest revision that the store may have had at this time.
     pub fn locate(&self, time_ms: u64) -> Result<(Revision, Revision), NoRevision> {
         let Self { oldest, newest, now_ms, clock_ms, .. } = *self;
-        let present = Present { oldest, newest, time_ms: now_ms, clock_ms };
+        let present = TimelineContext { oldest, newest, time_ms: now_ms, clock_ms };
         let at = |time_ms| self.store.with_times(|times| times.revisions_at(time_ms, present));
         let (earliest, latest) = at(time_ms)?;
 
@@ -64,7 +64,7 @@ impl Timeline<'_> {
 
     /// Whether this time has not come yet, even on another good clock.
     pub fn is_future(&self, time_ms: u64) -> bool {
-        time_ms > self.now_ms + CLOCKS_DIFFER_MS
+        time_ms > self.now_ms + MAX_CLOCK_SKEW_MS
     }
 
     /// The oldest readable revision whose time is known, and that time.

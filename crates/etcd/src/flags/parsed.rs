@@ -26,7 +26,7 @@ pub struct FlagValue {
 
 /// All flags that the user has set, from any source.
 #[derive(Debug, Default)]
-pub struct Written {
+pub struct ParsedFlags {
     values: BTreeMap<&'static str, FlagValue>,
     /// True if the flags are from a file.
     pub is_file: bool,
@@ -42,30 +42,30 @@ pub fn flag_of(variable: &str) -> Option<Flag> {
     flag.filter(|flag| flag.name != "version")
 }
 
-impl Written {
+impl ParsedFlags {
     pub fn read(
         arguments: &[String],
         variables: impl Iterator<Item = (String, String)>,
         read_yaml: ReadYaml,
     ) -> Self {
-        let mut written = Self::default();
-        written.add_arguments(arguments);
+        let mut parsed = Self::default();
+        parsed.add_arguments(arguments);
         let variables: Vec<_> = variables.filter(|(name, _)| name.starts_with(PREFIX)).collect();
         let variable = variables.iter().find(|(name, _)| name == "ETCD_CONFIG_FILE").map(|(_, file)| file);
-        let file = written.get("config-file").map(|given| &given.value).or(variable).cloned();
+        let file = parsed.get("config-file").map(|given| &given.value).or(variable).cloned();
         let Some(file) = file.filter(|file| !file.is_empty()) else {
-            variables.into_iter().for_each(|(name, value)| written.add_variable(name, &value));
-            return written;
+            variables.into_iter().for_each(|(name, value)| parsed.add_variable(name, &value));
+            return parsed;
         };
 
         let is_action = |name: &str| flag_of(name).is_some_and(|flag| ACTIONS.contains(&flag.name));
         let actions = variables.into_iter().filter(|(name, _)| is_action(name));
-        actions.for_each(|(name, value)| written.add_variable(name, &value));
+        actions.for_each(|(name, value)| parsed.add_variable(name, &value));
         let mut of_file = Self::of_file(Path::new(&file), read_yaml);
         let is_asked = |(name, given): &(&str, FlagValue)| ACTIONS.contains(name) && given.value == "true";
-        of_file.values.extend(written.values.into_iter().filter(is_asked));
+        of_file.values.extend(parsed.values.into_iter().filter(is_asked));
         // An argument that cannot be read may hide `--dry-run`.
-        of_file.problems.extend(written.problems);
+        of_file.problems.extend(parsed.problems);
         of_file
     }
 
@@ -143,12 +143,12 @@ impl Written {
     }
 
     fn of_file(path: &Path, read_yaml: ReadYaml) -> Self {
-        let mut written = Self { is_file: true, ..Self::default() };
+        let mut parsed = Self { is_file: true, ..Self::default() };
         match read_yaml(path) {
-            Ok(fields) => fields.into_iter().for_each(|(key, value)| written.add_field(path, key, value)),
-            Err(why) => written.problems.push((path.display().to_string(), why)),
+            Ok(fields) => fields.into_iter().for_each(|(key, value)| parsed.add_field(path, key, value)),
+            Err(why) => parsed.problems.push((path.display().to_string(), why)),
         }
-        written
+        parsed
     }
 
     /// The key of a field in a section contains the section: `peer-transport-security/cert-file`.
@@ -189,19 +189,19 @@ fn in_section(section: &str, name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn read(arguments: &[&str], variables: &[(&str, &str)]) -> Written {
+    fn read(arguments: &[&str], variables: &[(&str, &str)]) -> ParsedFlags {
         let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Written::read(&arguments, variables.iter().map(own), |_| Ok(Vec::new()))
+        ParsedFlags::read(&arguments, variables.iter().map(own), |_| Ok(Vec::new()))
     }
 
     #[test]
     fn flags_have_go_s_forms() {
-        let written =
+        let parsed =
             read(&["-name", "a", "--client-cert-auth", "--pre-vote=f", "--cors=*", "--name=b"], &[]);
-        let values = ["name", "client-cert-auth", "pre-vote", "cors"].map(|name| written.text(name));
+        let values = ["name", "client-cert-auth", "pre-vote", "cors"].map(|name| parsed.text(name));
         assert_eq!(values, ["b", "true", "false", "*"]);
-        assert_eq!((written.text("election-timeout"), written.form("name")), ("1000", "--name".to_owned()));
+        assert_eq!((parsed.text("election-timeout"), parsed.form("name")), ("1000", "--name".to_owned()));
         for bad in [&["name"][..], &["--no-such-flag", "x"], &["--name"], &["--auto-tls=maybe"], &["--"]] {
             assert_eq!(read(bad, &[]).problems.len(), 1, "{bad:?}");
         }
@@ -211,9 +211,9 @@ mod tests {
     fn a_flag_wins_over_its_variable() {
         let variables =
             [("ETCD_NAME", "b"), ("ETCD_SNAPSHOT_COUNT", "7"), ("ETCD_ON_K8S", "yes"), ("NAME", "c")];
-        let written = read(&["--name=a", "--experimental-corrupt-check-time=1m"], &variables);
-        let values = ["name", "snapshot-count", "corrupt-check-time"].map(|name| written.text(name));
+        let parsed = read(&["--name=a", "--experimental-corrupt-check-time=1m"], &variables);
+        let values = ["name", "snapshot-count", "corrupt-check-time"].map(|name| parsed.text(name));
         assert_eq!(values, ["a", "7", "1m"]);
-        assert_eq!(written.unknown, ["ETCD_ON_K8S"]);
+        assert_eq!(parsed.unknown, ["ETCD_ON_K8S"]);
     }
 }

@@ -82,7 +82,7 @@ impl Files {
         self.pick(disk, rng).is_some_and(|(path, _)| disk.fail_next_read(&path).is_ok())
     }
 
-    pub fn harm(self) -> DiskFault {
+    pub fn disk_fault(self) -> DiskFault {
         match self {
             Self::Database | Self::Values | Self::Index => DiskFault::Database,
             Self::Log | Self::Small => DiskFault::Directory,
@@ -119,7 +119,7 @@ impl DiskFault {
 }
 
 fn lacks_healthy_member(why: &str) -> bool {
-    why.contains("no member has sent a sound table")
+    why.contains("no member has sent an intact database")
 }
 
 /// The condition under which a copy of a directory is used.

@@ -5,7 +5,7 @@ use bellwether_base::metrics::CallLabels;
 
 /// The permission that a request needs while authentication is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
+pub enum AccessLevel {
     /// No login.
     None,
     /// A login. The node's session checks which keys a user may read or write.
@@ -32,8 +32,8 @@ pub enum Limit {
 
 /// How long a request may last, from the shortest to the longest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Life {
-    /// The reply must have been read within [`REQUEST_LIFE`](crate::limits::REQUEST_LIFE).
+pub enum DeadlineClass {
+    /// The reply must have been read within [`MAX_REQUEST_DURATION`](crate::limits::MAX_REQUEST_DURATION).
     Bounded,
     /// The request moves much data, such as a backup. It ends by itself, and lasts as long as that takes.
     Transfer,
@@ -43,9 +43,9 @@ pub enum Life {
 
 /// The rules that apply to a request before and while its handler runs.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
-    pub right: Right,
-    pub life: Life,
+pub struct RequestPolicy {
+    pub right: AccessLevel,
+    pub life: DeadlineClass,
     pub limit: Limit,
     /// A description in a few words.
     pub about: &'static str,
@@ -58,7 +58,7 @@ pub struct Call {
     pub name: &'static str,
     /// The paths of this call in the JSON gateway.
     pub json: &'static [&'static str],
-    pub terms: Terms,
+    pub terms: RequestPolicy,
 }
 
 impl Call {
@@ -88,37 +88,37 @@ impl Call {
     }
 }
 
-pub const fn call(name: &'static str, json: &'static [&'static str], terms: Terms) -> Call {
+pub const fn call(name: &'static str, json: &'static [&'static str], terms: RequestPolicy) -> Call {
     Call { name, json, terms }
 }
 
-pub const fn terms(right: Right, life: Life, limit: Limit, about: &'static str) -> Terms {
-    Terms { right, life, limit, about }
+pub const fn policy(right: AccessLevel, life: DeadlineClass, limit: Limit, about: &'static str) -> RequestPolicy {
+    RequestPolicy { right, life, limit, about }
 }
 
-pub const fn read(about: &'static str) -> Terms {
-    terms(Right::Read, Life::Bounded, Limit::Requests, about)
+pub const fn read(about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::Read, DeadlineClass::Bounded, Limit::Requests, about)
 }
 
-pub const fn write(about: &'static str) -> Terms {
-    terms(Right::Write, Life::Bounded, Limit::Requests, about)
+pub const fn write(about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::Write, DeadlineClass::Bounded, Limit::Requests, about)
 }
 
-pub const fn root(about: &'static str) -> Terms {
-    terms(Right::Root, Life::Bounded, Limit::Requests, about)
+pub const fn root(about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::Root, DeadlineClass::Bounded, Limit::Requests, about)
 }
 
 /// A request that lasts as long as its client wants.
-pub const fn long(right: Right, about: &'static str) -> Terms {
-    terms(right, Life::Client, Limit::LongCalls, about)
+pub const fn long(right: AccessLevel, about: &'static str) -> RequestPolicy {
+    policy(right, DeadlineClass::Client, Limit::LongCalls, about)
 }
 
 /// A request that moves much data, and lasts as long as that takes.
-pub const fn transfer(right: Right, about: &'static str) -> Terms {
-    terms(right, Life::Transfer, Limit::LongCalls, about)
+pub const fn transfer(right: AccessLevel, about: &'static str) -> RequestPolicy {
+    policy(right, DeadlineClass::Transfer, Limit::LongCalls, about)
 }
 
 /// A request that operators may send at any time, without a login and without a limit.
-pub const fn open(about: &'static str) -> Terms {
-    terms(Right::None, Life::Bounded, Limit::None, about)
+pub const fn open(about: &'static str) -> RequestPolicy {
+    policy(AccessLevel::None, DeadlineClass::Bounded, Limit::None, about)
 }

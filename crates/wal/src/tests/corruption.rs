@@ -194,19 +194,19 @@ fn an_entry_offset_survives_truncation_but_not_an_overwrite() {
     simulate(async {
         let disk = FakeDisk::new();
         let log = open(&disk).expect("open");
-        assert!(log.landmark().is_none());
+        assert!(log.entry_offset().is_none());
         append(&log, entries(1, 0..3, 10)).await.expect("append");
         let path = format!("{}/{}", segment::DIRECTORY, segments(&disk)[0]);
         let older = disk.contents(&path).expect("a segment");
 
         append(&log, entries(1, 3..5, 10)).await.expect("append");
-        let landmark = log.landmark().expect("a durable entry");
+        let entry_offset = log.entry_offset().expect("a durable entry");
         log.truncate_after(Some(id(1, 3))).await.expect("truncate");
         append(&log, entries(2, 4..6, 10)).await.expect("append");
-        landmark.check().expect("the entry's bytes are still there");
+        entry_offset.check().expect("the entry's bytes are still there");
 
         disk.open(&path, false).and_then(|file| file.write_at(0, &older)).expect("overwritten");
-        assert!(landmark.check().is_err());
+        assert!(entry_offset.check().is_err());
     });
 }
 
@@ -219,7 +219,7 @@ fn a_log_contradicts_only_what_it_knows_to_be_wrong() {
         log.save_committed(Some(id(2, 5))).expect("saved");
         log.save_vote(vote(2)).await.expect("vote");
 
-        let found = FoundLog::read(&disk).expect("intact");
+        let found = CheckedLog::read(&disk).expect("intact");
         // Entries after the committed one may still be replaced.
         for possible in [id(1, 2), id(2, 5), id(2, 7), id(3, 7), id(2, 100)] {
             assert!(!found.contradicts(possible), "{possible}");
