@@ -4,6 +4,7 @@ mod files;
 
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Value, WriteOptions};
 use rustix::process::Signal;
@@ -238,4 +239,47 @@ async fn an_import_copies_a_running_etcd_and_follows_it() {
     assert!(printed.contains("copied up to revision"), "{printed}");
     have_the_same(&from, &to, "c/").await.expect("the same keys");
     assert!(values(&to, "other").await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_over_tls_survives_restarts_of_both_clusters() {
+    let (old, new) = (Cluster::started_with_tls(1, &[]).await, Cluster::started(1, &[]).await);
+    // The small keys come first, so the second page is far larger than gRPC's usual limit of 4 MiB.
+    let large = format!("\"{}\"", "x".repeat(500_000));
+    for key in 10..40 {
+        old.put(0, &format!("/key/c{key}"), if key < 28 { "1" } else { &large }).await.expect(200);
+    }
+    let import = start(&new, old.certs().dir(), &format!("import --etcd {} c --cacert ca.crt", old.url(0)));
+    new.wait_text(0, "/key/c39", &large).await;
+
+    for (restarted, text) in [(&old, "\"after the source\""), (&new, "\"after the target\"")] {
+        restarted.kill9(0);
+        restarted.start(0).await;
+        restarted.wait_leader().await;
+        old.put(0, "/key/c10", text).await.expect(200);
+        new.wait_text(0, "/key/c10", text).await;
+    }
+
+    signal(&import, Signal::INT);
+    let output = finish(import).await;
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_renews_the_copy_of_a_lease() {
+    let (old, new) = (Cluster::started(1, &[]).await, Cluster::started(1, &[]).await);
+    let (old_etcd, new_etcd) = (Etcd::at(&old, 0), Etcd::at(&new, 0));
+    let lease = old_etcd.grant(24).await.expect("granted");
+    old_etcd.put("leased", "1", lease).await.expect("written");
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let _import = start(&new, dir.path(), &format!("import --etcd {} leased", old.url(0)));
+    // The remaining TTL of a lease rises only when the lease is renewed.
+    let lowest_ttl = AtomicI64::new(i64::MAX);
+    eventually(WAIT_TIMEOUT, || async {
+        let ttl = new_etcd.time_to_live(lease).await.map_err(|status| status.to_string())?.ttl;
+        let was_renewed = ttl > 0 && ttl > lowest_ttl.fetch_min(ttl, Ordering::Relaxed);
+        if was_renewed { Ok(()) } else { Err(format!("the copy has a TTL of {ttl}")) }
+    })
+    .await;
 }

@@ -6,11 +6,11 @@ use bellwether_client::Error;
 use bellwether_load::report::{self, Format};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::{Body, HttpTarget, NO_LEASES};
-use bellwether_load::target::{Freshness, Route, Target};
+use bellwether_load::target::{Address, Freshness, Route, Target};
 use bellwether_load::{Distribution, Extent, Load, Outcome, Pace, Workload, watch};
+use http::HeaderValue;
 
 use crate::cli::connect::endpoints::{self, Access, Call, Identity};
-use crate::cli::connect::grpc::addresses;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
@@ -256,6 +256,12 @@ async fn without_leader(access: &Access, error: &anyhow::Error) -> Failure {
 
 fn map_load_error<T>(outcome: anyhow::Result<T>) -> Result<T, Failure> {
     outcome.map_err(|error| Failure::error(format!("{error:#}")))
+}
+
+async fn addresses(access: &Access) -> Result<Vec<Address>, Failure> {
+    let token = access.fresh_token().await?.map(HeaderValue::try_from).transpose().map_err(Failure::error)?;
+    let credentials = bellwether_load::target::Access { tls: access.tls_config()?, token };
+    Address::parse_all_for(&access.urls, &credentials).map_err(Failure::usage)
 }
 
 #[cfg(test)]

@@ -172,8 +172,7 @@ impl Import {
         let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
         let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
         let signals = &mut Signals::ending()?;
-        let mirror =
-            endpoints::until_end(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
+        let mirror = endpoints::until_end(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
         mirror.await?.run(signals, self.until_caught_up).await
     }
 
@@ -222,11 +221,12 @@ impl Import {
         let mut tally = Tally::default();
         while let Some(page) = pages.next().await? {
             // No file has the queue entries of locks and elections, and their holders are still running.
-            let mut others = page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
-                // Only clients of etcd can delete a key that is not text.
-                let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
-                Some(Change { key, before: Some(entry), after: None })
-            });
+            let mut others =
+                page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
+                    // Only clients of etcd can delete a key that is not text.
+                    let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
+                    Some(Change { key, before: Some(entry), after: None })
+                });
             loop {
                 let batch: Vec<Change> = others.by_ref().take(MAX_TXN_OPS).collect();
                 if batch.is_empty() {

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bellwether_base::duration::parse_unambiguous;
@@ -12,6 +13,7 @@ use bellwether_client::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
+use tokio_rustls::rustls::ClientConfig;
 
 use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::child::Signals;
@@ -112,8 +114,21 @@ impl Access {
         let body = json!({"name": user, "password": password}).to_string();
         let response: Value = serde_json::from_slice(&nobody.call("/v3/auth/authenticate", body).await?)
             .map_err(Failure::error)?;
-        let token = response["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
+        let token =
+            response["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
         Ok(Some((user.clone(), token.to_owned())))
+    }
+
+    /// The token for a connection that does not use our client. A password is exchanged for one, because verifying it
+    /// with every request is slow.
+    pub async fn fresh_token(&self) -> Result<Option<String>, Failure> {
+        Ok(self.log_in().await?.map(|(_, token)| token).or_else(|| self.token.clone()))
+    }
+
+    /// The TLS configuration for such a connection, if a node needs one.
+    pub fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
+        let uses_tls = self.urls.iter().any(|url| url.starts_with("https://"));
+        Ok(uses_tls.then(|| self.tls.config()).transpose()?.map(Arc::new))
     }
 }
 

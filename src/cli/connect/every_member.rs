@@ -36,7 +36,8 @@ pub async fn ask(client: &Client) -> Vec<MemberResponse> {
     };
     let mut responses: Vec<MemberResponse> = client.status().await.into_iter().filter_map(asked).collect();
 
-    let responders = || responses.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
+    let responders =
+        || responses.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
     let mut others = BTreeMap::new();
     for (endpoint, status) in responders() {
         for member in &status.members {
@@ -82,7 +83,11 @@ async fn query_member(
             let why = format!(
                 "{name} does not answer through {endpoint}; to ask it at {url}, add that to --endpoint"
             );
-            Some(MemberResponse { url: url.to_owned(), client: relayed, status: Err(Error::Unreachable { why }) })
+            Some(MemberResponse {
+                url: url.to_owned(),
+                client: relayed,
+                status: Err(Error::Unreachable { why }),
+            })
         }
         _ => {
             let direct = client.of([url]).ok()?;

@@ -1,11 +1,10 @@
 //! Finds the cluster, logs in, and reads from it in the ways that several commands share.
 
-pub mod best_effort;
 pub mod at;
+pub mod best_effort;
 pub mod context;
 pub mod endpoints;
 pub mod every_member;
 pub mod follow;
-pub mod grpc;
 pub mod ranges;
 pub mod source;

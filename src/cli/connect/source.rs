@@ -3,7 +3,7 @@
 use bellwether_client::{Client, Entry, KeyRange, Page, ReadOptions};
 
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, Keys, KeyFilter};
+use crate::cli::backups::{FromArgs, History, KeyFilter, Keys};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::Endpoints;
 use crate::cli::connect::ranges;

@@ -6,29 +6,27 @@
 //! Leases keep their ids. Each copy is renewed here as long as etcd has the lease, because its owner still talks
 //! to etcd.
 
+mod cluster;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use bellwether_load::target::etcd::grpc::{Channel, Replies, Requests};
-use bellwether_load::target::etcd::{GRANT, KEEP_ALIVE, RANGE, REVOKE, TXN, WATCH};
-use bellwether_load::target::{Address, Driver};
-use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
-use prost::Message;
-use tokio::time::MissedTickBehavior;
-
-use crate::cli::Failure;
-use crate::cli::child::Signals;
-use crate::cli::connect::endpoints::{Access, Call, until_end};
-use crate::cli::connect::grpc::addresses;
-use crate::cli::ui::output;
 use bellwether_api::limits::MAX_TXN_OPS;
 use bellwether_etcd_api::etcdserverpb::*;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_etcd_api::mvccpb::{Event, KeyValue};
 use bellwether_node::session::ops::KeyRange;
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use prost::Message;
+use tokio::time::MissedTickBehavior;
+use tonic::Status;
 
-const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
+use self::cluster::Cluster;
+use crate::cli::Failure;
+use crate::cli::child::Signals;
+use crate::cli::connect::endpoints::{Access, Call, until_end};
+use crate::cli::ui::output;
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
 const FIRST_ROWS: i64 = 16;
@@ -37,10 +35,6 @@ const PAGE_BYTES: i64 = 4 << 20;
 /// A transaction of several keys has at most this size. It is well below the limit of a request.
 const BATCH_BYTES: usize = 512 << 10;
 const MAX_CONCURRENT_BATCHES: usize = 8;
-/// How often a call is retried after a transient error, such as a leader change.
-const RETRIES: u32 = 30;
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for reading the revision in the last line. A container engine kills the process 10 seconds after
 /// SIGTERM.
 const FINAL_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,61 +42,6 @@ const FINAL_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_secs(1);
 /// The time between two reports of the copy's lag.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The nodes of a cluster, and a connection to one of them.
-#[derive(Clone)]
-struct Cluster {
-    nodes: Vec<Address>,
-    channel: Channel,
-}
-
-impl Cluster {
-    async fn open(access: &Access) -> Result<Self, Failure> {
-        let nodes = addresses(access).await?;
-        let mut refused = None;
-        for node in &nodes {
-            match Channel::open(node, Driver::Runtime).await {
-                Ok(channel) => return Ok(Self { channel, nodes }),
-                Err(error) => refused = Some(format!("{error:#}")),
-            }
-        }
-        Err(Failure::error(refused.unwrap_or_else(|| "no nodes are named".to_owned())))
-    }
-
-    /// Connects to the next node after a pause. If that fails, the next call fails, and tries another one.
-    async fn try_next(&mut self) {
-        tokio::time::sleep(RETRY_INTERVAL).await;
-        self.nodes.rotate_left(1);
-        if let Some(node) = self.nodes.first()
-            && let Ok(channel) = Channel::open(node, Driver::Runtime).await
-        {
-            self.channel = channel;
-        }
-    }
-
-    async fn is_transient(&mut self, error: &anyhow::Error) -> bool {
-        error.to_string().starts_with("Unavailable") || !self.channel.is_alive().await
-    }
-
-    /// Every call here may be retried, because writing a copy twice is idempotent.
-    async fn call<Q: Message, R: Message + Default>(
-        &mut self,
-        path: &'static str,
-        message: &Q,
-    ) -> Result<R, Failure> {
-        let mut why = "no answer in time".to_owned();
-        for _ in 0..RETRIES {
-            match tokio::time::timeout(RESPONSE_TIMEOUT, self.channel.call(path, message)).await {
-                Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(error)) if self.is_transient(&error).await => why = error.to_string(),
-                Ok(Err(error)) => return Err(Failure::error(error)),
-                Err(_) => {}
-            }
-            self.try_next().await;
-        }
-        Err(Failure::error(why))
-    }
-}
 
 /// A lease that was copied.
 struct CopiedLease {
@@ -156,7 +95,7 @@ impl Mirror {
     async fn current_revision(&mut self) -> Result<i64, Failure> {
         let (key, _) = self.range.clone();
         let request = RangeRequest { key, count_only: true, ..RangeRequest::default() };
-        let reply: RangeResponse = self.from.call(RANGE, &request).await?;
+        let reply = self.from.range(request).await?;
         Ok(reply.header.unwrap_or_default().revision)
     }
 
@@ -172,7 +111,7 @@ impl Mirror {
                 revision,
                 ..RangeRequest::default()
             };
-            let page: RangeResponse = self.from.call(RANGE, &request).await?;
+            let page = self.from.range(request).await?;
             let bar = bar.get_or_insert_with(|| output::progress(page.count.cast_unsigned()));
             if revision == 0 {
                 revision = page.header.unwrap_or_default().revision;
@@ -216,7 +155,7 @@ impl Mirror {
     async fn write_in_any_order(&self, operations: Vec<RequestOp>) -> Result<(), Failure> {
         let write = |batch| {
             let mut to = self.to.clone();
-            async move { write(&mut to, batch).await }
+            async move { to.write(batch).await }
         };
         let writes = futures::stream::iter(batches(operations)).map(write);
         writes.buffer_unordered(MAX_CONCURRENT_BATCHES).try_collect().await
@@ -227,28 +166,16 @@ impl Mirror {
         if self.leases.contains_key(&id) {
             return Ok(true);
         }
-        let Some(ttl) = self.ttl_in_etcd(id).await? else { return Ok(false) };
-        let request = LeaseGrantRequest { id, ttl };
-        let granted: Result<LeaseGrantResponse, _> = self.to.call(GRANT, &request).await;
+        let Some(ttl) = self.from.granted_ttl(id).await? else { return Ok(false) };
         // An earlier import may have copied it.
-        if let Err(failure) = granted {
-            let request = LeaseTimeToLiveRequest { id, keys: false };
-            let copy: Result<LeaseTimeToLiveResponse, _> = self.to.call(TIME_TO_LIVE, &request).await;
-            if !copy.is_ok_and(|copy| copy.ttl >= 0) {
-                return Err(failure);
-            }
+        if let Err(failure) = self.to.grant(id, ttl).await
+            && !matches!(self.to.granted_ttl(id).await, Ok(Some(_)))
+        {
+            return Err(failure);
         }
         let ttl = Duration::from_secs(ttl.cast_unsigned());
         self.leases.insert(id, CopiedLease { ttl, renewed: Instant::now() });
         Ok(true)
-    }
-
-    /// The whole time to live of a lease, or `None` if the lease is gone.
-    async fn ttl_in_etcd(&mut self, id: i64) -> Result<Option<i64>, Failure> {
-        let request = LeaseTimeToLiveRequest { id, keys: false };
-        let lease: LeaseTimeToLiveResponse = self.from.call(TIME_TO_LIVE, &request).await?;
-        // With 0, less than a second is left. A lease that is gone has -1.
-        Ok((lease.ttl >= 0).then_some(lease.granted_ttl))
     }
 
     async fn renew_leases(&mut self) -> Result<(), Failure> {
@@ -256,15 +183,12 @@ impl Mirror {
             |(id, lease): (&i64, &CopiedLease)| (lease.renewed.elapsed() > lease.ttl / 3).then_some(*id);
         let due: Vec<i64> = self.leases.iter().filter_map(is_due).collect();
         for id in due {
-            if self.ttl_in_etcd(id).await?.is_none() {
+            if self.from.granted_ttl(id).await?.is_none() {
                 self.leases.remove(&id);
-                let _: LeaseRevokeResponse = self.to.call(REVOKE, &LeaseRevokeRequest { id }).await?;
+                self.to.revoke(id).await?;
                 continue;
             }
-            let renewing = tokio::time::timeout(RESPONSE_TIMEOUT, renew(&mut self.to.channel, id));
-            // After an error, the lease stays due.
-            let Ok(Ok(is_there)) = renewing.await else { return Ok(()) };
-            if !is_there {
+            if !self.to.keep_alive(id).await? {
                 return Err(Failure::error(format_args!(
                     "the copy of lease {id:x} has ended, and its keys with it"
                 ))
@@ -275,24 +199,17 @@ impl Mirror {
         Ok(())
     }
 
-    async fn watch(&mut self, start_revision: i64) -> Result<(Requests, Replies), Failure> {
+    fn watch_from(&self, start_revision: i64) -> WatchRequest {
         let (key, range_end) = self.range.clone();
         let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
-        let request = watch_request(watch_request::RequestUnion::CreateRequest(create));
-        loop {
-            match self.from.channel.stream(WATCH, &request).await {
-                Ok(streams) => return Ok(streams),
-                Err(error) if self.from.is_transient(&error).await => self.from.try_next().await,
-                Err(error) => return Err(Failure::error(error)),
-            }
-        }
+        watch_request(watch_request::RequestUnion::CreateRequest(create))
     }
 
     /// Copies the changes after `revision`, which always is a revision up to which everything is copied.
     async fn follow(&mut self, revision: &mut i64, until_caught_up: bool) -> Result<(), Failure> {
         let mut report = LagReporter { is_caught_up: false, reported_at: Instant::now() };
         loop {
-            let (mut requests, mut replies) = self.watch(*revision + 1).await?;
+            let (requests, mut replies) = self.from.watch(self.watch_from(*revision + 1)).await?;
             let mut ticks = tokio::time::interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Old versions of etcd respond to a progress request before they have sent all changes. So a response
@@ -300,11 +217,11 @@ impl Mirror {
             let (mut goal, mut answered) = (None, None);
             let lost = loop {
                 let reply = tokio::select! {
-                    reply = replies.next::<WatchResponse>() => reply,
+                    reply = replies.message() => reply,
                     _ = ticks.tick() => {
                         let progress = watch_request::RequestUnion::ProgressRequest(WatchProgressRequest {});
-                        if let Err(error) = requests.send(&watch_request(progress)) {
-                            break error;
+                        if requests.unbounded_send(watch_request(progress)).is_err() {
+                            break Status::unavailable("the watch ended");
                         }
                         self.renew_leases().await?;
                         continue;
@@ -312,7 +229,7 @@ impl Mirror {
                 };
                 let reply = match reply {
                     Ok(Some(reply)) => reply,
-                    Ok(None) => break anyhow::anyhow!("Unavailable: the watch ended"),
+                    Ok(None) => break Status::unavailable("the watch ended"),
                     Err(error) => break error,
                 };
                 let newest = reply.header.unwrap_or_default().revision;
@@ -331,10 +248,7 @@ impl Mirror {
                 }
                 report.update(*revision, newest - *revision, reply.created);
             };
-            if !self.from.is_transient(&lost).await {
-                return Err(Failure::error(lost));
-            }
-            self.from.try_next().await;
+            self.from.recover_from(&lost).await?;
         }
     }
 
@@ -349,7 +263,7 @@ impl Mirror {
             });
         }
         for batch in batches(operations) {
-            write(&mut self.to, batch).await?;
+            self.to.write(batch).await?;
         }
         Ok(())
     }
@@ -398,18 +312,6 @@ fn delete(key: Bytes, range_end: Bytes) -> RequestOp {
 /// Deletes the keys from `start` up to `end`, without `end`.
 fn delete_between(start: &Bytes, end: &Bytes) -> Option<RequestOp> {
     (start != end).then(|| delete(start.clone(), end.clone()))
-}
-
-/// Returns whether the lease still exists.
-async fn renew(channel: &mut Channel, id: i64) -> anyhow::Result<bool> {
-    let (_requests, mut replies) = channel.stream(KEEP_ALIVE, &LeaseKeepAliveRequest { id }).await?;
-    let reply = replies.next::<LeaseKeepAliveResponse>().await?;
-    Ok(reply.is_some_and(|reply| reply.ttl > 0))
-}
-
-async fn write(to: &mut Cluster, success: Vec<RequestOp>) -> Result<(), Failure> {
-    let _: TxnResponse = to.call(TXN, &TxnRequest { success, ..TxnRequest::default() }).await?;
-    Ok(())
 }
 
 /// Splits operations into batches that fit into one transaction each. A transaction can change a key only once.

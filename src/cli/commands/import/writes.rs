@@ -137,13 +137,15 @@ impl Writes<'_> {
     /// Writes the keys of a file.
     pub async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
         let count = entries.len() as u64;
-        for entry in
-            entries.extract_if(.., |it| !self.includes_leased && (it.is_leased || looks_like_queue_entry(&it.key)))
+        for entry in entries
+            .extract_if(.., |it| !self.includes_leased && (it.is_leased || looks_like_queue_entry(&it.key)))
         {
             if !entry.is_leased {
                 let key = output::cell(&entry.key);
                 self.bar.suspend(|| {
-                    output::note(format_args!("note: {key} is named like a queue entry of a lock or an election"))
+                    output::note(format_args!(
+                        "note: {key} is named like a queue entry of a lock or an election"
+                    ))
                 });
             }
         }
