@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::format::{self, Checkpoint};
-use super::segment::{self, ActiveSegment, SegmentStart, Preallocation, Segment, SpareSlot};
+use super::segment::{self, ActiveSegment, Preallocation, Segment, SegmentStart, SpareSlot};
 use super::state::{Failure, FrameLocation, LogBatch, LogState, Work};
 use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};

@@ -21,7 +21,9 @@ use super::contents::Contents;
 use super::format::{
     self, Checkpoint, FRAME_ALIGN, FRAME_HEADER_BYTES, Frame, HeaderError, Record, SEGMENT_HEADER_BYTES,
 };
-use super::segment::{self, ActiveSegment, SegmentStart, DIRECTORY, Listing, Segment, SpareSlot, segment_path};
+use super::segment::{
+    self, ActiveSegment, DIRECTORY, Listing, Segment, SegmentStart, SpareSlot, segment_path,
+};
 use super::state::{FrameLocation, Frames};
 use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
 use bellwether_base::env::{Disk, File};
@@ -195,7 +197,17 @@ impl Scanner {
         self.segments.insert(number, Segment { file: file.clone(), bytes, max_index: None });
         let frames_before = self.frames.end();
         let tail = self.replay_frames(number, epoch, &mut window)?;
-        debug_assert!(tail.is_multiple_of(FRAME_ALIGN), "the header and all frames are padded to the alignment");
+        debug_assert!(
+            tail.is_multiple_of(FRAME_ALIGN),
+            "the header and all frames are padded to the alignment"
+        );
+        if tail > window.length {
+            return Err(corrupt(
+                &path,
+                bytes,
+                "the file ends inside a frame's padding: it has been cut short",
+            ));
+        }
 
         self.torn_bytes = check_rest(&path, &mut window, epoch, tail, is_last)?;
         self.buffer = window.bytes;
@@ -405,7 +417,7 @@ fn is_all_zeros(block: &[u8]) -> bool {
 pub(super) fn corrupt(path: &str, offset: u64, why: &str) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("the log is damaged: DATA_DIR/{path} at byte {offset}: {why}"),
+        format!("the log is corrupt: DATA_DIR/{path} at byte {offset}: {why}"),
     )
 }
 

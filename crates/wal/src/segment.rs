@@ -266,7 +266,13 @@ fn write_zeros(file: &dyn File, bytes: u64) -> io::Result<()> {
 /// Makes a spare if the slot is empty and the disk has room beyond the reserve. Without a spare the
 /// log continues with small segments, so a failure is only a warning. If the disk is really broken
 /// or full, the next append fails.
-pub(super) fn keep_spare(disk: &dyn Disk, slot: &SpareSlot, bytes: u64, reserve: u64, preallocation: Preallocation) {
+pub(super) fn keep_spare(
+    disk: &dyn Disk,
+    slot: &SpareSlot,
+    bytes: u64,
+    reserve: u64,
+    preallocation: Preallocation,
+) {
     if slot.lock().is_some() {
         return;
     }

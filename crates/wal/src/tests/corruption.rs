@@ -97,7 +97,9 @@ fn a_last_segment_that_ends_inside_a_frame_is_refused() {
         let whole = disk.contents(&path).expect("the segment");
         let file = disk.open(&path, false).expect("the segment");
         for (_, bytes) in frames.iter().filter(|(segment, _)| *segment == last) {
-            for length in bytes.start + 1..bytes.end {
+            let padded_end = bytes.end.next_multiple_of(format::FRAME_ALIGN as u64);
+            assert!(padded_end > bytes.end, "the frames have padding");
+            for length in bytes.start + 1..padded_end {
                 file.write_at(0, &whole).expect("restored");
                 file.set_len(length).expect("cut");
                 let left = &whole[bytes.start as usize..length as usize];

@@ -1,7 +1,7 @@
 //! Tests of the log's guarantees, on disks that lose power, ignore syncs, fill up or corrupt their data.
 
-mod crash;
 mod corruption;
+mod crash;
 mod fuzz;
 mod model;
 
