@@ -39,6 +39,8 @@ const OLDEST: u32 = 3;
 const WITH_IDEMPOTENCY: u32 = 5;
 /// For this time after boot, a node expects the reports of silent members. It asks them again every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A report may need a new connection: TCP, TLS, the handshake between members, and the call.
+const REPORT_ROUND_TRIPS: u32 = 4;
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the oldest format that has all of these commands.
@@ -107,8 +109,7 @@ pub struct Versions {
     others: Mutex<BTreeMap<MemberId, Version>>,
     /// The format with which this node has bootstrapped the cluster. 0 if it has not, or once the log has that format.
     bootstrap_format: AtomicU32,
-    /// From then on, a silent member counts as old without a wait.
-    reports_due: Instant,
+    booted_at: Instant,
 }
 
 impl Versions {
@@ -120,7 +121,7 @@ impl Versions {
             silent_format,
             others: Mutex::default(),
             bootstrap_format: bootstrap_format.into(),
-            reports_due: Instant::now() + REPORT_TIMEOUT,
+            booted_at: Instant::now(),
         }
     }
 
@@ -148,11 +149,13 @@ impl Versions {
         deadline: Instant,
     ) {
         let needed = format_of(commands);
-        let deadline = deadline.min(self.reports_due);
-        while needed > self.silent_format
-            && Instant::now() < deadline
-            && needed > store.newest_format()
-            && self.has_silent_member(consensus)
+        if needed <= self.silent_format {
+            return;
+        }
+
+        let reports_due = self.booted_at + consensus.timing().allow(REPORT_TIMEOUT, REPORT_ROUND_TRIPS);
+        let deadline = deadline.min(reports_due);
+        while Instant::now() < deadline && needed > store.newest_format() && self.has_silent_member(consensus)
         {
             sleep(REPORT_POLL_INTERVAL).await;
         }
@@ -205,19 +208,23 @@ impl Versions {
         if needed <= store.newest_format() {
             return Ok(());
         }
-        let silent = || Version { format: self.silent_format, ..Version::first() };
         for member in consensus.view().members.iter() {
-            let version = match member.id == consensus.me() {
-                true => self.own.clone(),
-                false => self.of(member.id).unwrap_or_else(silent),
+            let name = &member.name;
+            let version =
+                if member.id == consensus.me() { Some(self.own.clone()) } else { self.of(member.id) };
+            let why = match version {
+                Some(version) if version.format < needed => {
+                    format!(
+                        "{name} runs version {}, which cannot read this request: upgrade it first",
+                        version.name
+                    )
+                }
+                None if self.silent_format < needed => format!(
+                    "{name} has not reported its version, and may not read this request: start it if it is down, or upgrade it first"
+                ),
+                _ => continue,
             };
-            if version.format < needed {
-                let (name, version) = (&member.name, version.name);
-                let why = format!(
-                    "{name} runs version {version}, which cannot read this request: upgrade it first"
-                );
-                return Err(Error::NotReady { why });
-            }
+            return Err(Error::NotReady { why });
         }
         Ok(())
     }
