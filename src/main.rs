@@ -7,7 +7,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    bellwether::env::panics::abort_unless_parsing();
+    bellwether_base::env::panics::abort_unless_parsing();
     bellwether::cli::answer_shell();
     match bellwether::cli::Cli::of_process(std::env::args_os()).run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use bellwether::env::net::MEMBER_PREFACE;
-use bellwether::proto::peer as pb;
-use bellwether::proto::peer::peer_client::PeerClient;
+use bellwether_base::env::net::MEMBER_PREFACE;
+use bellwether_base::proto::peer as pb;
+use bellwether_base::proto::peer::peer_client::PeerClient;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;

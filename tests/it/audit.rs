@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Etcd, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, eventually, slow};
-use crate::users::{enable_auth, base64, call, log_in};
+use crate::support::{
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Lab, Raw, Request, WAIT_TIMEOUT, as_user, eventually, slow,
+};
+use crate::users::{base64, call, enable_auth, log_in};
 
 /// The file of an audit log, in a directory of its own.
 struct Audit {

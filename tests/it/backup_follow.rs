@@ -11,7 +11,10 @@ use serde_json::json;
 use tokio::process::Child;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, Rng, child, copy_dir, eventually, seed, output_text};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, WAIT_TIMEOUT, child, copy_dir, eventually, output_text,
+    seed,
+};
 
 const ALL_KEYS: &str = "get k --prefix --output jsonl";
 
@@ -148,7 +151,8 @@ async fn any_revision_comes_back_despite_failovers_and_kills() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrupt_missing_or_truncated_file_is_named_and_gives_no_wrong_data() {
-    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, dir) =
+        (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
     let read = |at: &str| run(&node, &format!("get k/0 --from {}{at}", dir.display()));
     // The full backup has revision 2, and the file with the number N ends at revision N + 1.
@@ -194,7 +198,8 @@ async fn a_corrupt_missing_or_truncated_file_is_named_and_gives_no_wrong_data() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
-    let (node, root) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, root) =
+        (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let (dir, copy) = (&root.path().join("backups"), root.path().join("copy"));
     let write =
         async |value: &str| drop(node.ask_until(0, Request::put("/key/k/0", value.to_owned()), 200).await);
@@ -256,7 +261,8 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_selects_keys_leases_and_users() {
-    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, dir) =
+        (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let (dir, now) = (dir.path(), || humantime::format_rfc3339_millis(SystemTime::now()).to_string());
     node.put(0, "/key/k/0", "0").await.expect(200);
     let _archiver = follow(&node, dir, &[]);
@@ -294,7 +300,8 @@ async fn a_time_selects_keys_leases_and_users() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn covered_revisions_can_be_read_despite_corruption_elsewhere() {
-    let (node, dir) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
+    let (node, dir) =
+        (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
     out(&node, "role add reader");
     // Each run has a file of changes and at least one full backup.

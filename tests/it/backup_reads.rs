@@ -8,8 +8,8 @@ use std::process::Output;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bare_command, bellwether, child, cut, run_ok, eventually, others,
-    output_text,
+    Cluster, LONGER_ELECTION_TIMEOUT, Lab, Request, WAIT_TIMEOUT, bare_command, bellwether, child, cut,
+    eventually, others, output_text, run_ok,
 };
 
 /// Runs a command with all nodes as its endpoints. Its words have no spaces.
@@ -203,8 +203,13 @@ async fn each_restore_begins_above_all_earlier_ones() {
     let (node, dir) = (filled().await, tempfile::tempdir().expect("a directory"));
     let first = save(&node, dir.path(), "first.db");
     let restore = |file: &str, name: &str| {
-        let said =
-            run_ok(&["snapshot", "restore", file, "--data-dir", &dir.path().join(name).display().to_string()]);
+        let said = run_ok(&[
+            "snapshot",
+            "restore",
+            file,
+            "--data-dir",
+            &dir.path().join(name).display().to_string(),
+        ]);
         let revision =
             said.split("begins at ").nth(1).and_then(|rest| rest.lines().next()?.parse::<u64>().ok());
         revision.expect(&said)

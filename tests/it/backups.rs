@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, WAIT_TIMEOUT, Proxy, Request, Rng, Settings, Workload, bellwether, run_ok, eventually, seed,
+    Cluster, Proxy, Request, Rng, Settings, WAIT_TIMEOUT, Workload, bellwether, eventually, run_ok, seed,
 };
 
 fn path(dir: &Path, file: &str) -> String {
@@ -186,8 +186,12 @@ async fn interrupted_and_overlapping_saves_leave_whole_backups_only() {
             if checked.insert(content(&file)) {
                 let data = path(dir.path(), &format!("restored-{}", checked.len()));
                 let file = file.to_str().expect("utf-8");
-                let printed = run_ok(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
-                assert!(states.iter().any(|state| printed.contains(state)), "{file} in round {round}: {printed}");
+                let printed =
+                    run_ok(&["snapshot", "restore", file, "--data-dir", &data, "--node-id", "node-1"]);
+                assert!(
+                    states.iter().any(|state| printed.contains(state)),
+                    "{file} in round {round}: {printed}"
+                );
             }
         }
     }

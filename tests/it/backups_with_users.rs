@@ -135,7 +135,11 @@ async fn a_backup_without_users_has_no_warning_and_no_password_to_reset() {
 
     let refused =
         run(&cluster, home, "snapshot restore backup.db --data-dir new --reset-root-password", "x\n").await;
-    assert!(output_text(&refused).contains("no user root") && !home.join("new").exists(), "{}", output_text(&refused));
+    assert!(
+        output_text(&refused).contains("no user root") && !home.join("new").exists(),
+        "{}",
+        output_text(&refused)
+    );
 
     // A service may get its directory from its unit, and not from this file.
     fs::write(home.join("node.toml"), "port = 4100\n").expect("written");

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, eventually};
+use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, WAIT_TIMEOUT, eventually};
 
 const HTTP: &str = "--endpoints";
 const ETCD: &str = "--etcd";

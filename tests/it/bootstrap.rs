@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Process, Request, copy_dir, eventually};
+use crate::support::{Certs, Cluster, Process, Request, WAIT_TIMEOUT, copy_dir, eventually};
 
 type Env = Vec<(String, String)>;
 

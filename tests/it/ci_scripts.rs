@@ -385,5 +385,9 @@ fn a_tag_must_be_the_version_of_everything() {
     assert!(own.status.success(), "{}", output_text(&own));
 
     let other = Command::new(&check).arg("v0.3.0").output().expect("it runs");
-    assert!(!other.status.success() && output_text(&other).contains("pyproject.toml"), "{}", output_text(&other));
+    assert!(
+        !other.status.success() && output_text(&other).contains("pyproject.toml"),
+        "{}",
+        output_text(&other)
+    );
 }

@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::time::Duration;
 
-use bellwether::proto::etcdserverpb::WatchCreateRequest;
+use bellwether_etcd_api::etcdserverpb::WatchCreateRequest;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, as_user, bellwether, run_ok, eventually, free_ports,
-    others, skip, output_text,
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Raw, Request, WAIT_TIMEOUT, as_user, bellwether, eventually,
+    free_ports, others, output_text, run_ok, skip,
 };
 
 /// Waits until `doctor` has a finding of this cause.
@@ -102,7 +102,8 @@ async fn a_node_without_free_connections_says_so_and_stays_alive() {
         let output = bellwether(&["doctor", "--endpoint", &cluster.url(leader)]);
         let expected = format!("serious: {} refuses new clients.", cluster.name(full));
         let ready = cluster.get(full, "/readyz").await.text();
-        let is_full = output_text(&output).contains(&expected) && ready.contains("all 32 connections are in use");
+        let is_full =
+            output_text(&output).contains(&expected) && ready.contains("all 32 connections are in use");
         if is_full { Ok(()) } else { Err(output_text(&output) + &ready) }
     })
     .await;

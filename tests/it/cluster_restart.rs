@@ -1,9 +1,9 @@
 //! All nodes are killed at once. The tests check their data after the restart.
 
-use bellwether::proto::etcdserverpb::RangeRequest;
+use bellwether_etcd_api::etcdserverpb::RangeRequest;
 use serde_json::json;
 
-use crate::support::{Cluster, Etcd, Failure, WAIT_TIMEOUT, Request, Up, eventually};
+use crate::support::{Cluster, Etcd, Failure, Request, Up, WAIT_TIMEOUT, eventually};
 
 /// Small limits, so that a few hundred writes cause flushes, new segments and purges.
 const PURGES: &[(&str, &str)] =
@@ -140,8 +140,8 @@ async fn applied_by_all(ending: impl AsyncFn(&Cluster, usize)) -> Cluster {
     let leader = cluster.wait_leader().await;
     let written = cluster.put(leader, "/key/a?ack=all", "1").await.expect(200);
     let applied = format!("/key/a?min_revision={}", written.json()["revision"]);
-    let sound = cluster.get(0, &applied).await.expect(200);
-    assert_eq!(sound.header("x-bellwether-may-be-older"), None, "it has a leader");
+    let healthy = cluster.get(0, &applied).await.expect(200);
+    assert_eq!(healthy.header("x-bellwether-may-be-older"), None, "it has a leader");
     for i in 0..3 {
         ending(&cluster, i).await;
     }

@@ -14,7 +14,7 @@ use std::process::{Command, Output, Stdio};
 
 use rustix::process::Signal;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, child, eventually, free_ports};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, child, eventually, free_ports};
 
 /// A file on a disk without free space.
 fn full_disk() -> File {
@@ -88,8 +88,9 @@ async fn a_full_disk_is_reported_once_and_a_closed_pipe_is_no_error() {
 async fn a_full_disk_ends_a_lesson_but_not_a_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).to_str().expect("utf-8").to_owned();
-    let is_reported_once =
-        |printed: &str| printed.matches("error:").count() == 1 && printed.contains("cannot write to standard output");
+    let is_reported_once = |printed: &str| {
+        printed.matches("error:").count() == 1 && printed.contains("cannot write to standard output")
+    };
     let output = bellwether(&["lab", "run", "1-replication", "--record", &path("lesson.html")], full_disk());
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success() && is_reported_once(&printed), "{printed}");

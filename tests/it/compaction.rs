@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bellwether, run_ok, eventually, output_text};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, run_ok,
+};
 
 const QUOTA: (&str, &str) = ("QUOTA_BACKEND_BYTES", "10MB");
 

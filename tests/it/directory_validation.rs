@@ -8,7 +8,8 @@ use std::process::Command;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, Loss, FileFault, WAIT_TIMEOUT, Request, Rng, bellwether, run_ok, eventually, seed, output_text,
+    Cluster, FileFault, Files, Loss, Request, Rng, WAIT_TIMEOUT, bellwether, eventually, output_text, run_ok,
+    seed,
 };
 
 /// Values of this size fill a segment with a few writes.
@@ -90,7 +91,10 @@ pub async fn refusal(
 }
 
 /// All single faults, and `pairs` of the pairs.
-pub fn choose((singles, mut all): (Vec<Vec<FileFault>>, Vec<Vec<FileFault>>), pairs: usize) -> Vec<Vec<FileFault>> {
+pub fn choose(
+    (singles, mut all): (Vec<Vec<FileFault>>, Vec<Vec<FileFault>>),
+    pairs: usize,
+) -> Vec<Vec<FileFault>> {
     let seed = seed();
     println!("TEST_SEED={seed}: {} single mishaps, {} pairs", singles.len(), all.len());
     let mut rng = Rng::new(seed);
@@ -112,8 +116,9 @@ async fn matrix(how: End, pairs: usize) {
         let case = format!("{how:?}, {faults:?}");
         match refusal(&cluster, &cluster.env_of(0), &files.after(&faults, &older), &case).await {
             Some(why) => {
-                let part =
-                    |(path, _): &FileFault| format!("DATA_DIR/{}", path.split('/').next().unwrap_or_default());
+                let part = |(path, _): &FileFault| {
+                    format!("DATA_DIR/{}", path.split('/').next().unwrap_or_default())
+                };
                 assert!(faults.iter().any(|fault| why.contains(&part(fault))), "{case}: {why}");
                 assert!(why.contains("bellwether recover"), "{case}: {why}");
                 refused += 1;
@@ -129,13 +134,13 @@ async fn matrix(how: End, pairs: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "one start for each kind of damage: .ci/run slow"]
+#[ignore = "one boot for each kind of corruption: .ci/run slow"]
 async fn after_a_stop_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Stopped, SOME_PAIRS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "one start for each kind of damage: .ci/run slow"]
+#[ignore = "one boot for each kind of corruption: .ci/run slow"]
 async fn after_a_crash_a_node_has_all_data_or_changes_nothing() {
     matrix(End::Killed, SOME_PAIRS).await;
 }
@@ -214,7 +219,11 @@ async fn a_lone_database_or_log_is_salvaged_and_never_overwritten() {
             saved.status.code() == code && output_text(&saved).contains("may be missing"),
             "{missing:?}: {saved:?}"
         );
-        assert_eq!(output_text(&saved).contains("the log lacks entries 0 to"), !has_all, "{missing:?}: {saved:?}");
+        assert_eq!(
+            output_text(&saved).contains("the log lacks entries 0 to"),
+            !has_all,
+            "{missing:?}: {saved:?}"
+        );
         assert_eq!(output_text(&saved).contains("AUTHENTICATION IS OFF"), !has_all, "{missing:?}: {saved:?}");
         let status = run_ok(&["snapshot", "status", text(&backup)]);
         let keys: usize = status.split(' ').nth(1).and_then(|keys| keys.parse().ok()).expect(&status);
@@ -342,7 +351,8 @@ async fn automatic_backups_of_another_cluster_are_kept() {
     assert!(second.contains("not known to be of this cluster"), "{second}");
     let oldest = |said: &str| said.split(": revision").next().map(|file| Path::new(file).exists());
     assert_eq!((oldest(&first), oldest(&second)), (Some(false), Some(false)), "{first}\n{second}");
-    let status = |file: &String| output_text(&bellwether(&["snapshot", "status", text(&dir.path().join(file))]));
+    let status =
+        |file: &String| output_text(&bellwether(&["snapshot", "status", text(&dir.path().join(file))]));
     let left: Vec<String> = Files::read(dir.path()).0.keys().map(status).collect();
     assert!(left.iter().any(|status| status.contains(": 1 keys")), "{left:?}");
 }

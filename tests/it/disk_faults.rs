@@ -9,8 +9,8 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, SmallDisk, Workload, cut,
-    eventually, others, skip, wait_disk_fault_hit,
+    Cluster, LONGER_ELECTION_TIMEOUT, Lab, Observer, Request, SHORT_LOGS, Settings, SmallDisk, WAIT_TIMEOUT,
+    Workload, cut, eventually, others, skip, wait_disk_fault_hit,
 };
 
 /// The size has room for the database, a few segments of the log, and the reserve.
@@ -174,7 +174,9 @@ async fn a_follower_whose_disk_is_full_stops_and_loses_nothing() {
 }
 
 async fn full_to_the_end(leads: bool) {
-    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&NO_RESERVE).await else { return };
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&NO_RESERVE).await else {
+        return;
+    };
     let observer = Observer::start(&cluster.ports());
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
     workload.wait_progress(50).await;

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{
-    Cluster, Files, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, bellwether, copy_dir, eventually, others, output_text,
+    Cluster, Files, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, bellwether, copy_dir, eventually, others,
+    output_text,
 };
 
 const WRITES: usize = 50;
@@ -145,7 +146,9 @@ async fn a_database_repair_does_not_get_an_older_copy_accepted() {
     cluster.start(first).await;
     cluster.spawn(restored);
     wait_unready(&cluster, restored, FENCED).await;
-    assert!(cluster.has_logged(restored, "Repaired") && cluster.has_logged(restored, "put back to an older one"));
+    assert!(
+        cluster.has_logged(restored, "Repaired") && cluster.has_logged(restored, "put back to an older one")
+    );
 }
 
 /// The copy has more boots than the original when it first meets a member.
@@ -417,7 +420,10 @@ async fn a_learner_does_not_stop_voters_that_were_rolled_back_together() {
     let dirs = [leader, learner].map(|i| cluster.data_dir(i).display().to_string());
     let refused = bellwether(&["recover", &dirs[0], &dirs[1]]);
     assert!(!refused.status.success() && output_text(&refused).contains("has forked"), "{refused:?}");
-    assert!(output_text(&refused).contains("50 keys") && output_text(&refused).contains("1 key,"), "{refused:?}");
+    assert!(
+        output_text(&refused).contains("50 keys") && output_text(&refused).contains("1 key,"),
+        "{refused:?}"
+    );
 
     (0..4).for_each(start);
     cluster.wait_leader_among(&voters).await;

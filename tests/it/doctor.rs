@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::support::{
-    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, Session, exclusive, as_user, bellwether,
-    cut, eventually, others, skip, slow, output_text,
+    Cluster, LONGER_ELECTION_TIMEOUT, Lab, ProxiedCluster, Request, Route, Session, WAIT_TIMEOUT, as_user,
+    bellwether, cut, eventually, exclusive, others, output_text, skip, slow,
 };
 
 /// The time in which a finding must follow its cause.

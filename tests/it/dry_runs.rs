@@ -19,7 +19,10 @@ async fn a_check_says_what_a_start_would_do() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
         command.args(["serve", "--check"]).args(flags).env_clear().env("BELLWETHER_CONFIG", &config);
         let output = command.output().expect("it runs");
-        assert!(output.status.code() == Some(code) && output_text(&output).contains(says), "{flags:?}: {output:?}");
+        assert!(
+            output.status.code() == Some(code) && output_text(&output).contains(says),
+            "{flags:?}: {output:?}"
+        );
     };
 
     let before = state_of(place);

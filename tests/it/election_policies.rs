@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Cluster, Lab, Observer, WAIT_TIMEOUT, Request, Settings, Workload, cut, env_number, eventually,
+    Cluster, Lab, Observer, Request, Settings, WAIT_TIMEOUT, Workload, cut, env_number, eventually,
     expect_one_logged_leader_per_term, others, wait_count,
 };
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 
-use crate::support::{Certs, WAIT_TIMEOUT, Process, Reply, Request, eventually, free_ports};
+use crate::support::{Certs, Process, Reply, Request, WAIT_TIMEOUT, eventually, free_ports};
 
 /// The members of a cluster. All addresses are on 127.0.0.1.
 struct Members {

@@ -1,6 +1,6 @@
 //! etcd's KV service and its JSON gateway on real nodes.
 
-use bellwether::proto::etcdserverpb::*;
+use bellwether_etcd_api::etcdserverpb::*;
 use serde_json::json;
 use tonic::Code;
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use bellwether::proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest};
+use bellwether_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest};
 use tokio::task::JoinHandle;
 use tonic::{Code, Request};
 

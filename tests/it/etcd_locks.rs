@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bellwether::proto::etcdserverpb::RangeRequest;
-use bellwether::proto::v3electionpb::{
+use bellwether_etcd_api::etcdserverpb::RangeRequest;
+use bellwether_etcd_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
 };
-use bellwether::proto::v3lockpb::UnlockRequest;
+use bellwether_etcd_api::v3lockpb::UnlockRequest;
 use tokio::task::{JoinHandle, JoinSet};
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Rng, env_number, eventually, seed};
+use crate::support::{Cluster, Etcd, Rng, WAIT_TIMEOUT, env_number, eventually, seed};
 
 /// No test waits for the end of this lease.
 const LONG_S: i64 = 120;

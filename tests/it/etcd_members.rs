@@ -1,11 +1,11 @@
 //! Learners, new members and the transfer of the leadership, as etcd's clients see them.
 
-use bellwether::proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use bellwether::proto::etcdserverpb::{RangeRequest, StatusRequest};
+use bellwether_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use bellwether_etcd_api::etcdserverpb::{RangeRequest, StatusRequest};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
+use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually};
 
 async fn post(cluster: &Cluster, i: usize, path: &str, body: &Value) -> (u16, Value) {
     let reply = cluster.ask(i, Request::post(path, body.to_string())).await;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
+use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually};
 
 /// The names in etcd 3.7. Counters end with `_total`, and histograms have a `_count`.
 const NAMES: &[&str] = &[

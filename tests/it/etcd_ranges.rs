@@ -1,12 +1,12 @@
 //! Long ranges, and connections with many calls, used like etcd's clients do.
 
-use bellwether::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use bellwether::proto::etcdserverpb::{
+use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
     request_op::Request as Operation,
 };
-use bellwether::proto::mvccpb::KeyValue;
-use bellwether::proto::v3lockpb::{LockRequest, UnlockRequest};
+use bellwether_etcd_api::mvccpb::KeyValue;
+use bellwether_etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::Code;
 
 use crate::support::{Cluster, Etcd};
@@ -43,7 +43,7 @@ async fn range(etcd: &Etcd, request: RangeRequest) -> RangeResponse {
 async fn stream(etcd: &Etcd, request: RangeRequest) -> (Vec<KeyValue>, RangeResponse) {
     let mut parts = etcd.kv().range_stream(request).await.expect("answered").into_inner();
     let (mut kvs, mut last) = (Vec::new(), None);
-    while let Some(part) = parts.message().await.expect("a sound stream") {
+    while let Some(part) = parts.message().await.expect("an intact stream") {
         assert!(last.is_none(), "only the last part has a header");
         let mut part = part.range_response.expect("a part");
         kvs.append(&mut part.kvs);

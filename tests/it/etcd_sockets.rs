@@ -8,7 +8,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Raw, Request};
+use crate::support::{Cluster, Raw, Request, WAIT_TIMEOUT};
 
 /// Asks to watch the key `a`.
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;

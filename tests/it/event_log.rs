@@ -1,10 +1,10 @@
 //! The log lines for people: which node leads, which node is lost or back, and how far a write got. They must
 //! be true, in order, and not more than that.
 
-use bellwether::env::net::MEMBER_PREFACE;
+use bellwether_base::env::net::MEMBER_PREFACE;
 use serde_json::Value;
 
-use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Raw, Up, eventually, others};
+use crate::support::{Certs, Cluster, Raw, Up, WAIT_TIMEOUT, eventually, others};
 
 /// The number of lines of `text` that contain `what`.
 fn count(text: &str, what: &str) -> usize {
@@ -68,7 +68,8 @@ async fn a_lost_peer_and_its_return_are_logged_once() {
         let log = &log;
         eventually(WAIT_TIMEOUT, move || {
             let times = count(&log(i), &what);
-            let result = if times == 1 { Ok(()) } else { Err(format!("{what:?} {times} times:\n{}", log(i))) };
+            let result =
+                if times == 1 { Ok(()) } else { Err(format!("{what:?} {times} times:\n{}", log(i))) };
             std::future::ready(result)
         })
     };

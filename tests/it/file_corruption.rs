@@ -114,7 +114,7 @@ async fn corrupt_everywhere(corruption: Corruption) {
     for kind in ["log/", "state.redb"] {
         assert!(
             refused.iter().any(|description| description.starts_with(kind)),
-            "no damage of {kind} was noticed: {refused:#?}"
+            "no corruption of {kind} was noticed: {refused:#?}"
         );
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::support::metrics::metric;
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, eventually};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_are_compressed_and_survive_a_crash_and_a_snapshot_install() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request};
+use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT};
 
 const ROUNDS: usize = 100;
 

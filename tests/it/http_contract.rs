@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, eventually};
+use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, Raw, Request, WAIT_TIMEOUT, eventually};
 
 async fn one() -> Cluster {
     Cluster::started(1, &[]).await

@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::Method;
 use serde_json::json;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Reply, Request, Rng, env_number, seed, wait_count};
+use crate::support::{Cluster, Reply, Request, Rng, WAIT_TIMEOUT, env_number, seed, wait_count};
 
 /// `TEST_KILLS=50` runs longer.
 const DEFAULT_KILLS: u64 = 10;

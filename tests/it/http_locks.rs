@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Reply, Request, eventually};
+use crate::support::{Cluster, Etcd, Reply, Request, WAIT_TIMEOUT, eventually};
 
 const JOBS: &str = "/v1/locks/jobs";
 

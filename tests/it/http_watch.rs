@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, Events, WAIT_TIMEOUT, Raw, Request, Rng, env_number, seed};
+use crate::support::{Cluster, Events, Raw, Request, Rng, WAIT_TIMEOUT, env_number, seed};
 
 /// Rounds in which the leader is killed. `TEST_WATCH_ROUNDS=10` runs longer.
 const DEFAULT_ROUNDS: u64 = 3;

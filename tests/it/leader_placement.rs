@@ -73,7 +73,10 @@ async fn a_learner_is_ready_as_a_replica_while_it_has_the_newest_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_priority_is_checked_and_has_no_effect_under_a_policy_with_turns() {
     let refused = bellwether(&["serve", "--check", "--leader-priority", "1001"]);
-    assert!(refused.status.code() == Some(2) && output_text(&refused).contains("choose 0 to 1000"), "{refused:?}");
+    assert!(
+        refused.status.code() == Some(2) && output_text(&refused).contains("choose 0 to 1000"),
+        "{refused:?}"
+    );
 
     let cluster = Cluster::started(1, &[("ELECTION", "lowest-id"), ("LEADER_PRIORITY", "7")]).await;
     cluster.wait_logged(0, "LEADER_PRIORITY has no effect with BELLWETHER_ELECTION=lowest-id").await;

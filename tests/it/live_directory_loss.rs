@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::disk_rollback::keep_copy;
 use crate::support::repository::read;
-use crate::support::{Cluster, Files, WAIT_TIMEOUT, Request, copy_dir, eventually};
+use crate::support::{Cluster, Files, Request, WAIT_TIMEOUT, copy_dir, eventually};
 
 /// Applies `fault` to the directory of a single node, which must then stop. `fault` also gets an older copy.
 async fn stops_after(fault: impl FnOnce(&Path, &Path)) -> Cluster {

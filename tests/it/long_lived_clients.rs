@@ -6,8 +6,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::json;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, eventually, others, wait_count};
-use crate::users::{enable_auth, call, log_in};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, as_user, eventually, others, wait_count,
+};
+use crate::users::{call, enable_auth, log_in};
 
 async fn wait_leases(cluster: &Cluster, count: usize) {
     eventually(WAIT_TIMEOUT, || async {

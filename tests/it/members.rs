@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bellwether::proto::etcdserverpb::cluster_client::ClusterClient;
-use bellwether::proto::etcdserverpb::{
+use bellwether_etcd_api::etcdserverpb::cluster_client::ClusterClient;
+use bellwether_etcd_api::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest,
 };
 use serde_json::json;
 use tonic::{Code, Request as Grpc};
 
 use crate::support::{
-    Cluster, Observer, WAIT_TIMEOUT, Request, Rng, Settings, Workload, cut, env_number, eventually, others, seed,
+    Cluster, Observer, Request, Rng, Settings, WAIT_TIMEOUT, Workload, cut, env_number, eventually, others,
+    seed,
 };
 
 async fn join(cluster: &Cluster, i: usize, member: usize) {

@@ -3,7 +3,7 @@
 
 use futures::future::join_all;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, eventually};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, eventually};
 
 const FILES: [&str; 2] = [
     include_str!("../../packaging/monitoring/alerts.yml"),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Lab, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, SHORT_LOGS, Settings, Workload, cut, eventually,
-    others, slow,
+    Cluster, LONGER_ELECTION_TIMEOUT, Lab, Observer, Request, SHORT_LOGS, Settings, WAIT_TIMEOUT, Workload,
+    cut, eventually, others, slow,
 };
 
 /// Far longer than any of these tests waits.
@@ -244,12 +244,13 @@ async fn cut_off_past_the_log(rules: Value) {
     let leader = cluster.wait_leader().await;
     let [behind, _] = others(leader);
     lab.set_all_faults(behind, rules).await;
-    let count_logged = |what| others(behind).iter().any(|other| cluster.count_logged(*other, what));
+    let has_logged = |what| others(behind).iter().any(|other| cluster.has_logged(*other, what));
     // Many writes, whichever node leads. A busy machine may be slow, or elect a new leader.
     eventually(WAIT_TIMEOUT * 3, || async {
         cluster.put(leader, "/key/a?forward=true", "1").await;
-        let sent = count_logged("sending a snapshot");
-        let ended = count_logged("the snapshot was not installed") || cluster.count_logged(behind, "installed a snapshot");
+        let sent = has_logged("sending a snapshot");
+        let ended = has_logged("the snapshot was not installed")
+            || cluster.has_logged(behind, "installed a snapshot");
         if sent && ended {
             Ok(())
         } else {

@@ -7,7 +7,7 @@ use bellwether_client::{Error, ReadOptions, Value, WriteOptions};
 use serde_json::json;
 
 use crate::support::advice::{findings, paste, wait_choice, wait_one_cluster, wait_unready};
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, bellwether, client, run_ok, eventually, output_text};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, bellwether, client, eventually, output_text, run_ok};
 
 const ALL: &[usize] = &[0, 1, 2];
 const IN_CONFLICT: &str = "the nodes belong to different clusters";
@@ -104,11 +104,15 @@ async fn different_backups_wait_for_a_choice() {
     let status = bellwether(&["status", "--endpoint", &cluster.urls().join(",")]);
     assert_eq!(status.status.code(), Some(1));
     assert!(
-        output_text(&status).contains("resolve --keep node-3") && output_text(&status).contains("no write since"),
+        output_text(&status).contains("resolve --keep node-3")
+            && output_text(&status).contains("no write since"),
         "{status:?}"
     );
 
-    assert!(!output_text(&status).contains("newest write") && !output_text(&status).contains("u001b"), "{status:?}");
+    assert!(
+        !output_text(&status).contains("newest write") && !output_text(&status).contains("u001b"),
+        "{status:?}"
+    );
 
     paste(&choice).expect("resolved");
     wait_one_cluster(&cluster, ALL).await;

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, free_ports, skip, output_text};
+use crate::support::{
+    Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, free_ports, output_text, skip,
+};
 
 const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 const HOST: &str = "-addext subjectAltName=IP:127.0.0.1";

@@ -15,8 +15,8 @@ use http::header::RETRY_AFTER;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Baseline, Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, exclusive, env_number, eventually, raise_open_files_limit,
-    open_files, resident_bytes,
+    Baseline, Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, WAIT_TIMEOUT, env_number,
+    eventually, exclusive, open_files, raise_open_files_limit, resident_bytes,
 };
 
 /// The defaults, which the other tests change.
@@ -153,18 +153,20 @@ async fn write(
 /// Overloads a cluster with this limit of concurrent requests, until both counts are reached.
 async fn overload(served_at_once: usize, enough_refused: usize) -> Arc<Overload> {
     let served_at_once = served_at_once.to_string();
-    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
+    let cluster =
+        Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("MAX_INFLIGHT_REQUESTS", &served_at_once)]).await;
     let baseline = Baseline::of(&cluster).await;
     let memory: Vec<Peak> = (0..3).map(|i| Peak::watch(cluster.pid(i))).collect();
     let writers = SERVED_AT_ONCE * TIMES;
-    let overload = write(&cluster, baseline.leader(), writers, Overload::new(SHORT_PAUSE), async |overload| {
-        eventually(WAIT_TIMEOUT * 3, || async {
-            let now = overload.counts();
-            if now.0 >= ENOUGH && now.1 >= enough_refused { Ok(()) } else { Err(format!("only {now:?}")) }
+    let overload =
+        write(&cluster, baseline.leader(), writers, Overload::new(SHORT_PAUSE), async |overload| {
+            eventually(WAIT_TIMEOUT * 3, || async {
+                let now = overload.counts();
+                if now.0 >= ENOUGH && now.1 >= enough_refused { Ok(()) } else { Err(format!("only {now:?}")) }
+            })
+            .await;
         })
         .await;
-    })
-    .await;
     expect_little_growth(&memory, MAX_OVERLOAD_BYTES);
     baseline.expect_undisturbed(&cluster, "the storm").await;
     cluster.wait_equal_hashes().await;
@@ -241,7 +243,8 @@ async fn a_minute_of_overload_keeps_its_limits() {
     println!("p99 of acknowledged writes: {now:?}, and {before:?} with a tenth of the writers");
     assert!(now <= before * MAX_LATENCY_RATIO);
     // Clients that come back too early wait for each other's responses. One turn answers all of them once.
-    let (refusals, turn) = (p99(&overload.refused), window * writers as u32 / (acknowledged + refused) as u32);
+    let (refusals, turn) =
+        (p99(&overload.refused), window * writers as u32 / (acknowledged + refused) as u32);
     println!("p99 of refusals: {refusals:?}, one turn: {turn:?}");
     assert!(refusals <= turn * MAX_REFUSED_TURNS);
     baseline.expect_same_leader(&cluster, "the overload").await;
@@ -304,7 +307,11 @@ async fn thousands_of_idle_connections_are_cheap_and_block_no_client() {
 async fn expect_files_given_back(pid: u32, before: usize) {
     eventually(WAIT_TIMEOUT, || async {
         let now = open_files(pid);
-        if now <= before + OPEN_FILES_SLACK { Ok(()) } else { Err(format!("{now} files open, {before} before")) }
+        if now <= before + OPEN_FILES_SLACK {
+            Ok(())
+        } else {
+            Err(format!("{now} files open, {before} before"))
+        }
     })
     .await;
 }

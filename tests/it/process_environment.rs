@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, bellwether, eventually, socket_dir, output_text};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, socket_dir};
 
 /// Ends the process also if its test fails.
 struct Node(Child);

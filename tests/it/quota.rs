@@ -1,6 +1,6 @@
 //! A full store reports that it is full, accepts requests that make it smaller, and then recovers by itself.
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Request, eventually};
+use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually};
 
 const QUOTA: &str = "2000000";
 

@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, cut, eventually, others, output_text,
+    Cluster, LONGER_ELECTION_TIMEOUT, Lab, Request, WAIT_TIMEOUT, as_user, bellwether, cut, eventually,
+    others, output_text,
 };
 
 fn at(member: &str, request: Request) -> Request {

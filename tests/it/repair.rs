@@ -7,8 +7,8 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::support::{
-    Cluster, Files, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, Settings, Workload, bellwether, eventually, open_files,
-    others, seed, output_text,
+    Cluster, Files, LONGER_ELECTION_TIMEOUT, Request, Settings, WAIT_TIMEOUT, Workload, bellwether,
+    eventually, open_files, others, output_text, seed,
 };
 
 const QUICK_SCRUB: (&str, &str) = ("SCRUB_INTERVAL_MS", "200");
@@ -100,11 +100,14 @@ async fn the_leader_and_then_a_follower_repair_themselves_under_writes() {
         assert!(!cluster.has_logged(i, "ALARM") && !cluster.has_logged(i, "panicked"), "{}", cluster.log(i));
     }
     assert!(member.is_string() && cluster.status(leader).await.expect("a status")["memberId"] == member);
-    let kept = fs::read(cluster.data_dir(leader).join("state.redb.damaged")).expect("the damaged table");
+    let kept = fs::read(cluster.data_dir(leader).join("state.redb.damaged")).expect("the corrupt database");
     assert!(kept.windows(9).any(|text| text == b"balance=9"));
 
     let report = output_text(&bellwether(&["doctor", "--endpoint", &cluster.url(0)]));
-    assert!(report.contains(&format!("{} has repaired a corrupt database", cluster.name(leader))), "{report}");
+    assert!(
+        report.contains(&format!("{} has repaired a corrupt database", cluster.name(leader))),
+        "{report}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,7 +161,8 @@ async fn a_database_from_before_the_others_joined_is_repaired_and_is_not_foreign
     fs::write(table(2), &of_founder_alone).expect("written");
     fs::remove_file(cluster.data_dir(2).join("peers")).expect("removed");
     let dir = cluster.data_dir(2).display().to_string();
-    let said = output_text(&bellwether(&["serve", "--check", "--node-id", cluster.name(2), "--data-dir", &dir]));
+    let said =
+        output_text(&bellwether(&["serve", "--check", "--node-id", cluster.name(2), "--data-dir", &dir]));
     assert!(said.contains("is an older copy"), "{said}");
 }
 
@@ -256,7 +260,8 @@ async fn without_a_healthy_member_nothing_changes_until_one_returns() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_keeps_its_log_for_a_member_that_it_has_repaired() {
-    let short_log = [LONGER_ELECTION_TIMEOUT, NO_SCRUB, ("LOG_KEEP_ENTRIES", "30"), ("SNAPSHOT_EVERY_ENTRIES", "30")];
+    let short_log =
+        [LONGER_ELECTION_TIMEOUT, NO_SCRUB, ("LOG_KEEP_ENTRIES", "30"), ("SNAPSHOT_EVERY_ENTRIES", "30")];
     let cluster = cluster_with_balance(3, &short_log).await;
     let leader = cluster.wait_leader().await;
     let [corrupt, _] = others(leader);

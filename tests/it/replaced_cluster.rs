@@ -129,7 +129,17 @@ async fn the_first_write_after_a_restore_can_be_undone_by_its_time() {
     node.stop(0).await;
     node.wipe(0);
     let (data, port) = (data.display().to_string(), node.port(0).to_string());
-    run_ok(&["snapshot", "restore", &backup, "--data-dir", &data, "--port", &port, "--node-id", node.name(0)]);
+    run_ok(&[
+        "snapshot",
+        "restore",
+        &backup,
+        "--data-dir",
+        &data,
+        "--port",
+        &port,
+        "--node-id",
+        node.name(0),
+    ]);
     node.start(0).await;
     node.wait_leader().await;
 

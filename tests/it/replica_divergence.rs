@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::support::metrics::metric;
 use crate::support::{
-    Cluster, Failure, WAIT_TIMEOUT, Request, Settings, Workload, eventually, others, wait_disk_fault_hit,
+    Cluster, Failure, Request, Settings, WAIT_TIMEOUT, Workload, eventually, others, wait_disk_fault_hit,
 };
 
 /// The time between two comparisons of the states.
@@ -62,7 +62,7 @@ async fn flip_bit(cluster: &Cluster, i: usize) {
     let read = cluster.get(i, "/key/7?consistency=stale").await;
     // A comparison may have found the corruption first.
     let served_corrupt = read.status == 200 && read.json()["value"] == "gond";
-    assert!(served_corrupt || read.status == 503, "the damage did not strike: {}", read.text());
+    assert!(served_corrupt || read.status == 503, "the corruption had no effect: {}", read.text());
 }
 
 async fn not_ready(cluster: &Cluster, i: usize) -> String {
@@ -70,16 +70,16 @@ async fn not_ready(cluster: &Cluster, i: usize) -> String {
     if reply.status == 200 { String::new() } else { reply.text() }
 }
 
-async fn wait_alarm(cluster: &Cluster, i: usize, patience: Duration) -> String {
-    eventually(patience, || async {
+async fn wait_alarm(cluster: &Cluster, i: usize, timeout: Duration) -> String {
+    eventually(timeout, || async {
         let why = not_ready(cluster, i).await;
         if why.contains("ALARM") { Ok(why) } else { Err(format!("{} is silent: {why}", cluster.name(i))) }
     })
     .await
 }
 
-async fn wait_alarm_of_one(cluster: &Cluster, nodes: &[usize], patience: Duration) -> (usize, String) {
-    eventually(patience, || async {
+async fn wait_alarm_of_one(cluster: &Cluster, nodes: &[usize], timeout: Duration) -> (usize, String) {
+    eventually(timeout, || async {
         for i in nodes {
             let why = not_ready(cluster, *i).await;
             if why.contains("ALARM") {

@@ -8,7 +8,9 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 
 use crate::command_line::user::{ScriptOutput, User};
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, client, run_ok, eventually};
+use crate::support::{
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, client, eventually, run_ok,
+};
 
 async fn revision(cluster: &Cluster) -> u64 {
     client(cluster).revision_at("now", WAIT_TIMEOUT).await.expect("a revision").revision
@@ -180,8 +182,10 @@ async fn changes_after_the_preview_stay_and_are_named() {
 
     let mut terminal = user.terminal(&command);
     terminal.until("Revert 5 keys").await;
-    user.run_ok("for key in changed new recreated; do bellwether put p/$key 3; done; bellwether del p/deleted")
-        .await;
+    user.run_ok(
+        "for key in changed new recreated; do bellwether put p/$key 3; done; bellwether del p/deleted",
+    )
+    .await;
     terminal.press("y\n").await;
     let screen = terminal.until("0 restored, 1 changed, 0 deleted").await;
     for key in ["changed", "deleted", "new", "recreated"] {
@@ -355,7 +359,8 @@ async fn a_clock_that_was_ahead_selects_no_wrong_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let cluster = Cluster::started(3, &[]).await;
-    let (client, options) = (client(&cluster), WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() });
+    let (client, options) =
+        (client(&cluster), WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() });
     let value = Value::bytes(vec![0xff; 1 << 20]);
     for key in ["p/a", "p/b"] {
         client.put(key, value.clone(), &options).await.expect("written");
@@ -371,7 +376,8 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let part = revert.next().await.expect("written").expect("a second part");
     assert_eq!((part[0].key.as_str(), part[0].action), (Some("p/b"), RevertAction::Restore));
     assert_eq!(revert.next().await, Ok(None));
-    let newest = ReadOptions { linearizable: true, raw: true, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
+    let newest =
+        ReadOptions { linearizable: true, raw: true, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
     assert!(client.get("p/b", &newest).await.expect("read").is_some_and(|found| found.value == value));
 }
 

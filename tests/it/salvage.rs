@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use crate::backup_reads::{expect_failure, out, run};
-use crate::support::{Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, eventually, output_text};
+use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, WAIT_TIMEOUT, eventually, output_text};
 
 const KEYS: usize = 300;
 
@@ -63,6 +63,10 @@ async fn a_corrupt_page_costs_at_most_its_own_keys() {
     let missing: Vec<&str> = all.lines().filter(|line| !keys.contains(line)).collect();
     assert!((1..=8).contains(&missing.len()) && keys.lines().count() + missing.len() == KEYS, "{missing:?}");
     for line in missing {
-        assert!(output_text(&saved).contains(&line["{\"key\":".len()..][.."\"k/100\"".len()]), "{}", output_text(&saved));
+        assert!(
+            output_text(&saved).contains(&line["{\"key\":".len()..][.."\"k/100\"".len()]),
+            "{}",
+            output_text(&saved)
+        );
     }
 }

@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use serde_json::json;
 
 use crate::support::repository::read;
-use crate::support::{Certs, Cluster, WAIT_TIMEOUT, Raw, Request, bare_command, eventually, free_ports};
+use crate::support::{Certs, Cluster, Raw, Request, WAIT_TIMEOUT, bare_command, eventually, free_ports};
 
 /// The exit code and the messages of `bellwether` for settings that it cannot use.
 fn refused(arguments: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {

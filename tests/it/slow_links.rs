@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::rngs::SmallRng;
 
-use crate::support::{Certs, Cluster, WAIT_TIMEOUT, ProxiedCluster, Request, Route, eventually};
+use crate::support::{Certs, Cluster, ProxiedCluster, Request, Route, WAIT_TIMEOUT, eventually};
 
 fn far(round_trip_ms: u64) -> Route {
     Route { round_trip: Duration::from_millis(round_trip_ms), ..Route::default() }

@@ -11,7 +11,7 @@ use crate::backups::state_of;
 use crate::directory_validation::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
 use crate::support::{
-    self, Cluster, Files, WAIT_TIMEOUT, Request, as_user, bellwether, eventually, free_ports, output_text,
+    self, Cluster, Files, Request, WAIT_TIMEOUT, as_user, bellwether, eventually, free_ports, output_text,
 };
 
 fn path(file: &str) -> PathBuf {
@@ -62,10 +62,16 @@ async fn data_of_each_version_is_complete_and_stays_as_it_was() {
         let described = described.expect("it runs");
         let printed = String::from_utf8_lossy(&described.stdout).into_owned();
         assert!(described.status.success(), "{described:?}");
-        assert!(printed.contains(&format!("etcd {}", &name[5..])) && printed.contains("later changes"), "{printed}");
+        assert!(
+            printed.contains(&format!("etcd {}", &name[5..])) && printed.contains("later changes"),
+            "{printed}"
+        );
         let json = bellwether(&["snapshot", "status", "--json", &dir.display().to_string()]).stdout;
         let json: serde_json::Value = serde_json::from_slice(&json).expect("only JSON");
-        assert!(printed.contains(&format!("{} keys at revision {}", json["keys"], json["revision"])), "{json}");
+        assert!(
+            printed.contains(&format!("{} keys at revision {}", json["keys"], json["revision"])),
+            "{json}"
+        );
         start(&cluster, 0).await;
         answers_like_etcd(&cluster, name).await;
         cluster.kill9(0);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, WAIT_TIMEOUT, Request};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT};
 use crate::users::base64;
 
 /// Much longer than the election timeout of these clusters.

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use bellwether::env::net::MEMBER_PREFACE;
+use bellwether_base::env::net::MEMBER_PREFACE;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationList, CertificateRevocationListParams, DnType,
     IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams, SerialNumber, date_time_ymd,
@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Certs, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, exclusive, bellwether, eventually, wait_count,
+    Certs, Cluster, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, WAIT_TIMEOUT, bellwether, eventually,
+    exclusive, wait_count,
 };
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.

@@ -6,9 +6,10 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, Etcd, Lab, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Request, as_user, bellwether, eventually, slow, output_text,
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Lab, Request, WAIT_TIMEOUT, as_user, bellwether, eventually,
+    output_text, slow,
 };
-use crate::users::{enable_auth, base64, call};
+use crate::users::{base64, call, enable_auth};
 
 fn top(endpoint: &str, flags: &[&str]) -> std::process::Output {
     bellwether(&[&["top", "--endpoint", endpoint], flags].concat())

@@ -7,7 +7,7 @@ use bellwether_client::{Client, Value, WriteOptions};
 use serde_json::json;
 
 use crate::released::data::opened;
-use crate::support::{Cluster, WAIT_TIMEOUT, Settings, Workload, bellwether, eventually, output_text};
+use crate::support::{Cluster, Settings, WAIT_TIMEOUT, Workload, bellwether, eventually, output_text};
 
 /// Runs a command of the present version, which must succeed.
 fn run(cluster: &Cluster, command: &str) -> String {

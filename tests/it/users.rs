@@ -4,7 +4,7 @@ use std::fs;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bellwether::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest};
+use bellwether_etcd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCreateRequest};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
@@ -16,7 +16,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, Raw, Reply, Request, Watch, as_user, basic_login, eventually};
+use crate::support::{
+    Cluster, Etcd, Raw, Reply, Request, WAIT_TIMEOUT, Watch, as_user, basic_login, eventually,
+};
 
 const INVALID_TOKEN: &str = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
 
@@ -341,7 +343,10 @@ async fn password_guessing_locks_nobody_out() {
         format!("GET /key/a HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: {login}\r\n\r\n");
     alice.write_all(request.as_bytes()).await.expect("sent");
     let mut answer = String::new();
-    tokio::time::timeout(WAIT_TIMEOUT, alice.read_to_string(&mut answer)).await.expect("in time").expect("read");
+    tokio::time::timeout(WAIT_TIMEOUT, alice.read_to_string(&mut answer))
+        .await
+        .expect("in time")
+        .expect("read");
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
 }
 
@@ -416,7 +421,8 @@ async fn a_limited_user_learns_nothing_indirectly() {
         assert_eq!(reply.json()["code"], 7, "{what}: {}", reply.text());
     }
     // GHSA-xg4h-6gfc-h4m8: a range without an end that begins with an allowed key.
-    let received = watch(&cluster, "mallory", &own, "AA==").await.read_until(|bytes| bytes.contains(&b'}')).await;
+    let received =
+        watch(&cluster, "mallory", &own, "AA==").await.read_until(|bytes| bytes.contains(&b'}')).await;
     assert!(received.text().contains("permission denied"), "{}", received.text());
     // A user who may write but not read must not see the previous value.
     let replace = json!({"key": secret, "value": base64("1"), "prev_kv": true});

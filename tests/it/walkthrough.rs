@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::{Cluster, Observer, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, ProxiedCluster, Request, Route, eventually};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Observer, ProxiedCluster, Request, Route, WAIT_TIMEOUT, eventually,
+};
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
 const CHAPTER: &[(&str, &str)] = &[("ELECTION", "lowest-id"), LONGER_ELECTION_TIMEOUT];

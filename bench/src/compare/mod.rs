@@ -24,7 +24,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::probe::machine::Machine;
 
-use page::{RunInfo, Page};
+use page::{Page, RunInfo};
 
 #[derive(Debug, clap::Args)]
 pub struct Compare {

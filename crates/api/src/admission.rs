@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use bellwether_base::clients::{UsageGuard, Resource};
+use bellwether_base::clients::{Resource, UsageGuard};
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Metrics;

@@ -92,7 +92,12 @@ pub const fn call(name: &'static str, json: &'static [&'static str], terms: Requ
     Call { name, json, terms }
 }
 
-pub const fn policy(right: AccessLevel, life: DeadlineClass, limit: Limit, about: &'static str) -> RequestPolicy {
+pub const fn policy(
+    right: AccessLevel,
+    life: DeadlineClass,
+    limit: Limit,
+    about: &'static str,
+) -> RequestPolicy {
     RequestPolicy { right, life, limit, about }
 }
 

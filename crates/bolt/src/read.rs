@@ -131,7 +131,7 @@ impl<R: ReadAt> Reader<R> {
             sizes.into_iter().find_map(|size| read(size as u64).filter(|meta| meta.page_bytes == size));
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.transaction);
         let newest =
-            newest.ok_or_else(|| invalid("this is no database of etcd's, or its first pages are damaged"))?;
+            newest.ok_or_else(|| invalid("this is no database of etcd's, or its first pages are corrupt"))?;
         if newest
             .pages
             .checked_mul(newest.page_bytes as u64)
@@ -151,7 +151,7 @@ impl<R: ReadAt> Reader<R> {
         self.file.read_at(at(id), &mut bytes)?;
         let overflow = u64::from(u32_at(&bytes, 12));
         if u64_at(&bytes, 0) != id || overflow >= self.pages - id {
-            return Err(invalid(format!("page {id} is damaged")));
+            return Err(invalid(format!("page {id} is corrupt")));
         }
         if overflow > 0 {
             bytes.resize((overflow as usize + 1) * self.page_bytes, 0);
@@ -172,7 +172,7 @@ impl<R: ReadAt> Reader<R> {
         })?;
         let Some(value) = found else { return Ok(()) };
         if value.len() < BUCKET_BYTES {
-            return Err(invalid(format!("the bucket {bucket} is damaged")));
+            return Err(invalid(format!("the bucket {bucket} is corrupt")));
         }
         let page = match u64_at(&value, 0) {
             0 => Page::parse(value[BUCKET_BYTES..].to_vec())?,
@@ -201,7 +201,7 @@ impl<R: ReadAt> Reader<R> {
                 let child = self.page(u64_at(&page.bytes, element + 8))?;
                 self.walk(&child, height - 1, budget, each)
             }),
-            _ => Err(invalid("a page of a tree is damaged")),
+            _ => Err(invalid("a page of a tree is corrupt")),
         }
     }
 }

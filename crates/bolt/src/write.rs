@@ -169,7 +169,8 @@ impl Leaves {
     /// Adds the pages of later items.
     pub fn then(mut self, later: Leaves) -> Self {
         let moved = self.end - FIRST_PAGES;
-        self.leaves.extend(later.leaves.into_iter().map(|leaf| PlannedPage { page: leaf.page + moved, ..leaf }));
+        self.leaves
+            .extend(later.leaves.into_iter().map(|leaf| PlannedPage { page: leaf.page + moved, ..leaf }));
         Self { end: later.end + moved, ..self }
     }
 }

@@ -37,7 +37,7 @@ pub use http::{Call, Failure, outcome};
 pub use report::{Illegal, Verdict};
 pub use revisions::check_revisions;
 pub use search::{DEFAULT_STEPS, check_linearizable};
-pub use watches::{Event, Guarantee, WatchMessage, WatchViolation, WatchHistory, check_watches};
+pub use watches::{Event, Guarantee, WatchHistory, WatchMessage, WatchViolation, check_watches};
 
 /// Runs both checks. The cheaper one comes first, and also has the better messages.
 pub fn check(history: &[Op], steps: u64) -> Verdict {

@@ -1,7 +1,7 @@
 //! Tests of the watch checker: one history that keeps all guarantees, and for each guarantee a history that
 //! violates it.
 
-use bellwether_check::{Event, Guarantee, WatchMessage, WatchHistory, check_watches};
+use bellwether_check::{Event, Guarantee, WatchHistory, WatchMessage, check_watches};
 
 fn event(revision: u64, key: &str, value: Option<&str>, previous: Option<&str>) -> Event {
     let own = |text: &str| text.to_owned();
@@ -27,7 +27,10 @@ fn watched(start: u64, messages: Vec<WatchMessage>) -> WatchHistory {
 
 /// Splits the events into responses, one for each revision.
 fn responses(events: Vec<Event>) -> Vec<WatchMessage> {
-    events.chunk_by(|a, b| a.revision == b.revision).map(|events| WatchMessage::Events(events.to_vec())).collect()
+    events
+        .chunk_by(|a, b| a.revision == b.revision)
+        .map(|events| WatchMessage::Events(events.to_vec()))
+        .collect()
 }
 
 /// Checks `other` together with a watch that reports everything.
@@ -88,7 +91,10 @@ fn watches_are_reliable() {
     let mut cancelled = responses(everything());
     cancelled.push(WatchMessage::Compacted(6));
     breaks(Guarantee::Reliable, watched(2, cancelled));
-    breaks(Guarantee::Reliable, watched(2, vec![WatchMessage::Events(vec![event(2, "a", Some("other"), None)])]));
+    breaks(
+        Guarantee::Reliable,
+        watched(2, vec![WatchMessage::Events(vec![event(2, "a", Some("other"), None)])]),
+    );
 }
 
 #[test]
@@ -117,5 +123,8 @@ fn watches_are_created_once() {
 #[test]
 fn watches_are_filtered() {
     breaks(Guarantee::Filtered, WatchHistory { puts: false, ..watched(2, responses(everything())) });
-    breaks(Guarantee::Filtered, WatchHistory { prefix: "b".to_owned(), ..watched(2, responses(everything())) });
+    breaks(
+        Guarantee::Filtered,
+        WatchHistory { prefix: "b".to_owned(), ..watched(2, responses(everything())) },
+    );
 }

@@ -18,7 +18,7 @@ use crate::one_cluster::HomeCluster;
 use crate::password::Password;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::token::Token;
-use crate::transport::{RawRequest, Authorization, SendError, Transport};
+use crate::transport::{Authorization, RawRequest, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
 
 /// The timeout of a call to etcd's API: a node waits for a leader, and then for a majority.
@@ -286,18 +286,22 @@ impl Client {
         request: &RawRequest,
         limit: Duration,
     ) -> Result<Response<Bytes>, SendError> {
-        self.within_cluster(
-            node,
-            request,
-            |request| async move { self.inner.transport.send(node, &request, limit).await },
-        )
+        self.within_cluster(node, request, |request| async move {
+            self.inner.transport.send(node, &request, limit).await
+        })
         .await
     }
 
     /// Like [`Client::send`], but returns when the reply begins.
-    pub(crate) async fn begin(&self, node: &str, request: &RawRequest) -> Result<Response<Incoming>, SendError> {
-        self.within_cluster(node, request, |request| async move { self.inner.transport.begin(node, &request).await })
-            .await
+    pub(crate) async fn begin(
+        &self,
+        node: &str,
+        request: &RawRequest,
+    ) -> Result<Response<Incoming>, SendError> {
+        self.within_cluster(node, request, |request| async move {
+            self.inner.transport.begin(node, &request).await
+        })
+        .await
     }
 
     pub(crate) async fn get_from(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {

@@ -27,7 +27,7 @@ use crate::client::lock;
 use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::real_time::{RealTime, sleep_until};
-use crate::reply::{found, unexpected_reply, parse};
+use crate::reply::{found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::present;
 use crate::target::Target;
@@ -346,7 +346,8 @@ impl Client {
         let Some(response) = self.read(read).await? else { return Ok(None) };
         let body: LeaderBody = parse(&response)?;
         let Some(value) = body.value.filter(|_| body.led) else { return Ok(None) };
-        let value = Value::from_fields(value, body.encoding).map_err(|why| unexpected_reply(&response, why))?;
+        let value =
+            Value::from_fields(value, body.encoding).map_err(|why| unexpected_reply(&response, why))?;
         Ok(Some(Leader { value, fencing_token: body.fencing_token, revision: body.revision }))
     }
 
@@ -384,7 +385,12 @@ impl Client {
 
     /// Waits in the queue, and returns the fencing token. A lease has one place in the queue, so the request
     /// can be repeated.
-    async fn wait_in_queue(&self, target: &Target, value: Value, wait: Option<Duration>) -> Result<u64, Error> {
+    async fn wait_in_queue(
+        &self,
+        target: &Target,
+        value: Value,
+        wait: Option<Duration>,
+    ) -> Result<u64, Error> {
         let until = wait.map(|wait| Instant::now() + wait);
         loop {
             let longest = Instant::now() + MAX_WAIT;
@@ -412,7 +418,12 @@ impl Client {
     /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
     async fn until_deleted(&self, key: KeyRange) {
         while let Err(error) = self.watch_for_deletion(&key).await {
-            sleep(if matches!(error, Error::Unauthenticated { .. }) { DENIED_RETRY_INTERVAL } else { RETRY_INTERVAL }).await;
+            sleep(if matches!(error, Error::Unauthenticated { .. }) {
+                DENIED_RETRY_INTERVAL
+            } else {
+                RETRY_INTERVAL
+            })
+            .await;
         }
     }
 

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{self, Cluster, found, is_replay, unexpected_reply, parse};
+use crate::reply::{self, Cluster, found, is_replay, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::{Row, present};
 use crate::target::Target;
@@ -313,7 +313,10 @@ impl Pages {
             (true, Some(cursor), _) => Next::Cursor(cursor),
             (true, None, Some(start)) => Next::From(start),
             (true, None, None) => {
-                return Err(unexpected_reply(&response, "the list cannot continue after a key that is not text"));
+                return Err(unexpected_reply(
+                    &response,
+                    "the list cannot continue after a key that is not text",
+                ));
             }
         };
         self.cluster.learn(response.headers());

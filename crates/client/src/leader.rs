@@ -96,7 +96,8 @@ fn reported_leader(
     route_to: impl Fn(&str) -> Option<Route>,
 ) -> Result<Route, Error> {
     let heard = || answers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?)));
-    let reported = heard().filter_map(|(node, status)| Some((status.term, node, status.leader_url.as_deref()?)));
+    let reported =
+        heard().filter_map(|(node, status)| Some((status.term, node, status.leader_url.as_deref()?)));
     if let Some((_, node, url)) = reported.max_by_key(|(term, _, _)| *term) {
         return Ok(route_to(url).unwrap_or_else(|| Route { node: node.clone(), forwards: true }));
     }

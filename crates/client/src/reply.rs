@@ -259,9 +259,10 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
             // These calls change the members, and the operator has to change the request.
             ReplyKind::Final(Error::Conflict { message, hint }) => Error::Invalid { message, hint },
             ReplyKind::Final(error) => error,
-            ReplyKind::Done | ReplyKind::NotFound => {
-                Error::Server { status: response.status().as_u16(), message: "an unexpected reply".to_owned() }
-            }
+            ReplyKind::Done | ReplyKind::NotFound => Error::Server {
+                status: response.status().as_u16(),
+                message: "an unexpected reply".to_owned(),
+            },
         });
     };
     let message = message.trim_start_matches("etcdserver: ").to_owned();
@@ -291,7 +292,10 @@ pub(crate) fn entry(response: &Response<Bytes>) -> Result<Entry, Error> {
         (Value::Bytes(response.body().clone()), None)
     } else {
         let body: EntryBody = parse(response)?;
-        (Value::from_fields(body.value, body.encoding).map_err(|why| unexpected_reply(response, why))?, body.lease)
+        (
+            Value::from_fields(body.value, body.encoding).map_err(|why| unexpected_reply(response, why))?,
+            body.lease,
+        )
     };
     Ok(Entry {
         value,

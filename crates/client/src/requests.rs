@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::client::lock;
 use crate::leader::Route;
-use crate::reply::{self, ReplyKind, Refusal};
+use crate::reply::{self, Refusal, ReplyKind};
 use crate::target::Target;
 use crate::transport::{RawRequest, SendError};
 use crate::{Client, Error, Value};
@@ -162,7 +162,8 @@ impl Client {
                     let is_repeatable = key.is_some() || write.repeat == Repeat::Idempotent;
                     let (wait, target) = with_wait(&write.target, write.wait_until);
                     let share = share(deadline.remaining().saturating_sub(wait), is_repeatable);
-                    let request = write.to_request(target.with_time("timeout", share), key.as_deref(), route.forwards);
+                    let request =
+                        write.to_request(target.with_time("timeout", share), key.as_deref(), route.forwards);
                     match self.attempt(&route, &request, share + wait).await {
                         Attempt::Answered(response) => return Ok(response),
                         Attempt::Refused(refusal) => refusal,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::Method;
 use serde::Deserialize;
 
-use crate::reply::{Cluster, found, unexpected_reply, parse};
+use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::value::Encoding;

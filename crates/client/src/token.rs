@@ -65,7 +65,10 @@ impl Token {
     /// Returns the pause until the next renewal. Asks all nodes, because perhaps only one still accepts the token.
     async fn renew(&self, anonymous: &Transport, endpoints: &[String]) -> Duration {
         let old = lock(&self.current).clone();
-        let request = RawRequest { headers: vec![("authorization", format!("Bearer {old}"))], ..RawRequest::get("/v1/token") };
+        let request = RawRequest {
+            headers: vec![("authorization", format!("Bearer {old}"))],
+            ..RawRequest::get("/v1/token")
+        };
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let (transport, endpoint, request) = (anonymous.clone(), endpoint.clone(), request.clone());

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use http::Method;
 
-use crate::reply::{found, is_replay, unexpected_reply, parse};
+use crate::reply::{found, is_replay, parse, unexpected_reply};
 use crate::rows::{Row, present};
 use crate::target::Target;
 use crate::value::{Encoding, InvalidJson};

@@ -169,7 +169,8 @@ impl Watch {
                 Err(why) => {
                     if stream.opened_at.elapsed() > STABLE_AFTER {
                         // The node may have been gone for as long as it takes to notice that.
-                        self.reconnect_deadline = Some(Deadline::after(self.reconnect_timeout.saturating_sub(PROBE_TIMEOUT)));
+                        self.reconnect_deadline =
+                            Some(Deadline::after(self.reconnect_timeout.saturating_sub(PROBE_TIMEOUT)));
                     }
                     self.fail_over(Error::Timeout { why }).await?;
                     continue;
@@ -259,7 +260,8 @@ impl Watch {
         self.stream = None;
         self.node = self.node.wrapping_add(1);
         let reconnect_timeout = self.reconnect_timeout;
-        let reconnect_deadline = self.reconnect_deadline.get_or_insert_with(|| Deadline::after(reconnect_timeout));
+        let reconnect_deadline =
+            self.reconnect_deadline.get_or_insert_with(|| Deadline::after(reconnect_timeout));
         if reconnect_deadline.pause(None).await {
             return Ok(());
         }

@@ -78,7 +78,8 @@ impl<'a> Cluster<'a> {
         let has_rejoined = self.members.iter().any(|other| {
             other.node_id == member.node_id && member.voter && !other.voter && self.is_reachable(other)
         });
-        let refuses_without_data = self.views_of(member).any(|seen| seen.silent && seen.refusal == Some(Refusal::NoData));
+        let refuses_without_data =
+            self.views_of(member).any(|seen| seen.silent && seen.refusal == Some(Refusal::NoData));
         self.nodes.iter().any(has_replaced_it) || has_rejoined || refuses_without_data
     }
 

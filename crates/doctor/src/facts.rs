@@ -178,8 +178,9 @@ impl StatefulSet {
     /// A `kubectl` command in the namespace of this set.
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> String {
         let arguments = arguments.iter().copied().chain(["--namespace", self.namespace.as_str()]);
-        arguments
-            .fold("kubectl".to_owned(), |command, word| format!("{command} {}", crate::words::shell_quote(word)))
+        arguments.fold("kubectl".to_owned(), |command, word| {
+            format!("{command} {}", crate::words::shell_quote(word))
+        })
     }
 
     pub fn scale_up_command(&self) -> Option<String> {

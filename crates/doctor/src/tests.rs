@@ -322,7 +322,10 @@ fn failed_responses_are_a_finding_if_they_last() {
     };
     let (calm, idle) = ((50, 0), (0, 0));
     assert_eq!(severity_for(&[calm, calm, (1, 9), (1, 9), (1, 9)]), Some(Severity::Serious));
-    assert_eq!(severity_for(&[(0, 1), idle, idle, idle, idle, (0, 1), idle, idle, idle]), Some(Severity::Serious));
+    assert_eq!(
+        severity_for(&[(0, 1), idle, idle, idle, idle, (0, 1), idle, idle, idle]),
+        Some(Severity::Serious)
+    );
     assert_eq!(severity_for(&[(900, 2); 10]), Some(Severity::Warning), "one client among many");
     assert_eq!(severity_for(&[calm, (0, 500), (20, 100), calm]), None, "a burst");
     assert_eq!(severity_for(&[(0, 9), (0, 9), (0, 9), calm, calm, calm]), None, "it is over");

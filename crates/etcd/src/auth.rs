@@ -2,7 +2,7 @@
 
 use tonic::{Code, Request, Status};
 
-use super::{RpcResult, Api, Result};
+use super::{Api, Result, RpcResult};
 use bellwether_etcd_api::authpb;
 use bellwether_etcd_api::etcdserverpb::auth_server::Auth as Service;
 use bellwether_etcd_api::etcdserverpb::*;
@@ -106,7 +106,10 @@ impl Service for Auth {
         self.0.unary(request, names).await
     }
 
-    async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> RpcResult<AuthUserDeleteResponse> {
+    async fn user_delete(
+        &self,
+        request: Request<AuthUserDeleteRequest>,
+    ) -> RpcResult<AuthUserDeleteResponse> {
         changes!(self, request, AuthUserDeleteResponse, |request: AuthUserDeleteRequest| {
             Ok(UserChange::DeleteUser(request.name))
         })
@@ -163,7 +166,10 @@ impl Service for Auth {
         self.0.unary(request, names).await
     }
 
-    async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> RpcResult<AuthRoleDeleteResponse> {
+    async fn role_delete(
+        &self,
+        request: Request<AuthRoleDeleteRequest>,
+    ) -> RpcResult<AuthRoleDeleteResponse> {
         changes!(self, request, AuthRoleDeleteResponse, |request: AuthRoleDeleteRequest| {
             Ok(UserChange::DeleteRole(request.role))
         })

@@ -4,7 +4,9 @@ use axum::body::Body;
 use http::{Extensions, Request, Response};
 use tonic::Status;
 
-use bellwether_api::policy::{Call, DeadlineClass, Limit, AccessLevel, call, long, open, read, root, policy, transfer, write};
+use bellwether_api::policy::{
+    AccessLevel, Call, DeadlineClass, Limit, call, long, open, policy, read, root, transfer, write,
+};
 
 /// The prefix of every path in the JSON gateway, and the prefix that older clients use instead.
 pub const JSON_PREFIX: &str = "/v3/";
@@ -39,7 +41,11 @@ pub static CALLS: &[Call] = &[
         &["/v3/lease/revoke", "/v3/kv/lease/revoke"],
         write("revokes a lease and deletes its keys"),
     ),
-    call("etcdserverpb.Lease/LeaseKeepAlive", &["/v3/lease/keepalive"], long(AccessLevel::Write, "renews leases")),
+    call(
+        "etcdserverpb.Lease/LeaseKeepAlive",
+        &["/v3/lease/keepalive"],
+        long(AccessLevel::Write, "renews leases"),
+    ),
     call(
         "etcdserverpb.Lease/LeaseTimeToLive",
         &["/v3/lease/timetolive", "/v3/kv/lease/timetolive"],
@@ -93,7 +99,12 @@ pub static CALLS: &[Call] = &[
     call(
         "etcdserverpb.Maintenance/Alarm",
         &["/v3/maintenance/alarm"],
-        policy(AccessLevel::RootToChange, DeadlineClass::Bounded, Limit::Requests, "lists, raises or clears alarms"),
+        policy(
+            AccessLevel::RootToChange,
+            DeadlineClass::Bounded,
+            Limit::Requests,
+            "lists, raises or clears alarms",
+        ),
     ),
     call("etcdserverpb.Maintenance/Status", &["/v3/maintenance/status"], read("the status of a member")),
     call(
@@ -161,11 +172,20 @@ pub static CALLS: &[Call] = &[
     ),
     call("grpc.health.v1.Health/Check", &[], open("readiness: whether the member should get requests")),
     call("grpc.health.v1.Health/List", &[], open("the readiness of all services")),
-    call("grpc.health.v1.Health/Watch", &[], long(AccessLevel::None, "a stream of the changes of the readiness")),
+    call(
+        "grpc.health.v1.Health/Watch",
+        &[],
+        long(AccessLevel::None, "a stream of the changes of the readiness"),
+    ),
     call(
         "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         &[],
-        policy(AccessLevel::None, DeadlineClass::Client, Limit::None, "the schema of etcd's services (reflection)"),
+        policy(
+            AccessLevel::None,
+            DeadlineClass::Client,
+            Limit::None,
+            "the schema of etcd's services (reflection)",
+        ),
     ),
     call(
         "grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",

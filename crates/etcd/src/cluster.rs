@@ -2,7 +2,7 @@
 
 use tonic::Request;
 
-use super::{RpcResult, Api, Refused, Result};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_etcd_api::etcdserverpb::cluster_server::Cluster as Service;
 use bellwether_etcd_api::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
@@ -94,7 +94,10 @@ impl Service for Cluster {
         self.0.unary(request, async |api, request| api.update_member(request).await).await
     }
 
-    async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> RpcResult<MemberPromoteResponse> {
+    async fn member_promote(
+        &self,
+        request: Request<MemberPromoteRequest>,
+    ) -> RpcResult<MemberPromoteResponse> {
         self.0.unary(request, async |api, request| api.promote_member(request).await).await
     }
 }

@@ -5,7 +5,7 @@ use futures::Stream;
 use tonic::{Request, Status};
 
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api, Refused, Result};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_etcd_api::etcdserverpb::ResponseHeader;
 use bellwether_etcd_api::v3electionpb::election_server::Election as Service;
 use bellwether_etcd_api::v3electionpb::{
@@ -66,7 +66,12 @@ impl Service for Election {
 impl Api {
     /// Replies to a candidate that has won. If the candidate was already queued with another value, its new value is
     /// proclaimed.
-    async fn campaign_response(self, name: Bytes, value: Bytes, lined_up: QueueEntry) -> Result<CampaignResponse> {
+    async fn campaign_response(
+        self,
+        name: Bytes,
+        value: Bytes,
+        lined_up: QueueEntry,
+    ) -> Result<CampaignResponse> {
         let QueueEntry { place, first, found, revision, at } = lined_up;
         if !first && !self.session.holds(&place, self.timeout()).await? {
             return Err(Refused::NotElected);

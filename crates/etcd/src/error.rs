@@ -272,7 +272,9 @@ pub const LARGER_THAN_MAX: &str = "grpc: received message larger than max";
 
 /// Gives etcd's code to the refusal of a message that is too large. The transport refuses such a message with
 /// another code, and clients recognize the refusal by its code.
-pub fn map_too_large_status(mut response: http::Response<axum::body::Body>) -> http::Response<axum::body::Body> {
+pub fn map_too_large_status(
+    mut response: http::Response<axum::body::Body>,
+) -> http::Response<axum::body::Body> {
     const TOO_LARGE: &str = "Error, decoded message length too large";
     // Only the reply to a refused call has its status in the headers.
     if response.headers().contains_key(Status::GRPC_STATUS)

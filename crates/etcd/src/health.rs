@@ -6,7 +6,7 @@ use futures::Stream;
 use tonic::{Request, Response, Status};
 
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api};
+use super::{Api, RpcResult};
 use bellwether_etcd_api::health::health_check_response::ServingStatus;
 use bellwether_etcd_api::health::health_server::Health as Service;
 use bellwether_etcd_api::health::{

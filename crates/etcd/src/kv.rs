@@ -3,7 +3,7 @@
 use tonic::Request;
 
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api, Refused, Result, check, convert};
+use super::{Api, Refused, Result, RpcResult, check, convert};
 use bellwether_etcd_api::etcdserverpb::kv_server::Kv as Service;
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::{

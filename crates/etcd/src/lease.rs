@@ -6,7 +6,7 @@ use futures::StreamExt;
 use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api, Refused, Result};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 use bellwether_base::error::{Error, Refusal};

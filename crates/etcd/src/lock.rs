@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tonic::Request;
 
 use super::long_calls::Waiter;
-use super::{RpcResult, Api, Refused, Result};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_etcd_api::etcdserverpb::DeleteRangeRequest;
 use bellwether_etcd_api::v3lockpb::lock_server::Lock as Service;
 use bellwether_etcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use super::{RpcResult, Api, Refused, Result, requires_leader, timeout_of, within};
+use super::{Api, Refused, Result, RpcResult, requires_leader, timeout_of, within};
 use crate::calls;
 use bellwether_api::credentials::Head;
 use bellwether_api::policy::Call;

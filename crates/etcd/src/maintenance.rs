@@ -4,7 +4,7 @@ use futures::Stream;
 use tonic::{Request, Status};
 
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api, Refused, Result};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_base::types::{MemberId, Revision, Role};
 use bellwether_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use bellwether_etcd_api::etcdserverpb::downgrade_request::DowngradeAction;

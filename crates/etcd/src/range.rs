@@ -112,7 +112,8 @@ impl Api {
                 && let Some(rest) = partial.read.fork()
             {
                 let (long_reads, permit) = (self.common.long_reads.clone(), self.common.long_calls.enter()?);
-                let streamed = StreamedRange::new(partial.reply, partial.read, rest, long_reads, permit).await?;
+                let streamed =
+                    StreamedRange::new(partial.reply, partial.read, rest, long_reads, permit).await?;
                 return Ok(RangeReply::Streamed(Box::new(streamed)));
             }
             // A sorted range is built whole, and its JSON takes several times its size.

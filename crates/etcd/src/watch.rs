@@ -21,7 +21,7 @@ use tower::Service;
 
 use super::error::code_name;
 use super::long_calls::ResponseStream;
-use super::{RpcResult, Api, GZIP, Refused};
+use super::{Api, GZIP, Refused, RpcResult};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_base::error::Error;
 use bellwether_base::types::Revision;
@@ -30,7 +30,7 @@ use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use bellwether_etcd_api::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
 use bellwether_node::session::ops::KeyRange;
 use bellwether_node::session::{WatchEvent, Watches};
-use bellwether_node::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
+use bellwether_node::{CreatedWatch, Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 
 /// A response with more bytes is cut into fragments if its client can join them. This is the size that etcd
 /// allows a request.

@@ -13,10 +13,10 @@ use crate::relay;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::{self, memory};
 use crate::request::{Request, Shared, conditions};
-use crate::routes::{self, RouteMatch, HTTP, RouteSpec};
+use crate::routes::{self, HTTP, RouteMatch, RouteSpec};
 use bellwether_api::admission::Admission;
 use bellwether_api::credentials::{self, Head};
-use bellwether_api::policy::{Limit, AccessLevel};
+use bellwether_api::policy::{AccessLevel, Limit};
 use bellwether_api::{RequestBody, cors};
 use bellwether_base::env::net::Remote;
 use bellwether_base::metrics::RequestLabels;
@@ -161,13 +161,7 @@ impl Dispatcher {
         response
     }
 
-    fn measure(
-        &self,
-        method: &Method,
-        spec: Option<&RouteSpec>,
-        response: &Response<Body>,
-        began: Instant,
-    ) {
+    fn measure(&self, method: &Method, spec: Option<&RouteSpec>, response: &Response<Body>, began: Instant) {
         let by_labels = || {
             let route = spec.map_or("other", |spec| spec.path);
             let labels =

@@ -55,7 +55,7 @@ use reply::memory::Budget;
 pub use reply::value::strip_bom;
 pub use reply::value::{excerpt, excerpts, parse_json, show};
 use request::{Shared, media};
-use routes::{RouteMatch, KEY_PREFIX};
+use routes::{KEY_PREFIX, RouteMatch};
 
 /// The media type of gRPC calls.
 const GRPC: &str = "application/grpc";

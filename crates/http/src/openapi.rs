@@ -12,9 +12,9 @@ use crate::reply::error::{ApiResult, ErrorBody, Problem};
 use crate::request::{Idempotency, Request};
 use crate::routes::params::{Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};
-use crate::routes::{HTTP, RouteSpec, LAB_PREFIX};
+use crate::routes::{HTTP, LAB_PREFIX, RouteSpec};
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
-use bellwether_api::policy::{Limit, AccessLevel};
+use bellwether_api::policy::{AccessLevel, Limit};
 
 const PROBLEM: &str = "application/problem+json";
 
@@ -80,7 +80,8 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
     let in_query = spec.query.iter().map(|Param { name, takes, about }| {
-        let is_time = matches!(takes, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
+        let is_time =
+            matches!(takes, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
         let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
         let mut parameter =
             json!({"name": name, "in": "query", "description": about, "schema": values(*takes)});

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::Api;
 use crate::reply::body_of;
 use crate::request::Idempotency;
-use crate::routes::{HTTP, RouteSpec, Route};
+use crate::routes::{HTTP, Route, RouteSpec};
 use bellwether_node::session::ops::{Put, UserChange};
 use bellwether_node::session::{Session, WriteOptions};
 use bellwether_node::testing::leading_node;
@@ -97,12 +97,7 @@ impl Fixture {
 #[test]
 fn every_write_is_declared_as_one() {
     for spec in HTTP {
-        assert_eq!(
-            spec.route.contract().supports.is_write,
-            !spec.method.is_safe(),
-            "{:?}",
-            spec.route
-        );
+        assert_eq!(spec.route.contract().supports.is_write, !spec.method.is_safe(), "{:?}", spec.route);
     }
 }
 
@@ -141,7 +136,10 @@ async fn no_write_is_made_twice_with_one_idempotency_key() {
         let (status, headers, mut second) = fixture.send(spec, key).await;
         if matches!(route, Route::AcquireLock | Route::Campaign) {
             // A retry takes over the queue entry of the first request by writing its key again.
-            assert!(fixture.state().await.ends_with(after.split_once(',').expect("a revision").1), "{route:?}");
+            assert!(
+                fixture.state().await.ends_with(after.split_once(',').expect("a revision").1),
+                "{route:?}"
+            );
             second["revision"] = first["revision"].clone();
         } else {
             assert_eq!(fixture.state().await, after, "{route:?}");

@@ -19,7 +19,11 @@ const SLOW: &str = r#"{"send":{"reorder":1},"receive":{"reorder":1}}"#;
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 /// Connects all nodes that run, and lets the `candidates` ask for votes. Returns a sentence that describes this.
-pub(crate) async fn campaign(client: &Client, roles: &RoleResolver, candidates: &[String]) -> Result<String, String> {
+pub(crate) async fn campaign(
+    client: &Client,
+    roles: &RoleResolver,
+    candidates: &[String],
+) -> Result<String, String> {
     let nodes = roles.nodes().await;
     let url_of = |name: &String| {
         let node = nodes.iter().find(|(_, status)| status.node_id == *name);

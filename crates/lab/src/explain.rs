@@ -73,12 +73,16 @@ impl Exchange {
                 format!("{node}{role} returned {key} = {}", json["value"])
             }
             ("GET", Some(key), 404) => format!("{node} has no key {key}"),
-            ("GET", Some(key), 503) => format!("{node} could not answer the read of {key}{}", error_suffix(&json)),
+            ("GET", Some(key), 503) => {
+                format!("{node} could not answer the read of {key}{}", error_suffix(&json))
+            }
             ("PUT", Some(key), 200) => {
                 format!("{node} acknowledged {key} = {}{}", json["value"], ack_suffix(query))
             }
             ("DELETE", Some(key), 200) => format!("{node} deleted {key}"),
-            _ if self.is_refused() => format!("{node} refused the write{}, and changed nothing", error_suffix(&json)),
+            _ if self.is_refused() => {
+                format!("{node} refused the write{}, and changed nothing", error_suffix(&json))
+            }
             _ if json["outcome"] == "unknown" => {
                 format!("{node} could not confirm the write in time, so its outcome is unknown")
             }

@@ -32,14 +32,18 @@ use serde_json::json;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::roles::RoleResolver;
 use self::election::ElectionSwitch;
 use self::lessons::{Lesson, LessonStep};
 use self::player::{Explained, Player};
+use self::roles::RoleResolver;
 use self::two_leaders::Comparison;
 use self::workload::Workload;
 
 pub use bellwether_lessons as lessons;
+
+// The names in released versions.
+#[deprecated(since = "0.5.0", note = "renamed to `Lab`")]
+pub use Lab as Laboratory;
 
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Lab {

@@ -10,9 +10,9 @@ use http::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::roles::RoleResolver;
 use crate::explain::{self, Event, Exchange, Leadership};
 use crate::lessons::{Act, Expect, LessonStep, OtherCluster, Request};
+use crate::roles::RoleResolver;
 use crate::two_leaders::{Comparison, TwoLeaders};
 use crate::workload::Workload;
 
@@ -196,8 +196,9 @@ impl Player {
     /// Returns the URL of a node. Waits for a node that has just started.
     async fn url_of(&self, node: &str) -> Result<String, String> {
         let name = &self.find(node).await?;
-        let probe =
-            || async move { self.roles.nodes().await.into_iter().find(|(_, status)| status.node_id == *name) };
+        let probe = || async move {
+            self.roles.nodes().await.into_iter().find(|(_, status)| status.node_id == *name)
+        };
         let found = poll_until_found(probe).await;
         found.map(|(url, _)| url).ok_or_else(|| format!("{name} does not answer"))
     }
@@ -278,7 +279,8 @@ impl Player {
         let done = match (change, &self.two_leaders) {
             (OtherCluster::Start, _) => {
                 self.end_other_cluster().await;
-                let other = TwoLeaders::start(self.client.clone(), EXPECT_TIMEOUT, self.comparison.clone()).await?;
+                let other =
+                    TwoLeaders::start(self.client.clone(), EXPECT_TIMEOUT, self.comparison.clone()).await?;
                 let url = self.two_leaders.insert(other).url();
                 return Ok(changed(format!(
                     "The second cluster is running at {url}, with a leader of its own."
@@ -388,7 +390,7 @@ impl Player {
             (_, Some(violation)) => Err(format!("a contradiction at {}: {}", violation.key, violation.why)),
             (_, None) if findings.rounds == 0 => Err("the checker has not finished a round yet".to_owned()),
             (_, None) => Ok(format!(
-                "The checker has judged the background clients. No acknowledged write is lost, and every read is \
+                "The checker has evaluated the background clients. No acknowledged write is lost, and every read is \
                  linearizable: {} operations in {} round{}.",
                 findings.operations,
                 findings.rounds,

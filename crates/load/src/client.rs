@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 use crate::keys::{Keys, Values, write_key};
 use crate::load::{Load, Workload};
-use crate::pace::{SendSlot, Schedule};
+use crate::pace::{Schedule, SendSlot};
 use crate::tally::{RequestResult, Tally, bump};
 use crate::target::{Session, Swap};
 use crate::watch::stamped;

@@ -24,6 +24,6 @@ pub mod watch;
 mod window;
 
 pub use keys::{Distribution, KEY_BYTES, Values};
-pub use load::{RESPONSE_TIMEOUT, Extent, Load, Pace, Workload};
+pub use load::{Extent, Load, Pace, RESPONSE_TIMEOUT, Workload};
 pub use outcome::Outcome;
 pub use run::{fill, run};

@@ -13,14 +13,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, ERROR_BACKOFF, RunningLoad};
 use crate::keys::{Values, write_key};
-use crate::load::{RESPONSE_TIMEOUT, Load, Workload};
+use crate::load::{Load, RESPONSE_TIMEOUT, Workload};
 use crate::outcome::Outcome;
 use crate::target::{Route, Session, Target, spawn_each};
 use crate::window::measure;
 
 /// Runs the load and measures it. `servers` are the ids of the processes whose time and memory count.
 pub async fn run<T: Target>(target: &T, load: &Load, servers: &[u32], title: &str) -> Result<Outcome> {
-    let seen = if load.workload == Workload::Txn { read_mod_revisions(target, load).await? } else { Rc::default() };
+    let seen =
+        if load.workload == Workload::Txn { read_mod_revisions(target, load).await? } else { Rc::default() };
     let groups = target.sessions(load.route(), load.clients).await?;
     let shared = RunningLoad::new(load, seen)?;
     let clients = LocalSet::new();

@@ -278,7 +278,7 @@ fn refuse_newer(kind: &FileKind<'_>, format: u32) -> io::Result<()> {
 }
 
 fn corruption_error(kind: &FileKind<'_>, why: &str) -> io::Error {
-    bellwether_base::error::invalid(format_args!("DATA_DIR/{} is damaged: {why}", kind.path))
+    bellwether_base::error::invalid(format_args!("DATA_DIR/{} is corrupt: {why}", kind.path))
 }
 
 #[cfg(test)]

@@ -54,7 +54,9 @@ impl LeaderTransfer {
     /// Carries out the leader transfers that the election module plans.
     pub async fn run_planned_transfers(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
         while let Some((to, advantage)) = moves.recv().await {
-            if let Err(error) = self.catch_up_and_transfer(to, &advantage.to_string(), TransferInitiator::Cluster).await {
+            if let Err(error) =
+                self.catch_up_and_transfer(to, &advantage.to_string(), TransferInitiator::Cluster).await
+            {
                 let view = self.consensus.view();
                 tracing::info!("cannot transfer leadership to {}: {error}", view.name_of(to));
             }
@@ -66,7 +68,8 @@ impl LeaderTransfer {
     /// or when no other member can take over.
     pub async fn step_down(&self, why: &str) {
         let timing = self.consensus.timing();
-        wait_until(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0).await;
+        wait_until(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0)
+            .await;
         let deadline = Instant::now() + timing.allow(TRANSFER_TIMEOUT, 6);
         while self.leads() && Instant::now() < deadline {
             let Some(to) = self.consensus.transferee() else {
@@ -142,7 +145,10 @@ impl LeaderTransfer {
             |member: &&MemberView| !member.draining && member.answered_within(lease) && member.id != me;
         let Some(asked) = asked else {
             // A voter that is far behind may still catch up while the writes pause.
-            let best = self.consensus.transferee_after_pause().or_else(|| view.voters().find(is_available).map(|voter| voter.id));
+            let best = self
+                .consensus
+                .transferee_after_pause()
+                .or_else(|| view.voters().find(is_available).map(|voter| voter.id));
             return best.ok_or_else(|| transferee_unavailable("no other voter"));
         };
         let voter = view.voters().find(|voter| voter.id == asked);
@@ -152,7 +158,12 @@ impl LeaderTransfer {
 
     /// Transfers leadership to `to`. First `to` must respond: a frozen node would take the
     /// leadership and do nothing with it. Then writes pause until `to` has all of them.
-    async fn catch_up_and_transfer(&self, to: MemberId, why: &str, initiator: TransferInitiator) -> Result<()> {
+    async fn catch_up_and_transfer(
+        &self,
+        to: MemberId,
+        why: &str,
+        initiator: TransferInitiator,
+    ) -> Result<()> {
         let (asked, prompt) = (Instant::now(), self.consensus.timing().catch_up_timeout());
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
@@ -179,7 +190,8 @@ impl LeaderTransfer {
         let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
         self.consensus.transfer(to, initiator == TransferInitiator::Operator).await;
-        wait_until(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads()).await;
+        wait_until(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads())
+            .await;
     }
 }
 

@@ -170,7 +170,12 @@ impl Leases {
             }
             Err(error) => Outcome::Failed(error),
         };
-        self.requests.note_internal_write("lease-expire", Subject::Command(Op::LeaseExpire(expire)), began, outcome);
+        self.requests.note_internal_write(
+            "lease-expire",
+            Subject::Command(Op::LeaseExpire(expire)),
+            began,
+            outcome,
+        );
     }
 }
 

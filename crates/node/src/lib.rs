@@ -93,11 +93,13 @@ pub use self::peers::still_opening;
 pub use self::relay::{RelayError, RelayHandler, RelayedBody};
 pub use self::requests::SLOW_LOG_TARGET;
 pub use self::session::{Caller, RoleStatus, Session, Status};
-pub use self::watch::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
+pub use self::watch::{CreatedWatch, Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 pub use self::writes::formats::LogFormats;
 pub use bellwether_bolt::ReadAt;
 pub use bellwether_raft::ENGINE_LOG_TARGET;
-pub use bellwether_store::{BackupFile, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime, queue_of};
+pub use bellwether_store::{
+    BackupFile, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime, queue_of,
+};
 
 /// A running node; clones share it.
 #[derive(Clone)]

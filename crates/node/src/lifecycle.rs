@@ -93,7 +93,9 @@ fn start_storage(
     // A killed process may have renamed the database without a sync.
     disk.sync_dir("")?;
     identity.table_index = Some(table_index(&store));
-    if let Some(restore) = identity.restore.filter(|it| it.revision == 0 && identity.initial_cluster().is_some()) {
+    if let Some(restore) =
+        identity.restore.filter(|it| it.revision == 0 && identity.initial_cluster().is_some())
+    {
         identity.restore = Some(evidence::restore_point(&store, restore.digest));
     }
     identity.count_boot(disk.as_ref())?;

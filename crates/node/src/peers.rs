@@ -310,7 +310,8 @@ impl Peer for PeerService {
         if let Some(header) = &message.header {
             self.note_if_unknown_sender(&sender, header, message.is_in_settings);
         }
-        let reply = self.guard.handle_hello(self.running.get().map(|running| &running.consensus), &message).await;
+        let reply =
+            self.guard.handle_hello(self.running.get().map(|running| &running.consensus), &message).await;
         let is_leaving = || refusal(RefusalKind::NotReady, "it is leaving its cluster".to_owned());
         reply.map(Response::new).ok_or_else(is_leaving)
     }
@@ -479,7 +480,10 @@ mod tests {
         assert!(sender.check_member_certificate(&started, &[]).is_err());
         let here = MemberView { url: "https://10.0.0.4:2380".to_owned(), ..started.clone() };
         let other = |name| MemberView { name: MemberName::parse(name).expect("a name"), ..here.clone() };
-        assert!(sender.check_member_certificate(&here, &[here.clone(), other("another")]).is_ok(), "it is for this host");
+        assert!(
+            sender.check_member_certificate(&here, &[here.clone(), other("another")]).is_ok(),
+            "it is for this host"
+        );
         assert!(
             sender.check_member_certificate(&here, &[here.clone(), other("node-4")]).is_err(),
             "it is the other member's"

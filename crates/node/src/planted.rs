@@ -31,7 +31,10 @@ fn holds_now(command: &Command, store: &Store) -> bool {
 }
 
 /// Sends a forwarded write and abandons it early, so that the caller sends it again.
-pub async fn attempt_with_short_timeout<F: Future>(timeout: Duration, send: impl FnOnce() -> F) -> Option<F::Output> {
+pub async fn attempt_with_short_timeout<F: Future>(
+    timeout: Duration,
+    send: impl FnOnce() -> F,
+) -> Option<F::Output> {
     if !is_planted(Bug::ForwardedTwice) {
         return None;
     }

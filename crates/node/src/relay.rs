@@ -29,7 +29,7 @@ use bellwether_base::proto::peer as pb;
 use bellwether_raft::network::connection::{Client, root_cause};
 use bellwether_raft::network::pool::Peer;
 use bellwether_raft::network::{refusal_kind, was_never_sent};
-use bellwether_store::{Access, Store, Principal};
+use bellwether_store::{Access, Principal, Store};
 
 /// The core sends the reply, so it does that in pieces between its other work.
 const CHUNK_BYTES: usize = 64 * 1024;

@@ -79,7 +79,7 @@ pub use self::options::Options;
 pub use self::read_index::ConfirmError;
 use self::state_machine::StateMachine;
 use self::timing::Timing;
-use self::types::{PromotionPlan, Member, Raft, RaftMembership, RaftMetrics, encode_membership};
+use self::types::{Member, PromotionPlan, Raft, RaftMembership, RaftMetrics, encode_membership};
 use self::view::{MemberView, Summary, View};
 
 /// The target of the engine's log messages.
@@ -143,7 +143,8 @@ struct Inner {
 /// The initial membership, in the form in which the log and the state machine store it.
 pub fn initial_membership(initial_members: &BTreeMap<MemberId, Member>) -> io::Result<Bytes> {
     let voters: BTreeSet<u64> = initial_members.keys().map(|id| id.0).collect();
-    let nodes: BTreeMap<u64, Member> = initial_members.iter().map(|(id, member)| (id.0, member.clone())).collect();
+    let nodes: BTreeMap<u64, Member> =
+        initial_members.iter().map(|(id, member)| (id.0, member.clone())).collect();
     let membership = RaftMembership::new(vec![voters], nodes).map_err(io::Error::other)?;
     Ok(encode_membership(&membership).encode_to_vec().into())
 }

@@ -70,9 +70,17 @@ impl Appended {
 /// Aligns the log with a database that arrived as a snapshot while the engine was not running, as the engine does
 /// when it installs one itself. `last_applied` is the last entry in the database. Each step may be repeated after a
 /// crash.
-pub(super) async fn align_with_database(log: &Log, last_applied: Option<LogId>, me: MemberId) -> io::Result<()> {
+pub(super) async fn align_with_database(
+    log: &Log,
+    last_applied: Option<LogId>,
+    me: MemberId,
+) -> io::Result<()> {
     let is_purged = |id: &LogId| log.last_purged().is_some_and(|purged| purged.index >= id.index);
-    let Some(last_applied) = last_applied.filter(|last_applied| !log.holds(*last_applied) && !is_purged(last_applied)) else { return Ok(()) };
+    let Some(last_applied) =
+        last_applied.filter(|last_applied| !log.holds(*last_applied) && !is_purged(last_applied))
+    else {
+        return Ok(());
+    };
 
     if log.vote().is_none_or(|vote| vote.term < last_applied.term) {
         // No entry may be newer than the vote. A node may always vote for itself in a term that it has not seen.
@@ -253,7 +261,11 @@ mod tests {
 
             assert_eq!(log.last_id(), Some(last), "database at {last_applied}");
             let own = Vote { term: 2, voted_for: me.0, committed: false };
-            assert_eq!(log.vote(), Some(if last_applied.term == 1 { vote } else { own }), "database at {last_applied}");
+            assert_eq!(
+                log.vote(),
+                Some(if last_applied.term == 1 { vote } else { own }),
+                "database at {last_applied}"
+            );
         }
     }
 

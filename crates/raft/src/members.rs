@@ -10,7 +10,7 @@ use bellwether_base::proto::peer::Unfit;
 use bellwether_base::types::MemberId;
 
 use super::network::addresses::Addresses;
-use super::types::{PromotionPlan, Member};
+use super::types::{Member, PromotionPlan};
 use super::{Consensus, ProposeError};
 
 impl Consensus {
@@ -77,7 +77,8 @@ impl Consensus {
         let mut members = self.members();
         let promoted = promoted.and_then(|id| Some((id.0, members.remove(&id)?)));
         let voters = promoted.iter().map(|(id, _)| *id).collect();
-        let voting = promoted.map(|(id, member)| (id, Member { promotion: PromotionPlan::StayLearner, ..member }));
+        let voting =
+            promoted.map(|(id, member)| (id, Member { promotion: PromotionPlan::StayLearner, ..member }));
         self.change(ChangeMembers::Batch(vec![
             ChangeMembers::SetNodes(voting.into_iter().collect()),
             ChangeMembers::AddVoterIds(voters),

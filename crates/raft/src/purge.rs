@@ -63,7 +63,8 @@ impl Consensus {
             let snapshot = peer.sent_snapshot(view.term)?;
             // An install can take minutes. Meanwhile the follower confirms no heartbeat, because it cannot take
             // entries.
-            let is_there = member.answered_within(CATCH_UP_TIMEOUT) || peer.took_snapshot_within(CATCH_UP_TIMEOUT);
+            let is_there =
+                member.answered_within(CATCH_UP_TIMEOUT) || peer.took_snapshot_within(CATCH_UP_TIMEOUT);
             is_there.then(|| member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
         });
         needs.min().filter(|index| *index < upto)

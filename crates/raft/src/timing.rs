@@ -275,7 +275,9 @@ pub(super) mod tests {
 
     #[test]
     fn the_defaults_follow_the_round_trip() {
-        let row = |timing: Timing| [timing.lease(), timing.step(), timing.response_timeout(), timing.idle_timeout()];
+        let row = |timing: Timing| {
+            [timing.lease(), timing.step(), timing.response_timeout(), timing.idle_timeout()]
+        };
         assert_eq!(row(DEFAULTS), [350, 60, 700, 1500].map(ms));
         assert_eq!(row(DEFAULTS.at(Some(ms(300)))), [650, 660, 1900, 2700].map(ms));
         assert_eq!(DEFAULTS.handshake(), DEFAULTS.at(None).handshake());

@@ -46,7 +46,12 @@ pub enum PromotionPlan {
 impl Default for Member {
     fn default() -> Self {
         let name = MemberName::parse("node").expect("a valid name");
-        Self { name, url: String::new(), incarnation: Incarnation::NONE, promotion: PromotionPlan::StayLearner }
+        Self {
+            name,
+            url: String::new(),
+            incarnation: Incarnation::NONE,
+            promotion: PromotionPlan::StayLearner,
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName, Role, 
 use bellwether_wal::Vote;
 
 use super::network::progress::SnapshotProgress;
-use super::types::{PromotionPlan, Member};
+use super::types::{Member, PromotionPlan};
 
 /// A member, as the engine knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

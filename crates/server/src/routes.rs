@@ -3,7 +3,7 @@
 
 use tonic::Status;
 
-use bellwether_api::policy::{Call, DeadlineClass, Limit, AccessLevel, RequestPolicy, call, open, policy};
+use bellwether_api::policy::{AccessLevel, Call, DeadlineClass, Limit, RequestPolicy, call, open, policy};
 use bellwether_etcd::calls::{self, find_json};
 use bellwether_http::routes::{HTTP, KEY_PREFIX};
 
@@ -19,7 +19,11 @@ const PEER_CALLS: &[Call] = &[
         &[],
         member(DeadlineClass::Bounded, "asks whether a boot would be accepted"),
     ),
-    call("bellwether.peer.v1.Peer/Register", &[], member(DeadlineClass::Bounded, "a member reports its boot")),
+    call(
+        "bellwether.peer.v1.Peer/Register",
+        &[],
+        member(DeadlineClass::Bounded, "a member reports its boot"),
+    ),
     call("bellwether.peer.v1.Peer/Append", &[], member(DeadlineClass::Client, "log entries, in order")),
     call(
         "bellwether.peer.v1.Peer/Ask",
@@ -32,7 +36,11 @@ const PEER_CALLS: &[Call] = &[
         &[],
         member(DeadlineClass::Bounded, "asks whether a vote would be granted (pre-vote)"),
     ),
-    call("bellwether.peer.v1.Peer/TransferLeader", &[], member(DeadlineClass::Bounded, "transfers the leadership")),
+    call(
+        "bellwether.peer.v1.Peer/TransferLeader",
+        &[],
+        member(DeadlineClass::Bounded, "transfers the leadership"),
+    ),
     call(
         "bellwether.peer.v1.Peer/InstallSnapshot",
         &[],
@@ -43,13 +51,21 @@ const PEER_CALLS: &[Call] = &[
         &[],
         member(DeadlineClass::Client, "asks for a snapshot, to repair a corrupt database"),
     ),
-    call("bellwether.peer.v1.Peer/StateHash", &[], member(DeadlineClass::Bounded, "compares the data of two members")),
+    call(
+        "bellwether.peer.v1.Peer/StateHash",
+        &[],
+        member(DeadlineClass::Bounded, "compares the data of two members"),
+    ),
     call(
         "bellwether.peer.v1.Peer/ChangeMembers",
         &[],
         member(DeadlineClass::Bounded, "forwards a change of the membership to the leader"),
     ),
-    call("bellwether.peer.v1.Peer/Relay", &[], member(DeadlineClass::Client, "passes on an HTTP request of a client")),
+    call(
+        "bellwether.peer.v1.Peer/Relay",
+        &[],
+        member(DeadlineClass::Client, "passes on an HTTP request of a client"),
+    ),
 ];
 
 /// All gRPC calls: etcd's, then those between members.

@@ -20,7 +20,7 @@ pub(super) struct CorruptionFlag(watch::Sender<Option<String>>);
 impl CorruptionFlag {
     /// Records the failure, and returns the error for the caller whose read has failed.
     pub fn record(&self, error: io::Error) -> io::Error {
-        let why = format!("DATA_DIR/{STATE_FILE} is damaged: {error}");
+        let why = format!("DATA_DIR/{STATE_FILE} is corrupt: {error}");
         self.0.send_modify(|first| _ = first.get_or_insert_with(|| why.clone()));
         io::Error::new(error.kind(), why)
     }

@@ -79,7 +79,7 @@ fn verify_checksums(file: Arc<dyn File>) -> io::Result<()> {
 }
 
 fn corrupt(why: &str) -> io::Error {
-    invalid(format!("DATA_DIR/{STATE_FILE} is damaged: {why}"))
+    invalid(format!("DATA_DIR/{STATE_FILE} is corrupt: {why}"))
 }
 
 /// A read-ahead cache for the check, during which redb reads the file page by page and almost sequentially.

@@ -115,12 +115,13 @@ use tokio::time::Instant;
 
 pub use alarms::{RaisedAlarm, grows};
 pub use backup::{
-    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime,
+    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored,
+    RevisionTime,
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
 pub use leases::implicit_lease_id;
-pub use preflight::{CorruptDatabase, CheckedDatabase};
+pub use preflight::{CheckedDatabase, CorruptDatabase};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
@@ -134,7 +135,7 @@ pub use types::{
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,
     StoreStats,
 };
-pub use users::{Access, ROOT, Users, Principal};
+pub use users::{Access, Principal, ROOT, Users};
 
 use apply::Applier;
 use bellwether_base::env::workers::Worker;

@@ -38,7 +38,11 @@ struct Span(i128, i128);
 
 impl Times {
     /// The first and the last revision that the store can have had at this time.
-    pub fn revisions_at(&self, time_ms: u64, present: TimelineContext) -> Result<(Revision, Revision), NoRevision> {
+    pub fn revisions_at(
+        &self,
+        time_ms: u64,
+        present: TimelineContext,
+    ) -> Result<(Revision, Revision), NoRevision> {
         let samples = self.between(present.oldest, present.newest);
         let spans = spans(samples, present);
 
@@ -117,8 +121,12 @@ mod tests {
         for ((revision, second), ahead_s) in (2..).zip((10..).step_by(10)).zip(ahead_s) {
             times.note(revision, ms(START_S + second + ahead_s), ms(second), 0);
         }
-        let present =
-            TimelineContext { oldest, newest: 7, time_ms: ms(START_S + 2000 + node_ahead_s), clock_ms: ms(2000) };
+        let present = TimelineContext {
+            oldest,
+            newest: 7,
+            time_ms: ms(START_S + 2000 + node_ahead_s),
+            clock_ms: ms(2000),
+        };
         times.revisions_at(ms(START_S + at_s), present)
     }
 

@@ -176,7 +176,8 @@ impl ServerCertVerifier for Verifier {
         self.servers.verify_server_cert(end_entity, intermediates, name, ocsp, now).or_else(|refusal| {
             self.reconsider(refusal, end_entity, Role::Server, now)?;
             // Version 1 has no place for the names of hosts.
-            let parsed = ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
+            let parsed =
+                ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
             verify_server_name(&parsed, name)?;
             Ok(ServerCertVerified::assertion())
         })

@@ -12,7 +12,9 @@ use bellwether_node::{BackupFile, ChangePage, IncrementalChanges};
 
 use super::changes::{ChangesFile, Check, RecordHeader};
 use super::series::{FullBackup, Listing, Series, has_label};
-use super::{Backup, History, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at};
+use super::{
+    Backup, History, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at,
+};
 use crate::cli::ui::output::{self, shell};
 use crate::cli::{Failure, cannot};
 
@@ -116,8 +118,9 @@ impl Span {
         let full = usable.filter(|_| history == History::Short).unwrap_or(&self.fulls[0]);
 
         // Users have no revisions, so the records after the last needed change count, too, while nothing else changes.
-        let is_later =
-            |header: &RecordHeader| header.last > revision || time_ms.is_some_and(|it| header.complete_at_ms > it);
+        let is_later = |header: &RecordHeader| {
+            header.last > revision || time_ms.is_some_and(|it| header.complete_at_ms > it)
+        };
         let (mut users, has_users) = (None, |header: &RecordHeader| header.has_users && !is_later(header));
         let read = self.records(full.first_file, is_later).for_each(&has_users, &is_later, &mut |page| {
             users = page.users;
@@ -131,7 +134,9 @@ impl Span {
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
             records.for_each(&|header| header.last > header.after.max(after), &is_last, each)
         });
-        let file = open_full(&self.series, full)?.continued(IncrementalChanges { after, pages, users }).until(revision);
+        let file = open_full(&self.series, full)?
+            .continued(IncrementalChanges { after, pages, users })
+            .until(revision);
         Ok(Backup { file: file.map_err(cannot("read", &full.path))?, path: full.path.clone() })
     }
 }
@@ -304,9 +309,10 @@ impl Coverage {
     fn span_at(&self, point: RestorePoint, history: History) -> Result<&Span, Failure> {
         let span = match point {
             RestorePoint::Newest => self.newest()?,
-            RestorePoint::Revision(revision) => self.unique_span(&format!("revision {revision}"), |span| {
-                (span.first()..=span.last()).contains(&revision)
-            })?,
+            RestorePoint::Revision(revision) => self
+                .unique_span(&format!("revision {revision}"), |span| {
+                    (span.first()..=span.last()).contains(&revision)
+                })?,
             RestorePoint::Time(time_ms) => {
                 let covers = |span: &Span| {
                     span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
@@ -335,7 +341,8 @@ impl Coverage {
             );
         };
         self.notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
-        let time = span.times_ms.map(|(_, last)| format!(", as of {}", format_time(last))).unwrap_or_default();
+        let time =
+            span.times_ms.map(|(_, last)| format!(", as of {}", format_time(last))).unwrap_or_default();
         output::note(format_args!("note: the backup ends with revision {}{time}", span.last()));
         Ok(span)
     }

@@ -18,7 +18,7 @@ use bellwether_http::at::At;
 use bellwether_node::{BackupFile, RevisionTime};
 
 use self::coverage::Coverage;
-pub use self::keys::{Keys, KeyFilter};
+pub use self::keys::{KeyFilter, Keys};
 pub use self::unpack::Unpacked;
 use crate::cli::connect::at;
 use crate::cli::ui::output;
@@ -146,9 +146,11 @@ fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revis
             format_time(first.time_ms.next_multiple_of(1000)),
             first.revision
         );
-        return Err(
-            Failure::error(format!("{} is before the backup's history begins", format_time(time_ms))).hint(hint)
-        );
+        return Err(Failure::error(format!(
+            "{} is before the backup's history begins",
+            format_time(time_ms)
+        ))
+        .hint(hint));
     }
     require_steady_clock(times.iter().map(|it| it.time_ms), time_ms)?;
 

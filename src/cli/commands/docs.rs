@@ -6,7 +6,7 @@ use clap::{Args, Command, ValueEnum};
 
 use crate::cli::Failure;
 use crate::cli::ui::output;
-use bellwether_api::policy::{DeadlineClass, Limit, AccessLevel, RequestPolicy};
+use bellwether_api::policy::{AccessLevel, DeadlineClass, Limit, RequestPolicy};
 use bellwether_http::routes::HTTP;
 use bellwether_node::config::WrittenSettings;
 use bellwether_server::routes::CALLS;

@@ -11,7 +11,7 @@ use bellwether_client::{Key, encode_key};
 use bellwether_http::part_end;
 
 use crate::cli::Failure;
-use crate::cli::backups::{self, FromArgs, Keys, KeyFilter};
+use crate::cli::backups::{self, FromArgs, KeyFilter, Keys};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output::{self, FormatArgs};
@@ -63,9 +63,9 @@ struct Part {
 impl Du {
     pub fn run(self) -> Result<(), Failure> {
         let usage = match self.from.open(self.at.at, backups::History::Short)? {
-            Some(backup) => {
-                self.usage_of_backup(&backup.keys(KeyFilter { value: &|_| false, ..KeyFilter::prefix(&self.prefix) })?)
-            }
+            Some(backup) => self.usage_of_backup(
+                &backup.keys(KeyFilter { value: &|_| false, ..KeyFilter::prefix(&self.prefix) })?,
+            ),
             None => self.fetch_usage()?,
         };
         if self.format.format().is_json() {

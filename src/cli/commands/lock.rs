@@ -117,7 +117,10 @@ async fn note_holder(client: &Client, name: &str) -> Infallible {
         if let Ok((status @ LockStatus { fencing_token: Some(_), waiting: 1.., .. }, holder)) =
             client.lock_holder(name).await
         {
-            output::note(format_args!("waiting for the lock {name:?}: {}", describe_status(&status, &holder)));
+            output::note(format_args!(
+                "waiting for the lock {name:?}: {}",
+                describe_status(&status, &holder)
+            ));
             return std::future::pending().await;
         }
     }

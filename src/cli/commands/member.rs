@@ -141,8 +141,12 @@ impl Member {
                 let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
                 format!("Member {id} was added at {url}. {}", how_to_start(url, any))
             }
-            MemberAction::Promote { member } => format!("{member} is a voter now. {}", response.fault_tolerance()),
-            MemberAction::Remove { member } => format!("{member} was removed. {}", response.fault_tolerance()),
+            MemberAction::Promote { member } => {
+                format!("{member} is a voter now. {}", response.fault_tolerance())
+            }
+            MemberAction::Remove { member } => {
+                format!("{member} was removed. {}", response.fault_tolerance())
+            }
             MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
         };
         output::done(done)

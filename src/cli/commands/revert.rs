@@ -10,10 +10,10 @@ use bellwether_http::at::At;
 use self::from_backup::BackupRevert;
 use self::prefix::PrefixRevert;
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, Keys, KeyFilter};
+use crate::cli::backups::{FromArgs, History, KeyFilter, Keys};
 use crate::cli::child::Signals;
-use crate::cli::connect::best_effort;
 use crate::cli::connect::at::{self, AtArgs};
+use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::{complete, output};
 

@@ -148,7 +148,8 @@ impl Save {
         }
         let client = access.client()?;
         let saving = async {
-            let received = download::receive(&client, self.max_rate, |download| self.destination(download)).await?;
+            let received =
+                download::receive(&client, self.max_rate, |download| self.destination(download)).await?;
             if received.is_possibly_stale {
                 output::note(format_args!("warning: {}: {POSSIBLY_STALE}", name_of(&self.file).display()));
             }
@@ -226,7 +227,8 @@ async fn note_if_auth_off_in_etcd(access: &Access, client: &Client) {
         return;
     }
     // The request needs a quorum, which a backup does not. Without a response, the credentials decide.
-    let status = tokio::time::timeout(FAILOVER_TIMEOUT, client.call("/v3/auth/status", "{}".to_owned())).await;
+    let status =
+        tokio::time::timeout(FAILOVER_TIMEOUT, client.call("/v3/auth/status", "{}".to_owned())).await;
     let status =
         status.ok().and_then(|status| serde_json::from_slice::<serde_json::Value>(&status.ok()?).ok());
     if status.is_none_or(|status| status["enabled"] == true) {

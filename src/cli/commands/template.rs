@@ -14,7 +14,7 @@ use futures::future::{select_all, try_join_all};
 use tokio::time::sleep;
 
 use self::pending::PendingMarker;
-use self::render::{Keys, Renderer, RenderError};
+use self::render::{Keys, RenderError, Renderer};
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
-use super::nested::{Lines, fields_of, duplicate_name};
+use super::nested::{Lines, duplicate_name, fields_of};
 use super::{json, no_such_document, yaml};
 use crate::cli::ui::output;
 
@@ -141,7 +141,12 @@ impl Converter {
             }
             Event::MappingStart(anchor, tag) => {
                 let start = self.write(&yaml::collection("{", "map", tag.as_deref())?, line);
-                self.open.push(OpenCollection { is_object: true, start, anchor, ..OpenCollection::default() });
+                self.open.push(OpenCollection {
+                    is_object: true,
+                    start,
+                    anchor,
+                    ..OpenCollection::default()
+                });
                 Ok(())
             }
             other => unreachable!("{other:?} is not in a document"),

@@ -205,7 +205,8 @@ pub fn directory_of(path: &Path) -> &Path {
 fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
     let mode = Permissions::from_mode(mode);
     loop {
-        let file = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).permissions(mode.clone()).tempfile_in(dir)?;
+        let file =
+            tempfile::Builder::new().prefix(TEMPORARY_PREFIX).permissions(mode.clone()).tempfile_in(dir)?;
         // A file system without locks gives an error here, and also to the processes that remove files.
         let _ = file.as_file().lock();
         // Another process may have removed the file before it was locked.

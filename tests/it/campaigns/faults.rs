@@ -12,7 +12,7 @@ use crate::disk_faults;
 use crate::disk_rollback::{FENCED, keep_copy, roll_back_disk};
 use crate::support::advice::wait_unready;
 use crate::support::{
-    Cluster, Lab, Observer, WAIT_TIMEOUT, Rng, Settings, SmallDisk, Workload, cut, eventually, others, slow,
+    Cluster, Lab, Observer, Rng, Settings, SmallDisk, WAIT_TIMEOUT, Workload, cut, eventually, others, slow,
 };
 
 const ROUNDS_PER_EPISODE: usize = 4;

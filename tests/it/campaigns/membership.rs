@@ -22,7 +22,8 @@ use serde_json::json;
 
 use super::{CLIENTS, repeat};
 use crate::support::{
-    Certs, Cluster, WAIT_TIMEOUT, Request, Rng, Settings, Workload, eventually, expect_one_logged_leader_per_term,
+    Certs, Cluster, Request, Rng, Settings, WAIT_TIMEOUT, Workload, eventually,
+    expect_one_logged_leader_per_term,
 };
 
 const MAX_MEMBERS: usize = 5;
@@ -140,7 +141,11 @@ impl Episode {
     /// operations that were answered.
     async fn verify(self) -> usize {
         let victims = self.members.clone();
-        self.kill_and_restart(vec![Outage { after: Duration::ZERO, victims, down_for: Duration::ZERO }], None).await;
+        self.kill_and_restart(
+            vec![Outage { after: Duration::ZERO, victims, down_for: Duration::ZERO }],
+            None,
+        )
+        .await;
         self.wait_healthy().await;
         let history = self.workload.finish().await;
         self.cluster.wait_equal_hashes().await;

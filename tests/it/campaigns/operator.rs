@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::repeat;
 use crate::disk_rollback::roll_back_disk;
 use crate::support::advice::{choices, is_one_cluster, paste, wait_one_cluster};
-use crate::support::{Cluster, WAIT_TIMEOUT, Request, Rng, bellwether, copy_dir, run_ok, eventually};
+use crate::support::{Cluster, Request, Rng, WAIT_TIMEOUT, bellwether, copy_dir, eventually, run_ok};
 
 const NODES: [usize; 4] = [0, 1, 2, 3];
 const VOTERS: &[usize] = &[0, 1, 2];
@@ -70,7 +70,13 @@ impl Site {
             }
         }
         wait_one_cluster(&site.cluster, &NODES).await;
-        run_ok(&["snapshot", "save", site.backup.to_str().expect("utf-8"), "--endpoint", &site.cluster.url(0)]);
+        run_ok(&[
+            "snapshot",
+            "save",
+            site.backup.to_str().expect("utf-8"),
+            "--endpoint",
+            &site.cluster.url(0),
+        ]);
         site
     }
 

@@ -77,7 +77,9 @@ async fn files_of_other_tools_are_read_as_they_are_meant() {
 
     let values = serde_json::json!({"pod": {"annotations": {"prometheus.io/scrape": "true"}, "size": 1}});
     user.write("values.json", values.to_string());
-    assert!(user.run_ok("bellwether import values.json --prefix split/").await.stderr.contains("--keep-names"));
+    assert!(
+        user.run_ok("bellwether import values.json --prefix split/").await.stderr.contains("--keep-names")
+    );
     let back =
         user.run_ok("bellwether import values.json --prefix v/ --keep-names >&2; bellwether export v/").await;
     assert_eq!(serde_json::from_str::<serde_json::Value>(&back.out).expect("JSON"), values);

@@ -1,7 +1,7 @@
 //! Messages show other people's text as text, and say what to do next.
 
 use super::user::User;
-use crate::support::{WAIT_TIMEOUT, Up, eventually};
+use crate::support::{Up, WAIT_TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_command_passes_an_escape_sequence_to_the_terminal() {
@@ -128,7 +128,11 @@ async fn a_time_to_live_is_shown_and_so_is_its_removal() {
     for write in ["put job 2", "txn --put job=2", "import a.json"] {
         user.run_ok(lease).await;
         assert!(user.run_ok(&format!("bellwether {write}")).await.stderr.contains("time to live"), "{write}");
-        assert_eq!(user.run_ok(&format!("bellwether {write}; bellwether get job")).await.stderr, "", "{write}");
+        assert_eq!(
+            user.run_ok(&format!("bellwether {write}; bellwether get job")).await.stderr,
+            "",
+            "{write}"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
-use crate::support::{WAIT_TIMEOUT, child, eventually, search_path, output_text};
+use crate::support::{WAIT_TIMEOUT, child, eventually, output_text, search_path};
 
 fn command(flags: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
@@ -27,7 +27,12 @@ async fn clusters_run_side_by_side_and_return_the_code_of_their_command() {
     let script = "bellwether node kill node-1 >&2 && bellwether incr runs && exit 7";
     let outputs = join_all([(); 4].map(|()| child::finish(up(&["--run", script])))).await;
     for output in outputs {
-        assert_eq!((output.status.code(), &output.stdout[..]), (Some(7), &b"1\n"[..]), "{}", output_text(&output));
+        assert_eq!(
+            (output.status.code(), &output.stdout[..]),
+            (Some(7), &b"1\n"[..]),
+            "{}",
+            output_text(&output)
+        );
     }
 }
 

@@ -62,7 +62,11 @@ async fn an_export_says_what_an_import_will_not_restore() {
             "bellwether export same/ --format {format} | bellwether import --prefix same/ --format {format}"
         );
         let ran = user.run_ok(&copy).await;
-        assert_eq!((&*ran.out, &*ran.stderr), ("0 added, 0 changed, 0 removed, 1 unchanged\n", ""), "{format}");
+        assert_eq!(
+            (&*ran.out, &*ran.stderr),
+            ("0 added, 0 changed, 0 removed, 1 unchanged\n", ""),
+            "{format}"
+        );
     }
 }
 

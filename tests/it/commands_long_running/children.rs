@@ -24,7 +24,8 @@ const ASKS: &str = "stty -echo </dev/tty; printf 'word? ' >/dev/tty; read x </de
 async fn until_stopped(pid: &str) {
     let pid = pid.trim().parse().expect("a process id");
     let is_stopped = || platform::is_stopped(pid).expect("it exists");
-    eventually(WAIT_TIMEOUT, || async { if is_stopped() { Ok(()) } else { Err(format!("{pid} runs")) } }).await;
+    eventually(WAIT_TIMEOUT, || async { if is_stopped() { Ok(()) } else { Err(format!("{pid} runs")) } })
+        .await;
 }
 
 async fn user() -> User {

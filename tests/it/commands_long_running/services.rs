@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use super::{run, start};
 use crate::support::child::{end, lines, next, signal};
 use crate::support::{Cluster, Request, as_user};
-use crate::users::{enable_auth, call};
+use crate::users::{call, enable_auth};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registration_lives_as_long_as_its_command() {

@@ -1,8 +1,10 @@
 //! The responses of one node, case by case. The messages are etcd's.
 
-use bellwether::proto::etcdserverpb::request_op::Request;
-use bellwether::proto::etcdserverpb::watch_create_request::FilterType;
-use bellwether::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse};
+use bellwether_etcd_api::etcdserverpb::request_op::Request;
+use bellwether_etcd_api::etcdserverpb::watch_create_request::FilterType;
+use bellwether_etcd_api::etcdserverpb::{
+    PutRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
+};
 use bytes::Bytes;
 use tonic::Code;
 

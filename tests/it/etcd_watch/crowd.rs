@@ -1,13 +1,15 @@
 //! Many watchers of one key under load. Each must receive every event, and their cost must be limited.
 
-use bellwether::proto::etcdserverpb::watch_request::RequestUnion;
-use bellwether::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use bellwether_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use bellwether_load::target::etcd::WATCH;
 use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::{Address, Driver};
 use futures::future::join_all;
 
-use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Watch, exclusive, env_number, resident_bytes};
+use crate::support::{
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Peak, Watch, env_number, exclusive, resident_bytes,
+};
 
 /// The number of watches. `TEST_WATCHERS` sets another one.
 const WATCHERS: u64 = 2_000;
@@ -63,8 +65,9 @@ async fn many_watchers_of_one_key_each_receive_every_event() {
     let each = resident_bytes(pid).saturating_sub(before) / watches as u64;
     let peak = Peak::watch(pid);
     let began = std::time::Instant::now();
-    let hearing =
-        join_all(open.into_iter().map(|stream| tokio::spawn(expect_all_revisions(stream, WATCHES_PER_STREAM, first))));
+    let hearing = join_all(
+        open.into_iter().map(|stream| tokio::spawn(expect_all_revisions(stream, WATCHES_PER_STREAM, first))),
+    );
     let writing = async {
         for n in 0..PUTS {
             writer.write("hot", format!("{n} {}", "x".repeat(200))).await.expect("written");

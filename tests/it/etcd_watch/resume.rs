@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use bellwether::proto::etcdserverpb::WatchCreateRequest;
+use bellwether_etcd_api::etcdserverpb::WatchCreateRequest;
 use tonic::{Code, Status};
 
-use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Watch, wait_count};
+use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, WAIT_TIMEOUT, Watch, wait_count};
 
 /// The number of writes between two kills.
 const WRITES: i64 = 60;

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::support::repository::read;
-use crate::support::{Cluster, WAIT_TIMEOUT, Process, Request, bare_command, eventually, output_text};
+use crate::support::{Cluster, Process, Request, WAIT_TIMEOUT, bare_command, eventually, output_text};
 
 async fn wait_nodes(page: u16, holds: impl Fn(&[Value]) -> bool) -> Value {
     eventually(WAIT_TIMEOUT, || async {

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::support::repository::read;
-use crate::support::{WAIT_TIMEOUT, eventually, seed, output_text};
+use crate::support::{WAIT_TIMEOUT, eventually, output_text, seed};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
 /// The node's timeout in seconds. Its heartbeats then survive a busy machine.
@@ -74,7 +74,11 @@ fn bellwether_passes_every_level() {
     let mut grader = grader(dir.path(), &["--level", "raft", "--junit", "grade.xml"], &[PROGRAM, "serve"]);
     // Unoptimised nodes beside other tests need more than the default.
     let output = grader.env("BELLWETHER_ELECTION_TIMEOUT_MS", "1000").output().expect("it runs");
-    assert!(output.status.success() && output_text(&output).contains("Passed 22 of 22"), "{}", output_text(&output));
+    assert!(
+        output.status.success() && output_text(&output).contains("Passed 22 of 22"),
+        "{}",
+        output_text(&output)
+    );
 
     let junit = std::fs::read_to_string(dir.path().join("grade.xml")).expect("written");
     assert!(junit.contains(r#"tests="23" failures="0" errors="0" skipped="0""#), "{junit}");
@@ -85,7 +89,11 @@ fn bellwether_passes_every_level() {
 fn the_chapter_as_written_passes_its_level_and_gets_partial_credit_for_the_next() {
     let source = read("tests/it/grade/chapter.py");
     let (output, _) = grade_source(&source, &["--level", "chapter"]);
-    assert!(output.status.success() && output_text(&output).contains("Passed 5 of 5"), "{}", output_text(&output));
+    assert!(
+        output.status.success() && output_text(&output).contains("Passed 5 of 5"),
+        "{}",
+        output_text(&output)
+    );
 
     let (output, _) =
         grade_source(&source, &["--stage", "routes,replication,failover", "--output", "gradescope"]);
@@ -238,7 +246,11 @@ fn a_node_may_call_its_peers_before_it_listens() {
 fn a_port_that_is_not_free_after_a_restart_is_explained() {
     let no_reuse = "__main__\":\n    ThreadingHTTPServer.allow_reuse_address = False";
     let (output, _) = grade_changed(&[("__main__\":", no_reuse)], &["--stage", "return"]);
-    assert!(output.status.code() == Some(1) && output_text(&output).contains("SO_REUSEADDR"), "{}", output_text(&output));
+    assert!(
+        output.status.code() == Some(1) && output_text(&output).contains("SO_REUSEADDR"),
+        "{}",
+        output_text(&output)
+    );
 }
 
 #[test]

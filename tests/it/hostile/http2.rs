@@ -1,6 +1,8 @@
 //! Broken HTTP/2 and floods, frame by frame.
 
-use crate::support::{Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Rng, exclusive, env_number};
+use crate::support::{
+    Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Rng, env_number, exclusive,
+};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const DATA: u8 = 0;

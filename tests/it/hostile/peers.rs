@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use bellwether::env::net::MEMBER_PREFACE;
-use bellwether::proto::{log, peer as pb};
+use bellwether_base::env::net::MEMBER_PREFACE;
+use bellwether_base::proto::{log, peer as pb};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -11,7 +11,9 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Baseline, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Rng, exclusive, env_number, id};
+use crate::support::{
+    Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Rng, WAIT_TIMEOUT, env_number, exclusive, id,
+};
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
 const OPEN: [&str; 2] = ["Hello", "Join"];

@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Baseline, Cluster, WAIT_TIMEOUT, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Settings, Workload, exclusive, eventually,
-    raise_open_files_limit, open_files, skip,
+    Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Raw, Request, Settings, WAIT_TIMEOUT, Workload,
+    eventually, exclusive, open_files, raise_open_files_limit, skip,
 };
 
 /// The number of slow clients of each kind, at the leader.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bellwether::cli::Cli;
-use bellwether::config::WrittenSettings;
+use bellwether_node::config::WrittenSettings;
 use clap::{Args, Command, CommandFactory, FromArgMatches, Parser};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, search_path, output_text};
+use super::{Cluster, WAIT_TIMEOUT, bare_command, bellwether, eventually, output_text, search_path};
 
 /// The findings of `doctor` at the addresses of all nodes.
 pub fn findings(cluster: &Cluster) -> Vec<Value> {

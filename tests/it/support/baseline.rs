@@ -32,7 +32,11 @@ impl Baseline {
     /// Expects that no data has changed. The log may have new entries that change no data.
     pub async fn expect_untouched(&self, cluster: &Cluster, description: &str) {
         self.expect_undisturbed(cluster, description).await;
-        assert_eq!(cluster.wait_equal_hashes().await["hash"], self.hash["hash"], "{description} changed the state");
+        assert_eq!(
+            cluster.wait_equal_hashes().await["hash"],
+            self.hash["hash"],
+            "{description} changed the state"
+        );
     }
 
     /// Expects the same processes, the same leader in the same term, and no flood of log lines.
@@ -47,7 +51,11 @@ impl Baseline {
     /// Expects the same processes, and the same leader in the same term.
     pub async fn expect_same_leader(&self, cluster: &Cluster, description: &str) {
         for (i, pid) in self.pids.iter().enumerate() {
-            assert!(cluster.runs(i) && cluster.pid(i) == *pid, "{} did not survive {description}", cluster.name(i));
+            assert!(
+                cluster.runs(i) && cluster.pid(i) == *pid,
+                "{} did not survive {description}",
+                cluster.name(i)
+            );
             let status = cluster.status(i).await.unwrap_or_else(|why| panic!("after {description}: {why}"));
             assert_eq!(status["term"], self.term, "{description} made an election: {status}");
             assert_eq!(status["leaderId"], cluster.name(self.leader), "{description}: {status}");

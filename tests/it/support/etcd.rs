@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use bellwether::proto::etcdserverpb::kv_client::KvClient;
-use bellwether::proto::etcdserverpb::lease_client::LeaseClient;
-use bellwether::proto::etcdserverpb::*;
-use bellwether::proto::mvccpb::KeyValue;
-use bellwether::proto::v3electionpb::election_client::ElectionClient;
-use bellwether::proto::v3lockpb::LockRequest;
-use bellwether::proto::v3lockpb::lock_client::LockClient;
+use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
+use bellwether_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use bellwether_etcd_api::etcdserverpb::*;
+use bellwether_etcd_api::mvccpb::KeyValue;
+use bellwether_etcd_api::v3electionpb::election_client::ElectionClient;
+use bellwether_etcd_api::v3lockpb::LockRequest;
+use bellwether_etcd_api::v3lockpb::lock_client::LockClient;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 

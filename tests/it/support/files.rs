@@ -97,8 +97,9 @@ impl Files {
 
         let mut pairs = Vec::new();
         for (place, first) in all.iter().enumerate() {
-            let is_apart =
-                |second: &&FileFault| second.0 != first.0 && !(second.0 == whole && first.0.starts_with(whole));
+            let is_apart = |second: &&FileFault| {
+                second.0 != first.0 && !(second.0 == whole && first.0.starts_with(whole))
+            };
             pairs.extend(
                 all[place..].iter().filter(is_apart).map(|second| vec![first.clone(), second.clone()]),
             );

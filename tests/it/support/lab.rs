@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, WAIT_TIMEOUT, Request, eventually, others};
+use super::{Cluster, Request, WAIT_TIMEOUT, eventually, others};
 
 /// Logs that are so short that a node needs a snapshot after missing some writes.
 pub const SHORT_LOGS: &[(&str, &str)] = &[("LOG_KEEP_ENTRIES", "5"), ("SNAPSHOT_EVERY_ENTRIES", "20")];

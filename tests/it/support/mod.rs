@@ -25,15 +25,15 @@ use serde_json::Value;
 
 pub use baseline::Baseline;
 pub use bellwether_testkit::{
-    Certs, Cluster, Events, Failure, WAIT_TIMEOUT, Process, Reply, Request, Rng, Session, Settings, Workload,
+    Certs, Cluster, Events, Failure, Process, Reply, Request, Rng, Session, Settings, WAIT_TIMEOUT, Workload,
     eventually, free_ports, skip, wait_count,
 };
 pub use etcd::Etcd;
-pub use files::{Files, Loss, FileFault, copy_dir, unpack, unpack_into};
+pub use files::{FileFault, Files, Loss, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_fault_hit};
-pub use measure::{Peak, raise_open_files_limit, open_files, resident_bytes};
+pub use measure::{Peak, open_files, raise_open_files_limit, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_per_term};
-pub use program::{bare_command, bellwether, client, run_ok, search_path, output_text};
+pub use program::{bare_command, bellwether, client, output_text, run_ok, search_path};
 pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
 pub use small_disk::SmallDisk;

@@ -113,7 +113,8 @@ impl Raw {
         let sending = async { drop(write.write_all(requests.as_bytes()).await) };
         let receiving = async {
             while answers < times && read.read_buf(&mut received).await.is_ok_and(|bytes| bytes > 0) {
-                while let Some(at) = received.windows(answer.len()).position(|found| found == answer.as_bytes())
+                while let Some(at) =
+                    received.windows(answer.len()).position(|found| found == answer.as_bytes())
                 {
                     answers += 1;
                     received.drain(..at + answer.len());

@@ -1,8 +1,8 @@
 //! Watches through etcd's protocol.
 
-use bellwether::proto::etcdserverpb::watch_client::WatchClient;
-use bellwether::proto::etcdserverpb::watch_request::RequestUnion;
-use bellwether::proto::etcdserverpb::{
+use bellwether_etcd_api::etcdserverpb::watch_client::WatchClient;
+use bellwether_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
     WatchRequest, WatchResponse,
 };

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
-use crate::disk_fault::{DiskFault, CopyCondition, knows_later_boot, member_of};
+use crate::disk_fault::{CopyCondition, DiskFault, knows_later_boot, member_of};
 use crate::lab::Lab;
 use crate::machine::Machine;
 use crate::plan::{Fault, Plan, PowerCut, Sleep, Target, ms};
@@ -166,7 +166,11 @@ impl<'a> Cluster<'a> {
             }
             Fault::Rot(node, files) => {
                 let was_injected = files.rot(&self.machines[node].disk.borrow(), &mut self.rng);
-                let kind = if files.disk_fault() == DiskFault::Database { "database rotted" } else { "other file rotted" };
+                let kind = if files.disk_fault() == DiskFault::Database {
+                    "database rotted"
+                } else {
+                    "other file rotted"
+                };
                 self.note_disk_fault(node, files.disk_fault(), was_injected.then_some(kind));
             }
             Fault::FailRead(node, files) => {

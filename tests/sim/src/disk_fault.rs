@@ -66,7 +66,9 @@ impl Files {
                 .into_iter()
                 .filter(|at| bytes[*at].is_ascii_digit() && rng.random_bool(DIGITS_FLIPPED))
                 .collect(),
-            Self::Database => (0..DATABASE_FLIPS).map(|_| written[rng.random_range(0..written.len())]).collect(),
+            Self::Database => {
+                (0..DATABASE_FLIPS).map(|_| written[rng.random_range(0..written.len())]).collect()
+            }
             Self::Index | Self::Log | Self::Small => vec![rng.random_range(0..end)],
         };
 

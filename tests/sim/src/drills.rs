@@ -10,10 +10,10 @@ use bellwether_base::env::planted::Bug;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
+use crate::disk_fault::{CopyCondition, Files};
 use crate::environment::{Environment, NEAR_MS};
-use crate::disk_fault::{Files, CopyCondition};
 use crate::history::{self, Report};
-use crate::plan::{self, Fault, Plan, Removals, Sleep, MessageFaults, Target, ms, name, plan_rng};
+use crate::plan::{self, Fault, MessageFaults, Plan, Removals, Sleep, Target, ms, name, plan_rng};
 use crate::world::SyncTimes;
 
 /// The time until which the cluster has no faults, unless the bug concerns its bootstrap.
@@ -149,9 +149,13 @@ pub fn plan(seed: u64, bug: Bug, without_bug: bool) -> Plan {
         Bug::HigherCountPasses => {
             // Only the first two nodes have the last writes. The copy of the second one starts twice before it meets
             // the third, which knows of a later boot.
-            let apart = [(4500, Fault::Partition(Target::Node(2))), (6500, Fault::Partition(Target::Node(0)))];
+            let apart =
+                [(4500, Fault::Partition(Target::Node(2))), (6500, Fault::Partition(Target::Node(0)))];
             let restart = |at| [(at, Fault::Crash(Target::Node(1))), (at + 400, Fault::Restart)];
-            let copy = [(BOOTSTRAPPED_MS, Fault::Copy(1)), (6500, Fault::RollBack(1, CopyCondition::AllSawLaterBoot))];
+            let copy = [
+                (BOOTSTRAPPED_MS, Fault::Copy(1)),
+                (6500, Fault::RollBack(1, CopyCondition::AllSawLaterBoot)),
+            ];
             script(&mut plan, [apart, copy, restart(2600), restart(7000), heal_all_but_first(8000)].concat());
         }
         Bug::RefusalForgotten => {

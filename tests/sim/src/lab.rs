@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::cluster::host;
 use crate::http::send;
-use crate::plan::{Plan, MessageFaults};
+use crate::plan::{MessageFaults, Plan};
 use crate::trace;
 use crate::workload::Workload;
 
@@ -50,7 +50,13 @@ pub struct Lab {
 impl Lab {
     pub fn new(plan: &Plan) -> Self {
         let (commands, reported, injected) = Default::default();
-        Self { nodes: plan.nodes(), convergence_timeout: plan.convergence_timeout, commands, reported, injected }
+        Self {
+            nodes: plan.nodes(),
+            convergence_timeout: plan.convergence_timeout,
+            commands,
+            reported,
+            injected,
+        }
     }
 
     pub fn degrade(&self, node: usize, message_faults: MessageFaults) {
@@ -74,7 +80,9 @@ impl Lab {
         while !left.is_empty() && deadline.is_none_or(|deadline| Instant::now() < deadline) {
             let command = self.commands.borrow_mut().pop_front();
             match command {
-                Some(Command::DegradeLinks(node, message_faults)) => self.degrade_links(node, message_faults).await,
+                Some(Command::DegradeLinks(node, message_faults)) => {
+                    self.degrade_links(node, message_faults).await
+                }
                 Some(Command::Heal) => drop(self.heal_links(&(0..self.nodes).collect()).await),
                 None if workload.is_stopped() => {
                     deadline.get_or_insert_with(|| Instant::now() + self.convergence_timeout);

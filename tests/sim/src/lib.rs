@@ -23,17 +23,17 @@ compile_error!(
 
 pub mod cluster;
 mod coordinators;
+pub mod disk_fault;
 pub mod drills;
 pub mod environment;
 pub mod facts;
 pub mod guests;
-pub mod disk_fault;
 pub mod history;
 pub mod http;
-pub mod observer;
 pub mod lab;
 pub mod liveness;
 mod machine;
+pub mod observer;
 mod operator;
 mod panics;
 pub mod placement;

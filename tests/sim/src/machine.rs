@@ -13,8 +13,8 @@ use clap::Parser;
 use tokio::sync::Notify;
 
 use crate::cluster::{Failures, PORT, RESTART_DELAY, authority, host};
-use crate::environment::Environment;
 use crate::disk_fault::DiskFault;
+use crate::environment::Environment;
 use crate::operator::add_member;
 use crate::plan::Plan;
 use crate::tally::Tally;

@@ -110,7 +110,10 @@ impl Observer {
             match seen {
                 Ok(()) => return Ok(()),
                 Err(why) if tokio::time::Instant::now() > deadline => {
-                    return Err(format!("not converged {:?} after everything was healed: {why}", self.convergence_timeout));
+                    return Err(format!(
+                        "not converged {:?} after everything was healed: {why}",
+                        self.convergence_timeout
+                    ));
                 }
                 Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
@@ -128,7 +131,8 @@ impl Observer {
     async fn check_converged(&mut self) -> Result<(), String> {
         let mut statuses = Vec::new();
         for node in 0..self.nodes {
-            let status = self.poll_status(node).await.ok_or_else(|| format!("{} does not answer", host(node)))?;
+            let status =
+                self.poll_status(node).await.ok_or_else(|| format!("{} does not answer", host(node)))?;
             check_status(&status, self.nodes)?;
             statuses.push(status);
         }

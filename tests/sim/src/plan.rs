@@ -9,8 +9,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::cluster::MAX_CRASH_DELAY;
+use crate::disk_fault::{CopyCondition, Files};
 use crate::environment::{ANY_NETWORK_MS, Environment};
-use crate::disk_fault::{Files, CopyCondition};
 use crate::liveness::Commits;
 use crate::placement::draw_priorities;
 use crate::world::SyncTimes;
@@ -335,8 +335,9 @@ fn add_disk_faults(plan: &mut Plan, rng: &mut SmallRng) {
     plan.spare_disks();
     let node = rng.random_range(0..plan.initial_members());
     let bootstrapped = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS).min(plan.ends);
-    let mut add =
-        |share: f64, fault| plan.faults.push((bootstrapped + (plan.ends - bootstrapped).mul_f64(share), fault));
+    let mut add = |share: f64, fault| {
+        plan.faults.push((bootstrapped + (plan.ends - bootstrapped).mul_f64(share), fault))
+    };
 
     // A clean stop leads to a later boot than the copy's, and leaves a checkpoint and cold caches. Both a bootstrap
     // and a stop take seconds on a slow network, and the others must be reachable to learn of that boot.

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_base::env::Net;
-use bellwether_check::{Event, WatchMessage, WatchHistory, check_watches};
+use bellwether_check::{Event, WatchHistory, WatchMessage, check_watches};
 use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -67,7 +67,15 @@ pub struct Watches {
 impl Watches {
     pub fn new(plan: &Plan, tally: Tally) -> Self {
         let (told, compacted, late) = Default::default();
-        Self { seed: plan.seed, nodes: plan.nodes(), convergence_timeout: plan.convergence_timeout, told, compacted, late, tally }
+        Self {
+            seed: plan.seed,
+            nodes: plan.nodes(),
+            convergence_timeout: plan.convergence_timeout,
+            told,
+            compacted,
+            late,
+            tally,
+        }
     }
 
     /// A description of each violation.
@@ -193,8 +201,8 @@ fn as_root(mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic:
 
 async fn connect(node: usize) -> Result<Channel, tonic::transport::Error> {
     let authority = authority(node);
-    let endpoint =
-        Endpoint::from_shared(format!("http://{authority}"))?.http2_reset_stream_duration(RESET_STREAM_DURATION);
+    let endpoint = Endpoint::from_shared(format!("http://{authority}"))?
+        .http2_reset_stream_duration(RESET_STREAM_DURATION);
     let connector = tower::service_fn(move |_: http::Uri| {
         let authority = authority.clone();
         async move {
@@ -269,7 +277,9 @@ fn record_response(watches: &mut [WatchHistory], response: WatchResponse) {
         Ok(place) => watches[place].messages.push(told),
         // The response is for all watches that still run.
         Err(_) => {
-            let goes_on = |watched: &&mut WatchHistory| !matches!(watched.messages.last(), Some(WatchMessage::Compacted(_)));
+            let goes_on = |watched: &&mut WatchHistory| {
+                !matches!(watched.messages.last(), Some(WatchMessage::Compacted(_)))
+            };
             watches.iter_mut().filter(goes_on).for_each(|watched| watched.messages.push(told.clone()));
         }
     }

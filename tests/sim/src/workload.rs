@@ -165,8 +165,11 @@ impl Workload {
             self.acknowledged.borrow_mut().push(turmoil::sim_elapsed().unwrap_or_default());
         }
         self.learn(node, &key, action, result, &reply);
-        let result =
-            if ack == Ack::Leader && matches!(result, Outcome::Done { .. }) { Outcome::Unknown } else { result };
+        let result = if ack == Ack::Leader && matches!(result, Outcome::Done { .. }) {
+            Outcome::Unknown
+        } else {
+            result
+        };
         self.recorder.end(op, result, note);
         result
     }

@@ -184,7 +184,10 @@ fn a_disrupted_bootstrap_ends_in_one_cluster() {
         let expected = match kind {
             BootstrapFault::Order => continue,
             BootstrapFault::Kill => "crash",
-            BootstrapFault::Wipe | BootstrapFault::Storm | BootstrapFault::LateFollower | BootstrapFault::LateLeader => "wipe",
+            BootstrapFault::Wipe
+            | BootstrapFault::Storm
+            | BootstrapFault::LateFollower
+            | BootstrapFault::LateLeader => "wipe",
         };
         assert!(fired.get(expected).is_some_and(|times| *times > 0), "no {expected}: {fired:?}");
     }

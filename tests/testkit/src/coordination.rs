@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bellwether_check::coordination::{Observation, Contradiction, Fact, Queue, check_coordination};
+use bellwether_check::coordination::{Contradiction, Fact, Observation, Queue, check_coordination};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use crate::coordination::{Coordination, KINDS, Nodes, ROLES};
-use crate::{Cluster, Failure, WAIT_TIMEOUT, Reply, Request, eventually};
+use crate::{Cluster, Failure, Reply, Request, WAIT_TIMEOUT, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(2);
 /// Ends calls to nodes that do not respond at all.

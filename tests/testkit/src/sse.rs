@@ -4,7 +4,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use crate::{WAIT_TIMEOUT, Reply, Request, Session};
+use crate::{Reply, Request, Session, WAIT_TIMEOUT};
 
 /// One event, as a browser shows it to a page.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,9 @@ impl Events {
             assert_eq!(response.headers()["content-type"], "text/event-stream");
             Ok(Self { body: response.into_body(), _session: session, text: String::new(), cursor })
         };
-        tokio::time::timeout(WAIT_TIMEOUT, opening).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+        tokio::time::timeout(WAIT_TIMEOUT, opening)
+            .await
+            .unwrap_or_else(|_| Err("no answer in time".to_owned()))
     }
 
     /// The next event. An error says why the stream has ended.

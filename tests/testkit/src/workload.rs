@@ -14,7 +14,7 @@ use std::time::Duration;
 use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, check};
 use tokio::task::JoinHandle;
 
-use crate::{Cluster, Failure, WAIT_TIMEOUT, Reply, Request, Rng, eventually, wait_count};
+use crate::{Cluster, Failure, Reply, Request, Rng, WAIT_TIMEOUT, eventually, wait_count};
 
 /// The number of keys in use at one time. There are few, so that clients compete for them.
 pub const KEYS_AT_ONCE: u64 = 4;

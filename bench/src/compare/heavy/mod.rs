@@ -30,7 +30,7 @@ use super::system::Kind;
 use super::{Compare, accepted};
 
 use cases::{Case, Request};
-use observer::{Observer, Observations};
+use observer::{Observations, Observer};
 use requests::Responses;
 
 /// The pause after a fill, for background work, and before the requests, for the start of the observer.
@@ -73,8 +73,10 @@ pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
     for case in cases {
         let title = case.title();
         let mut systems = Vec::new();
-        for system in
-            compare.systems().into_iter().filter(|system| case.is_supported_by_etcd() || system.kind != Kind::Etcd)
+        for system in compare
+            .systems()
+            .into_iter()
+            .filter(|system| case.is_supported_by_etcd() || system.kind != Kind::Etcd)
         {
             let found = found(system.cluster(&dir)?, case, &format!("{}: {title}", system.name)).await;
             systems.push((system.name, found));

@@ -42,7 +42,8 @@ pub async fn measure(Side { system, cluster, client, .. }: &Side<'_>, signal: Si
     if signal != Signal::STOP {
         cluster.wait_end(leader).await;
     }
-    let led = accepted::retry(FAILOVER_TIMEOUT, Duration::from_millis(100), async || system.leader(&others).await);
+    let led =
+        accepted::retry(FAILOVER_TIMEOUT, Duration::from_millis(100), async || system.leader(&others).await);
     led.await.context("nobody took over")?;
     sleep(STABILIZE_TIME).await;
     let Gap { gap_seconds, recovered } = writes.result()?;

@@ -24,7 +24,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::heavy::fill;
-use super::heavy::observer::{Observer, Observations};
+use super::heavy::observer::{Observations, Observer};
 use super::page::RunInfo;
 use super::{Compare, accepted};
 use crate::probe::disk::{allocated_bytes, read_bytes};

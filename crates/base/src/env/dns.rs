@@ -64,9 +64,11 @@ impl ResolvingNet {
         };
         match known.is_empty() {
             true => lookup.await,
-            false => {
-                Ok(tokio::time::timeout(REFRESH_TIMEOUT, lookup).await.ok().and_then(Result::ok).unwrap_or(known))
-            }
+            false => Ok(tokio::time::timeout(REFRESH_TIMEOUT, lookup)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or(known)),
         }
     }
 

@@ -89,7 +89,9 @@ impl Keys {
             (Some(pem), _) if method.family() != AlgorithmFamily::Hmac => {
                 public_key(method, pem).map_err(|error| invalid_key("pub-key", method, error))?
             }
-            (_, Some(pem)) => public_key_of(method, pem).map_err(|error| invalid_key("priv-key", method, error))?,
+            (_, Some(pem)) => {
+                public_key_of(method, pem).map_err(|error| invalid_key("priv-key", method, error))?
+            }
             (_, None) => return Err("BELLWETHER_AUTH_TOKEN: priv-key=FILE is missing".to_owned()),
         };
         if let Some(why) = private.as_ref().and_then(|secret| weakness(method, secret)) {

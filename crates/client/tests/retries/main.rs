@@ -21,7 +21,10 @@ fn status(role: &str) -> Behavior {
 
 /// A node that leads, and reacts to every write with `behavior`.
 async fn leader(behavior: Behavior) -> MockNode {
-    MockNode::start(move |line| if line.starts_with("GET /status") { status("leader") } else { behavior.clone() }).await
+    MockNode::start(
+        move |line| if line.starts_with("GET /status") { status("leader") } else { behavior.clone() },
+    )
+    .await
 }
 
 fn refusal(leader_url: Option<&str>) -> Behavior {
@@ -215,9 +218,10 @@ async fn a_read_goes_on_to_the_next_node_whatever_happened_to_the_first() {
 async fn idempotent_leader(behavior: impl Fn(usize) -> Behavior + Send + Sync + 'static) -> MockNode {
     let writes = AtomicUsize::new(0);
     MockNode::start(move |line| match line.starts_with("GET /status") {
-        true => {
-            Behavior::Reply(200, r#"{"nodeId":"n","role":"leader","term":1,"idempotencyKeys":true}"#.to_owned())
-        }
+        true => Behavior::Reply(
+            200,
+            r#"{"nodeId":"n","role":"leader","term":1,"idempotencyKeys":true}"#.to_owned(),
+        ),
         false => behavior(writes.fetch_add(1, Ordering::SeqCst) + 1),
     })
     .await
@@ -243,7 +247,8 @@ async fn an_unknown_write_is_repeated_if_the_cluster_recognises_it() {
 #[tokio::test]
 async fn a_refusal_after_an_unknown_outcome_proves_nothing() {
     for refusal in [refusal(None), Behavior::Reply(401, "{}".to_owned())] {
-        let mock = idempotent_leader(move |write| if write == 1 { Behavior::Break } else { refusal.clone() }).await;
+        let mock =
+            idempotent_leader(move |write| if write == 1 { Behavior::Break } else { refusal.clone() }).await;
         let outcome = put(&Client::new([&mock.url]).expect("valid"), SHORT).await;
         assert!(matches!(outcome, Err(Error::Unknown { .. })), "{outcome:?}");
         assert!(mock.count("PUT") > 1);
@@ -262,7 +267,10 @@ async fn a_refusal_after_an_unknown_outcome_proves_nothing() {
 #[tokio::test]
 async fn a_paused_leader_leaves_time_for_the_next_one() {
     let mock =
-        idempotent_leader(|write| if write == 1 { Behavior::Hang } else { Behavior::Reply(200, DONE.to_owned()) }).await;
+        idempotent_leader(
+            |write| if write == 1 { Behavior::Hang } else { Behavior::Reply(200, DONE.to_owned()) },
+        )
+        .await;
     put(&Client::new([&mock.url]).expect("valid"), Duration::from_secs(4)).await.expect("done");
     assert_eq!(mock.count("PUT"), 2);
 }

@@ -69,10 +69,13 @@ async fn a_watch_from_now_on_has_a_cursor_from_the_beginning() {
 #[tokio::test]
 async fn errors_say_what_to_do_next() {
     let problem = r#"{"status":410,"error":"Compacted","code":"compacted","oldestRevision":40}"#;
-    let (reply, event) = (Behavior::Reply(410, problem.to_owned()), format!("event: error\ndata: {problem}\n\n"));
+    let (reply, event) =
+        (Behavior::Reply(410, problem.to_owned()), format!("event: error\ndata: {problem}\n\n"));
     let mock =
-        MockNode::start(move |line| if since(line) == 8 { reply.clone() } else { Behavior::Events(event.clone()) })
-            .await;
+        MockNode::start(
+            move |line| if since(line) == 8 { reply.clone() } else { Behavior::Events(event.clone()) },
+        )
+        .await;
     let client = Client::new([&mock.url]).expect("valid");
     let is_compacted = |error| matches!(error, Error::Compacted { oldest: Some(40), .. });
     let refused = client.watch(&KeyRange::All, Some(8)).await.map(|_| ()).expect_err("compacted");
@@ -80,7 +83,8 @@ async fn errors_say_what_to_do_next() {
     let mut watch = client.watch(&KeyRange::All, Some(9)).await.expect("a watch");
     assert!(is_compacted(watch.next().await.expect_err("compacted")));
 
-    let client = Client::new([MockNode::start(|_| Behavior::Reply(401, "{}".to_owned())).await.url]).expect("valid");
+    let client =
+        Client::new([MockNode::start(|_| Behavior::Reply(401, "{}".to_owned())).await.url]).expect("valid");
     let refused = client.watch(&KeyRange::All, Some(8)).await.map(|_| ());
     assert!(matches!(refused, Err(Error::Unauthenticated { .. })), "{refused:?}");
 }

@@ -38,11 +38,14 @@ pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         let has_expired = |facts: &Facts| facts.certificates.iter().any(|it| it.expires_in_seconds < 0);
         let is_intermittent = is_explained(findings, &end.node_id, &causes) && cluster.is_working(end);
         is_intermittent
-            || cluster.facts_of(end).is_some_and(|facts| has_expired(facts) || disk::is_members_file_stalled(facts))
+            || cluster
+                .facts_of(end)
+                .is_some_and(|facts| has_expired(facts) || disk::is_members_file_stalled(facts))
     };
     let mut links = all_links(cluster);
-    links
-        .retain(|link @ [a, b]| (cluster.cannot_reach(a, b) || cluster.cannot_reach(b, a)) && !link.iter().any(is_known));
+    links.retain(|link @ [a, b]| {
+        (cluster.cannot_reach(a, b) || cluster.cannot_reach(b, a)) && !link.iter().any(is_known)
+    });
 
     let leads = |member: &Member| cluster.leader.is_some_and(|leader| leader.is(member));
 
@@ -199,7 +202,9 @@ pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
         cause: Cause::SlowLink,
         nodes: if is_at_leader { vec![from.clone()] } else { followers },
         title: format!("The network from {from} to {to} is slow."),
-        evidence: words::sentences([cluster.describe_symptoms()].into_iter().chain(slow.iter().map(describe))),
+        evidence: words::sentences(
+            [cluster.describe_symptoms()].into_iter().chain(slow.iter().map(describe)),
+        ),
         advice: format!(
             "Unless the members are that far apart, check for congestion and loss from the machine of {from}."
         ),

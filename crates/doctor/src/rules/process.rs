@@ -69,12 +69,14 @@ pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
             (None, None) => "Raise its CPU limit, move other programs off its machine, or reduce the load.",
         };
         let (title, (advice, command)) = match severity {
-            Severity::Note => {
-                (format!("{node} was paused in the last minutes."), transfer_advice_or(cluster, &[], advice, "status"))
-            }
-            _ => {
-                (format!("{node} is short of CPU time."), transfer_advice_or(cluster, &nodes, advice, "status --watch"))
-            }
+            Severity::Note => (
+                format!("{node} was paused in the last minutes."),
+                transfer_advice_or(cluster, &[], advice, "status"),
+            ),
+            _ => (
+                format!("{node} is short of CPU time."),
+                transfer_advice_or(cluster, &nodes, advice, "status --watch"),
+            ),
         };
         let evidence = words::sentences([cluster.describe_symptoms(), throttled, pauses, waits]);
         Some(Finding { severity, cause: Cause::CpuStarved, nodes, title, evidence, advice, command })

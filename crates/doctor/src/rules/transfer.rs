@@ -13,7 +13,12 @@ use crate::words;
 const GAIN: f64 = 0.7;
 
 /// The advice and the command for slow nodes: a transfer if that helps, and otherwise the given ones.
-pub fn transfer_advice_or(cluster: &Cluster<'_>, slow: &[String], advice: &str, command: &str) -> (String, String) {
+pub fn transfer_advice_or(
+    cluster: &Cluster<'_>,
+    slow: &[String],
+    advice: &str,
+    command: &str,
+) -> (String, String) {
     match better_leader(cluster, slow) {
         Some(other) => (
             format!("{advice} Until then, let {} lead.", other.node_id),
@@ -53,7 +58,8 @@ fn commit_ms(cluster: &Cluster<'_>, leader: &Member) -> Option<f64> {
     let ack_ms = |member: &Member| {
         Some(cluster.link(leader, member)?.round_trip_ms? + fsync_ms(member)? + cpu_ms(member)?)
     };
-    let mut acks: Vec<f64> = followers.filter(|member| cluster.is_working(member)).filter_map(ack_ms).collect();
+    let mut acks: Vec<f64> =
+        followers.filter(|member| cluster.is_working(member)).filter_map(ack_ms).collect();
     acks.sort_by(f64::total_cmp);
 
     // The leader is part of the majority.

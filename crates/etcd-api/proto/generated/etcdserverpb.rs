@@ -5,7 +5,7 @@ pub struct ResponseHeader {
     pub cluster_id: u64,
     #[prost(uint64, tag = "2")]
     pub member_id: u64,
-    /// The store's, after the request.
+    /// The store's revision after the request.
     #[prost(int64, tag = "3")]
     pub revision: i64,
     #[prost(uint64, tag = "4")]
@@ -29,7 +29,7 @@ pub struct RangeRequest {
     pub sort_order: i32,
     #[prost(enumeration = "range_request::SortTarget", tag = "6")]
     pub sort_target: i32,
-    /// Answer with what this member has, instead of what the cluster agrees on.
+    /// Read this member's local data, which may be stale, instead of making a linearizable read.
     #[prost(bool, tag = "7")]
     pub serializable: bool,
     #[prost(bool, tag = "8")]
@@ -353,10 +353,10 @@ pub mod compare {
 pub struct TxnRequest {
     #[prost(message, repeated, tag = "1")]
     pub compare: ::prost::alloc::vec::Vec<Compare>,
-    /// Done when every comparison holds.
+    /// Executed if every comparison holds.
     #[prost(message, repeated, tag = "2")]
     pub success: ::prost::alloc::vec::Vec<RequestOp>,
-    /// Done when one does not.
+    /// Executed if any comparison fails.
     #[prost(message, repeated, tag = "3")]
     pub failure: ::prost::alloc::vec::Vec<RequestOp>,
 }
@@ -409,7 +409,7 @@ pub struct WatchCreateRequest {
     /// 0: from now on.
     #[prost(int64, tag = "3")]
     pub start_revision: i64,
-    /// Tell the revision now and then when nothing happens.
+    /// Send the current revision periodically while there are no events.
     #[prost(bool, tag = "4")]
     pub progress_notify: bool,
     #[prost(enumeration = "watch_create_request::FilterType", repeated, tag = "5")]
@@ -843,7 +843,7 @@ pub struct HashKvResponse {
     /// -1: nothing was ever compacted.
     #[prost(int64, tag = "3")]
     pub compact_revision: i64,
-    /// Up to where the hash goes.
+    /// The last revision that the hash covers.
     #[prost(int64, tag = "4")]
     pub hash_revision: i64,
 }
@@ -1266,7 +1266,7 @@ pub mod kv_client {
                 .insert(GrpcMethod::new("etcdserverpb.KV", "DeleteRange"));
             self.inner.unary(req, path, codec).await
         }
-        /// All of it or nothing, at one revision.
+        /// Applies all operations atomically, at one revision.
         pub async fn txn(
             &mut self,
             request: impl tonic::IntoRequest<super::TxnRequest>,
@@ -1349,7 +1349,7 @@ pub mod kv_server {
             tonic::Response<super::DeleteRangeResponse>,
             tonic::Status,
         >> + Send;
-        /// All of it or nothing, at one revision.
+        /// Applies all operations atomically, at one revision.
         fn txn(
             &self,
             request: tonic::Request<super::TxnRequest>,
@@ -4225,7 +4225,7 @@ pub mod auth_client {
                 .insert(GrpcMethod::new("etcdserverpb.Auth", "AuthStatus"));
             self.inner.unary(req, path, codec).await
         }
-        /// A name and a password for a token.
+        /// Exchanges a name and a password for a token.
         pub async fn authenticate(
             &mut self,
             request: impl tonic::IntoRequest<super::AuthenticateRequest>,
@@ -4594,7 +4594,7 @@ pub mod auth_server {
             tonic::Response<super::AuthStatusResponse>,
             tonic::Status,
         >> + Send;
-        /// A name and a password for a token.
+        /// Exchanges a name and a password for a token.
         fn authenticate(
             &self,
             request: tonic::Request<super::AuthenticateRequest>,

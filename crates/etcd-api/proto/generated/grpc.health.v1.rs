@@ -28,7 +28,7 @@ pub mod health_check_response {
         Unknown = 0,
         Serving = 1,
         NotServing = 2,
-        /// Only told by Watch.
+        /// Only sent by Watch.
         ServiceUnknown = 3,
     }
     impl ServingStatus {

@@ -14,7 +14,7 @@ pub struct KeyValue {
     pub version: i64,
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
-    /// The lease that the key goes away with; 0: none.
+    /// The key is deleted when this lease ends; 0: none.
     #[prost(int64, tag = "6")]
     pub lease: i64,
 }
@@ -25,7 +25,7 @@ pub struct Event {
     /// After a deletion it has the key and, as mod_revision, the deletion's revision.
     #[prost(message, optional, tag = "2")]
     pub kv: ::core::option::Option<KeyValue>,
-    /// What the key held before, if the watcher asked for it.
+    /// The previous key-value pair, if the watcher asked for it.
     #[prost(message, optional, tag = "3")]
     pub prev_kv: ::core::option::Option<KeyValue>,
 }

@@ -11,8 +11,8 @@ pub struct LockRequest {
 pub struct LockResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::etcdserverpb::ResponseHeader>,
-    /// The lock is held as long as this key exists. Its create revision fences: it grows
-    /// from holder to holder.
+    /// The lock is held as long as this key exists. Its create revision is a fencing token: it grows from holder to
+    /// holder.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
 }

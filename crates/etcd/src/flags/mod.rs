@@ -8,6 +8,6 @@
 //! `QUOTA_BACKEND_BYTES=0`.
 
 mod go;
+pub mod parsed;
 pub mod settings;
 pub mod table;
-pub mod parsed;

@@ -197,8 +197,7 @@ mod tests {
 
     #[test]
     fn flags_have_go_s_forms() {
-        let parsed =
-            read(&["-name", "a", "--client-cert-auth", "--pre-vote=f", "--cors=*", "--name=b"], &[]);
+        let parsed = read(&["-name", "a", "--client-cert-auth", "--pre-vote=f", "--cors=*", "--name=b"], &[]);
         let values = ["name", "client-cert-auth", "pre-vote", "cors"].map(|name| parsed.text(name));
         assert_eq!(values, ["b", "true", "false", "*"]);
         assert_eq!((parsed.text("election-timeout"), parsed.form("name")), ("1000", "--name".to_owned()));

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use super::go;
-use super::table::Effect;
 use super::parsed::ParsedFlags;
+use super::table::Effect;
 use bellwether_base::env::etcd_around;
 use bellwether_node::config::{ListenAddress, ListenUrl, WrittenSettings, nearest_allowed};
 use bellwether_node::has_node;
@@ -91,7 +91,9 @@ fn first(urls: &str) -> &str {
 /// The members of `--initial-cluster`, each with one URL.
 fn members(parsed: &ParsedFlags) -> Vec<(&str, &str)> {
     let mut members: Vec<(&str, &str)> = Vec::new();
-    let list = Some(parsed.text("initial-cluster")).filter(|list| *list != DEFAULT_INITIAL_CLUSTER).unwrap_or_default();
+    let list = Some(parsed.text("initial-cluster"))
+        .filter(|list| *list != DEFAULT_INITIAL_CLUSTER)
+        .unwrap_or_default();
     let pairs = list.split(',').filter_map(|pair| pair.trim().split_once('='));
     for (name, url) in pairs {
         if members.iter().all(|(known, _)| *known != name) {
@@ -173,8 +175,7 @@ pub(super) fn dual_stack(urls: &str) -> String {
 }
 
 fn set_addresses(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
-    let (urls, form) =
-        (dual_stack(parsed.text("listen-peer-urls")), parsed.form("listen-peer-urls"));
+    let (urls, form) = (dual_stack(parsed.text("listen-peer-urls")), parsed.form("listen-peer-urls"));
     match first(&urls).parse::<ListenUrl>().map(|url| url.address) {
         Ok(ListenAddress::Tcp(address)) => {
             settings.set("listen", address.ip().to_string(), &form);
@@ -296,7 +297,10 @@ mod tests {
         }
         let restarted =
             config("--name=b --initial-cluster-state=existing --listen-peer-urls=http://0.0.0.0:2380");
-        assert!(restarted.joins && restarted.peers.is_empty(), "without data, it must not bootstrap a cluster");
+        assert!(
+            restarted.joins && restarted.peers.is_empty(),
+            "without data, it must not bootstrap a cluster"
+        );
     }
 
     #[test]
@@ -351,10 +355,11 @@ mod tests {
             (&with_data, "ETCD_DISCOVERY_SRV", "example.org"),
             (&with_data, "ETCD_PROXY", "on"),
         ] {
-            let parsed =
-                ParsedFlags::read(&[flag.to_owned()], [(name.to_owned(), value.to_owned())].into_iter(), |_| {
-                    Ok(Vec::new())
-                });
+            let parsed = ParsedFlags::read(
+                &[flag.to_owned()],
+                [(name.to_owned(), value.to_owned())].into_iter(),
+                |_| Ok(Vec::new()),
+            );
             let mut settings = WrittenSettings::default();
             let warnings = translate(&parsed, &mut settings);
             assert!(warnings.len() == 1 && warnings[0].starts_with(name), "{name}: {warnings:?}");

@@ -149,7 +149,8 @@ pub(super) async fn call(
         request.extensions_mut().insert(Arc::new(Remote { user, ..Remote::new(remote.address) }));
     }
     let Ok(response) = services.oneshot(request).await;
-    if let Some(status) = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok)
+    if let Some(status) =
+        Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok)
     {
         return Err(Failure::new(status));
     }

@@ -149,7 +149,8 @@ mod tests {
             let silent = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(path).body(silent).expect("a request");
             let answer = router(axum::Router::new(), Workers::Threads, 1000).oneshot(request);
-            let answer = tokio::time::timeout(2 * MAX_REQUEST_DURATION, answer).await.expect("an answer in time");
+            let answer =
+                tokio::time::timeout(2 * MAX_REQUEST_DURATION, answer).await.expect("an answer in time");
             assert_eq!(answer.expect("infallible").status(), StatusCode::REQUEST_TIMEOUT, "{path}");
         }
     }

@@ -9,7 +9,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
 use crate::request::Request;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::{LeaseState, ReadOptions};

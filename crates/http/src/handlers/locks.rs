@@ -12,12 +12,12 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::request::Request;
 use crate::request::params::WAIT;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_api::RequestBody;
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Deleted;
-use bellwether_node::session::{Contender, Acquisition};
+use bellwether_node::session::{Acquisition, Contender};
 
 /// The longest name of a lock or an election in bytes, as for a file.
 pub const MAX_NAME_BYTES: usize = 255;

@@ -35,7 +35,12 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
 }
 
 /// `size` is about the number of bytes that the body will have. `recycled` is explained at [`bytes_in`].
-pub fn json_in(recycled: HeaderMap, status: StatusCode, body: &impl Serialize, size: usize) -> Response<Body> {
+pub fn json_in(
+    recycled: HeaderMap,
+    status: StatusCode,
+    body: &impl Serialize,
+    size: usize,
+) -> Response<Body> {
     let mut text = Vec::with_capacity(size);
     write_json(&mut text, body);
     bytes_in(recycled, status, JSON, text.into())
@@ -128,7 +133,12 @@ pub fn set_node_headers(headers: &mut HeaderMap, leadership: &RoleStatus, revisi
 
 /// Sets the `X-Bellwether-*` headers. `revision` must not be older than what the reply shows: a client that
 /// passes the revision on as `min_revision` must never go back in time.
-pub fn set_cluster_headers(headers: &mut HeaderMap, revision: Revision, term: Term, leader: Option<&MemberName>) {
+pub fn set_cluster_headers(
+    headers: &mut HeaderMap,
+    revision: Revision,
+    term: Term,
+    leader: Option<&MemberName>,
+) {
     headers.insert(REVISION, never_indexed(revision.into()));
     headers.insert(TERM, term.into());
     if let Some(leader) = leader.and_then(|name| HeaderValue::from_str(name.as_str()).ok()) {

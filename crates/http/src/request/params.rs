@@ -5,6 +5,10 @@
 
 pub use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 
+// The names in released versions.
+#[deprecated(since = "0.5.0", note = "renamed to `ParamType`")]
+pub use ParamType as Takes;
+
 /// A query parameter of a route.
 #[derive(Clone, Copy, Debug)]
 pub struct Param {
@@ -53,7 +57,11 @@ impl ParamType {
             ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
                 (MIN_TTL_S.unsigned_abs() * 1000, MAX_TTL_S.unsigned_abs() * 1000)
             }
-            ParamType::Text | ParamType::Flag | ParamType::Integer | ParamType::Lease | ParamType::OneOf(_) => (0, u64::MAX),
+            ParamType::Text
+            | ParamType::Flag
+            | ParamType::Integer
+            | ParamType::Lease
+            | ParamType::OneOf(_) => (0, u64::MAX),
         }
     }
 }
@@ -64,13 +72,18 @@ const fn param(name: &'static str, takes: ParamType, about: &'static str) -> Par
 
 const REVISIONS: ParamType = ParamType::Number(0, u64::MAX);
 
-pub const ACK: Param =
-    param("ack", ParamType::OneOf(&["leader", "quorum", "all"]), "the nodes that must have the write on disk");
+pub const ACK: Param = param(
+    "ack",
+    ParamType::OneOf(&["leader", "quorum", "all"]),
+    "the nodes that must have the write on disk",
+);
 pub const AFTER: Param =
     param("after", REVISIONS, "the fencing token of a leader: the reply waits for another one");
 pub const ALL: Param = param("all", ParamType::Flag, "the request is for all keys");
-pub const AT: Param = param("at", ParamType::Text, "a revision, a time with its zone, or one such as `10m ago`");
-pub const BEFORE: Param = param("before", ParamType::Number(1, u64::MAX), "only versions before this revision");
+pub const AT: Param =
+    param("at", ParamType::Text, "a revision, a time with its zone, or one such as `10m ago`");
+pub const BEFORE: Param =
+    param("before", ParamType::Number(1, u64::MAX), "only versions before this revision");
 pub const BY: Param = param("by", ParamType::Integer, "the number to add");
 pub const CONSISTENCY: Param = param(
     "consistency",
@@ -97,7 +110,8 @@ pub const MIN_REVISION: Param =
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
-pub const REDIRECT: Param = param("redirect", ParamType::Flag, "a follower answers with the URL of the leader");
+pub const REDIRECT: Param =
+    param("redirect", ParamType::Flag, "a follower answers with the URL of the leader");
 pub const REPLACES: Param = param("replaces", ParamType::Text, "the member whose place the new one takes");
 pub const REVISION: Param = param("revision", ParamType::Number(1, u64::MAX), "a revision of the store");
 pub const SERIALIZABLE: Param =

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use super::params::{LEASE, LIMIT, Param, TTL, ParamType};
+use super::params::{LEASE, LIMIT, Param, ParamType, TTL};
 use crate::percent;
 use crate::reply::error::ApiError;
 use crate::reply::lease::LeaseId;
@@ -148,7 +148,9 @@ impl<'a> Value<'a> {
             ParamType::Number(..) => Self::Number(number(param, &text)?),
             ParamType::Integer => Self::Integer(text.parse().map_err(|_| not_an_integer(param))?),
             ParamType::Time(..) => Self::Time(time(param, &text)?),
-            ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => Self::TimeToLive(time_to_live(param, &text)?),
+            ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
+                Self::TimeToLive(time_to_live(param, &text)?)
+            }
             ParamType::Lease => Self::Lease(text.parse().map_err(ApiError::invalid)?),
         })
     }
@@ -298,12 +300,17 @@ mod tests {
                 ParamType::Text => (vec!["a".to_owned()], vec!["%ff".to_owned()]),
                 ParamType::Flag => (vec!["true".into(), "false".into(), String::new()], vec!["maybe".into()]),
                 ParamType::Lease => (vec!["7fa".into()], vec![String::new(), "0".into(), "lease".into()]),
-                ParamType::OneOf(values) => (values.iter().map(|v| (*v).to_owned()).collect(), vec!["x".into()]),
+                ParamType::OneOf(values) => {
+                    (values.iter().map(|v| (*v).to_owned()).collect(), vec!["x".into()])
+                }
                 ParamType::Integer => (
                     vec![i64::MIN.to_string(), i64::MAX.to_string()],
                     vec!["1.5".into(), (i128::from(i64::MAX) + 1).to_string()],
                 ),
-                ParamType::Number(..) | ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
+                ParamType::Number(..)
+                | ParamType::Time(..)
+                | ParamType::TimeToLive
+                | ParamType::TimeToLiveOrKeep => {
                     let above = u128::from(most) + 1;
                     let below = i128::from(least) - 1;
                     (vec![least.to_string(), most.to_string()], vec![above.to_string(), below.to_string()])

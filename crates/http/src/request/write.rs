@@ -100,7 +100,9 @@ impl<T> CompletedWrite<'_, T> {
         // This node may apply a forwarded write slightly later than it replies.
         let revision = self.session.revision().max(self.metadata.revision);
         match &self.metadata.leader {
-            Some((term, leader)) => reply::set_cluster_headers(response.headers_mut(), revision, *term, Some(leader)),
+            Some((term, leader)) => {
+                reply::set_cluster_headers(response.headers_mut(), revision, *term, Some(leader))
+            }
             None => reply::set_node_headers(response.headers_mut(), &self.session.leadership(), revision),
         }
         if self.metadata.is_replay {
@@ -114,10 +116,11 @@ impl<'a> Request<'a> {
     /// Makes a write with the condition, the idempotency key and the forwarding that this request asks for.
     pub async fn write<W: Write>(&self, write: W) -> Result<CompletedWrite<'a, W::Result>, ApiError> {
         let writer = self.writer::<W>()?;
-        let WriteOutcome { result, metadata } = write.submit(&writer).await.map_err(|error| match writer.condition {
-            Some(_) => ApiError::from(error).of_key(&self.key().unwrap_or_default()),
-            None => ApiError::from(error),
-        })?;
+        let WriteOutcome { result, metadata } =
+            write.submit(&writer).await.map_err(|error| match writer.condition {
+                Some(_) => ApiError::from(error).of_key(&self.key().unwrap_or_default()),
+                None => ApiError::from(error),
+            })?;
         Ok(CompletedWrite { result, ack: writer.options.ack, metadata, session: self.session })
     }
 

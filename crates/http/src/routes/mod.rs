@@ -15,6 +15,12 @@ use params::Param;
 pub(crate) use table::handle;
 pub use table::{HTTP, Route};
 
+// The names in released versions.
+#[deprecated(since = "0.5.0", note = "renamed to `RouteMatch`")]
+pub use RouteMatch as Found;
+#[deprecated(since = "0.5.0", note = "renamed to `RouteSpec`")]
+pub use RouteSpec as HttpSurface;
+
 /// A method and a path of plain HTTP.
 #[derive(Debug)]
 pub struct RouteSpec {

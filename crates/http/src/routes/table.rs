@@ -30,7 +30,9 @@ use crate::reply::rows::{ChangeRow, Row};
 use crate::request::Forwarding::{self, Always, Never, OnRequest};
 use crate::request::{Contract, Idempotency, Request, Supports};
 use bellwether_api::RequestBody;
-use bellwether_api::policy::{DeadlineClass, Limit, AccessLevel, RequestPolicy, long, open, read, root, policy, transfer, write};
+use bellwether_api::policy::{
+    AccessLevel, DeadlineClass, Limit, RequestPolicy, long, open, policy, read, root, transfer, write,
+};
 use bellwether_doctor::{Facts, Report};
 
 const READ: Supports = Supports {

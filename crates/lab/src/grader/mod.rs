@@ -40,6 +40,10 @@ use self::stages::{Coverage, Flaw};
 pub use self::stages::{Part, STAGES, Stage};
 use self::workdir::Workspace;
 
+// The names in released versions.
+#[deprecated(since = "0.5.0", note = "renamed to `ProgressListener`")]
+pub use ProgressListener as Audience;
+
 /// A student's node.
 pub struct Program {
     /// The program and its arguments.

@@ -105,8 +105,7 @@ impl Timeline {
         if let Request::Put { key, .. } = &call.request {
             state.events.keys.insert(key.clone());
         }
-        let (Request::Status, Some(role), Some(term)) = (&call.request, call.parsed.role, call.term())
-        else {
+        let (Request::Status, Some(role), Some(term)) = (&call.request, call.parsed.role, call.term()) else {
             return;
         };
 

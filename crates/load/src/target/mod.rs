@@ -5,10 +5,10 @@
 //! implementations do only what their protocol requires, so that the measurement shows the server.
 
 mod address;
+mod coalesce;
 pub mod etcd;
 mod group;
 pub mod http;
-mod coalesce;
 
 use std::time::Duration;
 

@@ -178,7 +178,8 @@ impl EventLogger {
             missing,
         };
         let acknowledged = view.leader == Some(self.consensus.me());
-        let has_just_won = view.engine_leads && view.quorum_acked_ago.is_none() && status.voters_needed() == 0;
+        let has_just_won =
+            view.engine_leads && view.quorum_acked_ago.is_none() && status.voters_needed() == 0;
         status.leads = acknowledged || has_just_won;
         status
     }

@@ -65,7 +65,9 @@ impl WriteLog {
         let (pending, notify) = &*self.0;
         let mut pending = pending.lock();
         let mut descriptions = descriptions.0;
-        pending.descriptions.extend(changes().filter_map(|(i, _)| descriptions.get_mut(i).map(std::mem::take)));
+        pending
+            .descriptions
+            .extend(changes().filter_map(|(i, _)| descriptions.get_mut(i).map(std::mem::take)));
         pending.writes += changes().count();
         (pending.last, pending.revision) = (at, revision);
         drop(pending);
@@ -86,7 +88,9 @@ impl WriteLog {
             let PendingWrites { writes, descriptions, revision, .. } = std::mem::take(&mut *pending.lock());
             let replication = describe_replication(&consensus, last);
             let lines = match descriptions.len() == writes {
-                true => descriptions.into_iter().map(|text| format!("{text}: replicated {replication}")).collect(),
+                true => {
+                    descriptions.into_iter().map(|text| format!("{text}: replicated {replication}")).collect()
+                }
                 false => vec![format!("Replicated {writes} writes {replication}")],
             };
             for line in lines {
@@ -129,7 +133,9 @@ fn changed(reply: &Reply) -> Option<Revision> {
 
 fn describe(command: &Command) -> String {
     match &command.op {
-        Some(command::Op::Put(Put { key, value, .. })) => format!("SET {} = {}", excerpt(key), excerpt(value)),
+        Some(command::Op::Put(Put { key, value, .. })) => {
+            format!("SET {} = {}", excerpt(key), excerpt(value))
+        }
         Some(command::Op::Delete(Delete { key, range_end, .. })) if range_end.is_empty() => {
             format!("DELETE {}", excerpt(key))
         }

@@ -110,9 +110,11 @@ impl DiskSpace {
                 );
             }
             // Before that, the write may simply be slow.
-            let others_done = stalled_for >= STALL_THRESHOLD - PEER_AHEAD_THRESHOLD && self.consensus.transferee().is_some();
+            let others_done = stalled_for >= STALL_THRESHOLD - PEER_AHEAD_THRESHOLD
+                && self.consensus.transferee().is_some();
             others_done_since = others_done.then(|| others_done_since.unwrap_or_else(Instant::now));
-            let only = stalled && others_done_since.is_some_and(|since| since.elapsed() >= PEER_AHEAD_THRESHOLD);
+            let only =
+                stalled && others_done_since.is_some_and(|since| since.elapsed() >= PEER_AHEAD_THRESHOLD);
             self.consensus.set_condition(Condition::DiskStalled, stalled);
             self.consensus.set_condition(Condition::OnlyDiskStalled, only);
         }

@@ -125,8 +125,10 @@ impl ClusterReads {
     /// also finds the reason if this node does not lead.
     async fn confirmed_by_asker(&self, asker: MemberId, its_vote: Option<RaftVote>) -> Option<ReadIndex> {
         let confirming = self.consensus.confirmed_by_asker(asker, its_vote.as_ref()?);
-        let at =
-            tokio::time::timeout(self.consensus.timing().read_index_timeout(), confirming).await.ok()?.ok()??;
+        let at = tokio::time::timeout(self.consensus.timing().read_index_timeout(), confirming)
+            .await
+            .ok()?
+            .ok()??;
         Some(ReadIndex { index: at.index, lease_clock_ms: self.clock.now_ms() })
     }
 }

@@ -226,7 +226,13 @@ impl Requests {
     }
 
     /// Notes a write that the cluster has made by itself, without a client.
-    pub fn note_internal_write(&self, operation: &'static str, subject: Subject, began: Instant, outcome: Outcome<'_>) {
+    pub fn note_internal_write(
+        &self,
+        operation: &'static str,
+        subject: Subject,
+        began: Instant,
+        outcome: Outcome<'_>,
+    ) {
         let mut request = Request { began, ..Request::begin(operation, Kind::Write, None) };
         self.describe(&mut request, || subject);
         let ended = Instant::now();

@@ -23,7 +23,7 @@ use bellwether_base::env::net::Remote;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, ReadError, Store, Principal};
+use bellwether_store::{Access, Principal, ReadError, Store};
 
 use super::requests::{Tracked, start_of};
 use super::{IdempotencyKey, ReadOptions};

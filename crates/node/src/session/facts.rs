@@ -20,7 +20,7 @@ use bellwether_store::Access;
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
 use crate::membership::changes::MemberStatus;
-use crate::peers::{CERTIFICATE_MUST_NAME, WRONG_MEMBER, NO_CLUSTER_YET};
+use crate::peers::{CERTIFICATE_MUST_NAME, NO_CLUSTER_YET, WRONG_MEMBER};
 use crate::vitals::{ClusterEvent, Point};
 
 /// A follower that has not answered its leader for this time, and for two election timeouts, is silent. On a busy

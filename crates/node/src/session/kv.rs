@@ -197,8 +197,9 @@ impl Session {
         loop {
             let step =
                 PageLimit { rows: HISTORY_STEP.rows.min(limit - history.versions.len()), ..HISTORY_STEP };
-            let page =
-                tracked.read_authorized(Access::ReadKey(key), before, |store| store.key_history(key, before, step))?;
+            let page = tracked.read_authorized(Access::ReadKey(key), before, |store| {
+                store.key_history(key, before, step)
+            })?;
             let size = |version: &KeyVersion| version.kv.as_ref().map_or(0, |kv| kv.value.len());
             bytes += page.versions.iter().map(size).sum::<usize>();
             before = page.versions.last().map(|last| last.revision);

@@ -12,7 +12,7 @@ use bellwether_base::env::supervisor::{self, Reply};
 use bellwether_base::env::threads::{compute_for, run_on};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::{MemberName, Term};
-use bellwether_raft::network::faults::{Link, Direction};
+use bellwether_raft::network::faults::{Direction, Link};
 use bellwether_store::Access;
 
 use super::Session;

@@ -132,7 +132,8 @@ impl Session {
     async fn keys_of_lease(&self, id: i64, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut keys: Vec<Bytes> = Vec::new();
         loop {
-            let some = self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), ITEMS_PER_STEP);
+            let some =
+                self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), ITEMS_PER_STEP);
             self.may_read_each(&some)?;
             let are_last = some.len() < ITEMS_PER_STEP;
             keys.extend(some);

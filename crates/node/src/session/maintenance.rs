@@ -159,9 +159,13 @@ impl Session {
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
         let mut tracked = self.track_long("leader-move", Kind::Write);
         tracked.authorize(Access::Root)?;
-        let moved =
-            async { self.require_running()?.leader_transfer.move_leader(to, TransferInitiator::Operator, timeout).await }
-                .await;
+        let moved = async {
+            self.require_running()?
+                .leader_transfer
+                .move_leader(to, TransferInitiator::Operator, timeout)
+                .await
+        }
+        .await;
         let moved = tracked.finish_with(moved);
         let to = to.map_or_else(|| "another node".to_owned(), |to| format!("member {to}"));
         self.note(format_args!("leadership to {to}"), &moved);

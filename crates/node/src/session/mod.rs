@@ -32,13 +32,13 @@ mod locks;
 mod login;
 mod login_throttle;
 mod maintenance;
-mod timeline;
 pub mod observe;
 pub mod ops;
 mod relay;
 mod requests;
 mod revert;
 mod status;
+mod timeline;
 mod tokens;
 mod usage;
 mod users;
@@ -57,21 +57,30 @@ pub(crate) use self::facts::is_silent;
 pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;
-pub use self::locks::{Contender, LeaderSeen, QueueEntry, Place, Acquisition};
+pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry};
 pub use self::login::{Credentials, Logins, hash_of as password_hash};
-pub use self::timeline::Timeline;
 pub use self::revert::{Difference, RevertAction, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};
+pub use self::timeline::Timeline;
 pub use self::usage::ClientUsage;
 pub(crate) use self::usage::LeaseOwners;
 pub use self::watches::{WatchEvent, Watches};
-// The name in released versions.
-#[doc(hidden)]
-pub use self::watches::WatchEvent as Told;
 pub use crate::reads::ReadOptions;
 pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
 pub use crate::vitals::{ClusterEvent, ClusterEventKind, FAIR_TIMEOUT, POINT_SPAN, Point};
 pub use crate::writes::{WriteOptions, Written};
+
+// The names in released versions.
+#[deprecated(since = "0.5.0", note = "renamed to `Acquisition`")]
+pub use Acquisition as Served;
+#[deprecated(since = "0.5.0", note = "renamed to `QueueEntry`")]
+pub use QueueEntry as LinedUp;
+#[deprecated(since = "0.5.0", note = "renamed to `ResumePoint`")]
+pub use ResumePoint as Rest;
+#[deprecated(since = "0.5.0", note = "renamed to `RoleStatus`")]
+pub use RoleStatus as Leadership;
+#[deprecated(since = "0.5.0", note = "renamed to `WatchEvent`")]
+pub use WatchEvent as Told;
 
 impl Session {
     pub fn config(&self) -> &Config {

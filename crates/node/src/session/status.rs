@@ -190,7 +190,9 @@ impl Session {
             return Some(format!("this node receives its data from the leader: {progress}"));
         }
         match view.member(consensus.me()) {
-            Some(me) if me.voter || me.promotion == PromotionPlan::StayLearner && ready_as == ReadyAs::Replica => {}
+            Some(me)
+                if me.voter || me.promotion == PromotionPlan::StayLearner && ready_as == ReadyAs::Replica => {
+            }
             Some(me) if me.promotion == PromotionPlan::StayLearner => {
                 return Some(format!(
                     "{IS_LEARNER}: `bellwether member promote {}` makes it a voter",

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, MAX_CLOCK_SKEW_MS, NoRevision, TimelineContext, Store, Times};
+use bellwether_store::{Access, MAX_CLOCK_SKEW_MS, NoRevision, Store, TimelineContext, Times};
 
 use super::Session;
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use bellwether_base::clients::{Exhausted, UsageGuard, Resource};
+use bellwether_base::clients::{Exhausted, Resource, UsageGuard};
 use bellwether_base::error::Result;
 use bellwether_store::{Access, Store};
 

@@ -7,8 +7,8 @@ use http::StatusCode;
 
 use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
-use crate::watch::{CreatedWatch, Delivery, WatchEndReason, RefusedWatch, WatchSpec, WatchStream};
-use bellwether_base::clients::{UsageGuard, Resource};
+use crate::watch::{CreatedWatch, Delivery, RefusedWatch, WatchEndReason, WatchSpec, WatchStream};
+use bellwether_base::clients::{Resource, UsageGuard};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::responses::ServiceOutcome;
 use bellwether_base::proto::log::Unauthorized;
@@ -87,7 +87,10 @@ impl Watches {
             && !matches!(why, RefusedWatch::NoKeys | RefusedWatch::DuplicateId)
         {
             // The stream has had its status long ago, so the transport does not see this refusal.
-            session.metrics().responses.note(StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(ServiceOutcome::Failed));
+            session
+                .metrics()
+                .responses
+                .note(StatusCode::TOO_MANY_REQUESTS.as_u16(), Some(ServiceOutcome::Failed));
             tracing::warn!("Refusing a watch: {why}. `bellwether top` shows who has them");
         }
         Ok(created)

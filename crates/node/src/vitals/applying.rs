@@ -56,8 +56,10 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
         let applied = view.applied.unwrap_or(0);
         let has_entries = view.committed.is_some_and(|committed| committed > applied);
         let committed = consensus.announced_commit().max(view.committed.unwrap_or(0));
-        let timeout =
-            consensus.timing().allow(if has_entries { TIMEOUT_WITH_ENTRIES } else { TIMEOUT_WITHOUT_ENTRIES }, 10) + delay;
+        let timeout = consensus
+            .timing()
+            .allow(if has_entries { TIMEOUT_WITH_ENTRIES } else { TIMEOUT_WITHOUT_ENTRIES }, 10)
+            + delay;
 
         // A node without a leader is not ready anyway, and clients of etcd choose whether their watches end then.
         let committed = if view.leader.is_some() || progress.has_stopped { committed } else { applied };
@@ -88,7 +90,10 @@ mod tests {
     /// The verdict after each poll at these indexes.
     fn verdicts(polls: &[(LogIndex, LogIndex)]) -> Vec<bool> {
         let mut progress = Progress::default();
-        polls.iter().map(|(applied, committed)| progress.update(*applied, *committed, 2 * POLL_INTERVAL)).collect()
+        polls
+            .iter()
+            .map(|(applied, committed)| progress.update(*applied, *committed, 2 * POLL_INTERVAL))
+            .collect()
     }
 
     #[test]

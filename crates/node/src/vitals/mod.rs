@@ -142,7 +142,8 @@ impl Vitals {
                 (store.stats(), self.is_real.then(process::resident_bytes).flatten())
             });
             self.recent.add(sample);
-            boots.all()
+            boots
+                .all()
                 .into_iter()
                 .for_each(|(member, last)| self.note_boot(consensus, member, last.run.starts));
 

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::event::Encoded;
 use super::state::WatchState;
-use super::{WatchEndReason, Hub};
+use super::{Hub, WatchEndReason};
 use bellwether_base::types::LogId;
 use bellwether_store::{Change, HistoryPage, HistoryReader, HistoryRow, KeyValue, ReadError};
 

@@ -23,7 +23,7 @@ use super::group::Group;
 use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
-use super::{Delivery, WatchEndReason, RefusedWatch, WatchSpec};
+use super::{Delivery, RefusedWatch, WatchEndReason, WatchSpec};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
 use bellwether_store::HistoryReader;

@@ -9,7 +9,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use super::event::Encoded;
 use super::state::{CatchUp, Next};
-use super::{CreatedWatch, Delivery, WatchEndReason, Hub, RefusedWatch, Subject, WatchSpec};
+use super::{CreatedWatch, Delivery, Hub, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 use bellwether_base::types::Revision;
 use bellwether_store::{HistoryRow, ReadError};
 

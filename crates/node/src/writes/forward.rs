@@ -37,7 +37,9 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
     let (timeout, next_term) = (request.options.timeout, consensus.next_term());
     let peer = consensus.peer(leader).ok_or_else(not_applied)?;
     let question = Question::Forward(encode_request(request));
-    if let Some(Ok(reply)) = planted::attempt_with_short_timeout(timeout, || ask(&peer, question.clone())).await {
+    if let Some(Ok(reply)) =
+        planted::attempt_with_short_timeout(timeout, || ask(&peer, question.clone())).await
+    {
         return receive(consensus, leader, reply).await;
     }
 

@@ -22,7 +22,8 @@ use bellwether_base::types::{MemberId, Term};
 use super::cluster::{Cluster, Engine, Voter};
 use super::published::PublishedState;
 use super::{
-    Action, Advantage, PreVoteDecision, LeaderTransfer, Candidacy, Condition, Election, Grant, Policy, PreVote, Reason,
+    Action, Advantage, Candidacy, Condition, Election, Grant, LeaderTransfer, Policy, PreVote,
+    PreVoteDecision, Reason,
 };
 use crate::timing::Timing;
 use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote};
@@ -82,7 +83,9 @@ impl SharedElection {
 
     /// Whether an operator requested the transfer that this leader has begun.
     pub fn is_operators_transfer(&self) -> bool {
-        self.update(|election, _| election.last_transfer.is_some_and(|last_transfer| last_transfer.by_operator))
+        self.update(|election, _| {
+            election.last_transfer.is_some_and(|last_transfer| last_transfer.by_operator)
+        })
     }
 }
 

@@ -105,7 +105,8 @@ impl Election {
         let new = || LeaderState { term: engine.term, since: now, better_voters: BTreeMap::new() };
         self.leader_state = (engine.leads && !engine.is_alone).then(|| leader_state.unwrap_or_else(new));
 
-        let led_for = self.leader_state.as_ref().map_or(Duration::ZERO, |leader_state| now - leader_state.since);
+        let led_for =
+            self.leader_state.as_ref().map_or(Duration::ZERO, |leader_state| now - leader_state.since);
         // The followers of a new leader must store its vote before they answer.
         let first_answers = engine.timing.allow(cluster.vote_time, 2);
         let unanswered =
@@ -127,8 +128,9 @@ impl Election {
 
         let since = &mut self.leader_state.as_mut()?.better_voters;
         *since = better_voters.iter().map(|(id, _)| (*id, since.get(id).copied().unwrap_or(now))).collect();
-        let probation =
-            |it: &Advantage| it.min_duration().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION);
+        let probation = |it: &Advantage| {
+            it.min_duration().saturating_mul(2u32.saturating_pow(repeats)).min(MAX_PROBATION)
+        };
         let lasting = better_voters.first().filter(|(id, advantage)| now - since[id] >= probation(advantage));
 
         let action = match self.published.fitness() {
@@ -181,7 +183,8 @@ impl Election {
 
     /// The voter to which this leader should transfer leadership. `None` unless some voter could lead immediately.
     pub(super) fn transferee(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
-        let first = *self.policy.order(self.transfer_candidates(cluster)).iter().find(|voter| voter.is_caught_up)?;
+        let first =
+            *self.policy.order(self.transfer_candidates(cluster)).iter().find(|voter| voter.is_caught_up)?;
         let Some(placement) = self.placement(now, cluster) else { return Some(first.id) };
 
         // Chance decides which voter has acknowledged the last entry so far. So a better voter is worth the
@@ -198,7 +201,9 @@ impl Election {
     /// The best transferee if writes are paused first, which lets a slightly lagging voter catch up.
     pub(super) fn transferee_after_pause(&self, now: Instant, cluster: &Cluster) -> Option<MemberId> {
         let transfer_candidates = self.policy.order(self.transfer_candidates(cluster));
-        let best = self.placement(now, cluster).map_or(transfer_candidates.clone(), |placement| placement.best(transfer_candidates));
+        let best = self
+            .placement(now, cluster)
+            .map_or(transfer_candidates.clone(), |placement| placement.best(transfer_candidates));
         best.first().map(|voter| voter.id)
     }
 
@@ -224,7 +229,8 @@ impl Election {
         }
 
         // While a better voter waits for a transfer, the only reason is how this node became leader.
-        if let Some(placement) = self.placement(now, cluster).filter(|_| self.better_voters(now, cluster).is_empty())
+        if let Some(placement) =
+            self.placement(now, cluster).filter(|_| self.better_voters(now, cluster).is_empty())
         {
             let mut others = cluster.voters.iter().filter(|voter| voter.id != self.me);
             if others.clone().any(|voter| placement.defers_to(voter.id)) {
@@ -239,6 +245,10 @@ impl Election {
                 return Reason::Distance(min_rtt);
             }
         }
-        if self.last_transfer.is_some_and(|it| it.to == self.me) { Reason::Handover } else { Reason::Election }
+        if self.last_transfer.is_some_and(|it| it.to == self.me) {
+            Reason::Handover
+        } else {
+            Reason::Election
+        }
     }
 }

@@ -64,7 +64,7 @@ use self::election_time::election_time;
 pub use self::fitness::Condition;
 pub(crate) use self::fitness::Fitness;
 pub use self::leading::Reason;
-use self::leading::{LeaderTransfer, LeaderState, TRANSFER_BACKOFF};
+use self::leading::{LeaderState, LeaderTransfer, TRANSFER_BACKOFF};
 pub use self::placement::Advantage;
 use self::placement::{Candidacy, Pings, Placement};
 use self::policies::Policy;
@@ -369,7 +369,8 @@ impl Election {
 
         // The lease protects a leader, so it does not apply after a start or during a quick election.
         let had_leader = vote.committed && self.last_leader.is_some();
-        let protected = if had_leader || campaign_delay > timing.lease() { campaign_delay } else { Duration::ZERO };
+        let protected =
+            if had_leader || campaign_delay > timing.lease() { campaign_delay } else { Duration::ZERO };
         // A campaign that has failed begins the random wait again.
         let failed_after = self.campaigned.and_then(|at| at.checked_duration_since(self.quiet_since));
         let begins_after = protected.max(failed_after.unwrap_or_default());
@@ -422,7 +423,8 @@ impl Election {
     /// Returns whether the engine may count a pre-vote that was granted.
     fn on_grant(&mut self, now: Instant, grant: Grant, timing: Timing) -> bool {
         // A voter with a higher priority could win as well, but may only just have started, and needs its time.
-        let defers = self.policy.uses_placement() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;
+        let defers =
+            self.policy.uses_placement() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;
         if defers && grant.has_same_log {
             let since = *self.defers_since.get_or_insert(now);
             if now - since < time_for_others(timing.lease(), timing) {
@@ -482,7 +484,14 @@ impl Election {
     /// `None` under a policy that knows only the names.
     fn placement<'a>(&'a self, now: Instant, cluster: &'a Cluster) -> Option<Placement<'a>> {
         let Self { me, priority: my_priority, last_leader, ref pings, .. } = *self;
-        self.policy.uses_placement().then_some(Placement { now, me, my_priority, last_leader, pings, cluster })
+        self.policy.uses_placement().then_some(Placement {
+            now,
+            me,
+            my_priority,
+            last_leader,
+            pings,
+            cluster,
+        })
     }
 
     /// The placement, but only if all other voters use it too. Turns and ties need one order on all nodes, or two

@@ -117,9 +117,7 @@ fn a_priority_wins_over_rtt_unless_that_voter_cannot_lead() {
     let flaws: [fn(&mut Node); 3] = [
         |leader| leader.voter(1).is_fit = false,
         |leader| (leader.voter(1).is_caught_up, leader.voter(1).keeps_up) = (false, false),
-        |leader| {
-            drop(leader.pings.insert(MemberId(1), Some(Candidacy { priority: 5, rtts: [].into() })))
-        },
+        |leader| drop(leader.pings.insert(MemberId(1), Some(Candidacy { priority: 5, rtts: [].into() }))),
     ];
     for (number, flaw) in flaws.into_iter().enumerate() {
         let mut near = leader(2, &REGIONS, &priorities);

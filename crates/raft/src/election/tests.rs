@@ -119,7 +119,8 @@ impl Node {
         while self.now - began <= limit {
             self.receive_pings();
             let actions = self.election.on_tick(self.now, 0.5, &self.cluster);
-            let is_campaign_or_transfer = |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
+            let is_campaign_or_transfer =
+                |action: &Action| !matches!(action, Action::AnnounceTurn(_) | Action::CountLeader);
             let waited = self.now - began;
             self.now += TICK;
             if let Some(action) = actions.into_iter().find(is_campaign_or_transfer) {
@@ -215,7 +216,10 @@ fn a_node_yields_and_objects_once_in_a_term() {
         assert!(node.counts(3, term, true), "no pre-vote has crossed this one");
         assert_eq!(node.pre_vote(1, term), PreVoteDecision::Grant);
         assert_eq!(node.counts(3, term, true), !is_first);
-        assert_eq!(node.pre_vote(3, term), if is_first { PreVoteDecision::MyTurnFirst } else { PreVoteDecision::Grant });
+        assert_eq!(
+            node.pre_vote(3, term),
+            if is_first { PreVoteDecision::MyTurnFirst } else { PreVoteDecision::Grant }
+        );
     }
     assert_eq!(Node::new(2, Raft).pre_vote(3, 1), PreVoteDecision::Grant);
     assert_eq!(Node::new(2, LowestId).with(Condition::DiskLow).pre_vote(3, 1), PreVoteDecision::Grant);

@@ -201,8 +201,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let message = vote_request_to_pb(&self.peer, &request);
         let ask = |mut client: Client, message| async move { client.vote(message).await };
         let asked = self.note_request(&request, false);
-        let limit =
-            if is_planted(Bug::VotesGivenUpEarly) { option.soft_ttl() } else { self.peer.timing().vote_timeout() };
+        let limit = if is_planted(Bug::VotesGivenUpEarly) {
+            option.soft_ttl()
+        } else {
+            self.peer.timing().vote_timeout()
+        };
         let sent = Instant::now();
         let reply = vote_reply_from_pb(unary(&self.peer, limit, message, ask).await?)?;
         if reply.vote_granted {

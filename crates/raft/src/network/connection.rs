@@ -59,8 +59,9 @@ pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'sta
 
 /// Connects for a single call, for example to a peer whose member id is not known yet.
 pub async fn dial(net: &Arc<dyn Net>, url: &str, timing: Timing) -> Result<Client, tonic::transport::Error> {
-    let endpoint =
-        endpoint(url)?.http2_keep_alive_interval(SINGLE_CALL_PING_INTERVAL).keep_alive_timeout(timing.idle_timeout());
+    let endpoint = endpoint(url)?
+        .http2_keep_alive_interval(SINGLE_CALL_PING_INTERVAL)
+        .keep_alive_timeout(timing.idle_timeout());
     connect(net.clone(), endpoint, timing, Default::default()).await
 }
 
@@ -173,7 +174,8 @@ impl Connection {
         let began = Instant::now();
         let mut answer = pin!(self.send_ping(ping));
         let was_admitted = self.is_admitted();
-        let silence = if was_admitted { timing.idle_timeout() } else { timing.idle_timeout().max(timing.handshake()) };
+        let silence =
+            if was_admitted { timing.idle_timeout() } else { timing.idle_timeout().max(timing.handshake()) };
 
         let (mut heard_at, mut received) = (began, self.received_bytes());
         loop {

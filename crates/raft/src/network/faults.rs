@@ -229,7 +229,8 @@ impl Faults {
     /// The link to `peer`, if faults are allowed.
     pub fn link(&self, peer: &MemberName) -> Option<Arc<Link>> {
         let Links { by_peer, initial } = self.0.as_deref()?;
-        let new = || Arc::new(Link { send: Direction::new(*initial), receive: Direction::new(Rules::default()) });
+        let new =
+            || Arc::new(Link { send: Direction::new(*initial), receive: Direction::new(Rules::default()) });
         Some(by_peer.lock().entry(peer.clone()).or_insert_with(new).clone())
     }
 
@@ -261,7 +262,12 @@ where
     }
 }
 
-fn delayed<T, S>(link: Arc<Link>, direction: fn(&Link) -> &Direction, lane: Lane, messages: S) -> impl Stream<Item = T>
+fn delayed<T, S>(
+    link: Arc<Link>,
+    direction: fn(&Link) -> &Direction,
+    lane: Lane,
+    messages: S,
+) -> impl Stream<Item = T>
 where
     T: Clone,
     S: Stream<Item = T> + Unpin,

@@ -111,7 +111,9 @@ pub async fn fetch(
     let mut parts = answer.map_err(stalled)??.into_inner();
 
     let mut meter = ProgressSlot::default().begin("snapshot for the repair".to_owned());
-    while let Some(part) = tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, parts.message()).await.map_err(stalled)?? {
+    while let Some(part) =
+        tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, parts.message()).await.map_err(stalled)??
+    {
         match part.part {
             Some(pb::snapshot_part::Part::Header(header)) if header.format <= SNAPSHOT_FORMAT => {}
             Some(pb::snapshot_part::Part::Chunk(chunk)) => {

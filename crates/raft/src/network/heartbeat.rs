@@ -73,7 +73,8 @@ async fn send_one(peer: &Peer, request: AppendRequest) -> AppendResult {
     let term = request.vote.leader_id.term;
     let question = Question::Heartbeat(append_to_pb(request, None, peer.own_applied()));
     let sent = Instant::now();
-    let answer = peer.request(peer.timing().response_timeout(), |control| control.ask(question.clone())).await;
+    let answer =
+        peer.request(peer.timing().response_timeout(), |control| control.ask(question.clone())).await;
     match answer.map_err(unreachable)? {
         Answer::Heartbeat(reply) => {
             peer.metrics().active.set(1);

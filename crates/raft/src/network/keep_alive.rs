@@ -63,7 +63,10 @@ impl Consensus {
             .members
             .iter()
             .any(|other| other.name == member.name && other.promotion == PromotionPlan::Replace(member.id));
-        member.name != self.options().name && member.id != self.me() && member.has_started() && !has_replacement
+        member.name != self.options().name
+            && member.id != self.me()
+            && member.has_started()
+            && !has_replacement
     }
 }
 

@@ -90,7 +90,8 @@ mod tests {
         for (bytes_per_second, round_trip_ms) in [(2.5e6, 1), (2.5e6, 40), (2.5e6, 300), (12.5e6, 150)] {
             let round_trip = Duration::from_millis(round_trip_ms);
             let (used, queued) = transfer(bytes_per_second, round_trip).await;
-            let summary = format!("{bytes_per_second} B/s at {round_trip:?}: {used:.2} used, {queued:?} queued");
+            let summary =
+                format!("{bytes_per_second} B/s at {round_trip:?}: {used:.2} used, {queued:?} queued");
             assert!(used > 0.9 && queued < round_trip + Duration::from_millis(100), "{summary}");
         }
     }

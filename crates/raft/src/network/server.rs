@@ -176,7 +176,8 @@ impl RaftServer {
             let mut flushed = self.consensus.inner.raft.watch_log_progress();
             let arrived = flushed.wait_until(|at| at.as_ref().is_some_and(|at| at.last_log_id >= last));
             let _ =
-                tokio::time::timeout(self.consensus.inner.pool.rtts().timing().catch_up_timeout(), arrived).await;
+                tokio::time::timeout(self.consensus.inner.pool.rtts().timing().catch_up_timeout(), arrived)
+                    .await;
         }
         let request = TransferLeaderRequest::new(from, message.to, last);
         let response = self.consensus.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;

@@ -265,8 +265,10 @@ impl Deadlines {
     /// The time by which the current work must end, and the reason to cut the connection off then. `None`
     /// means no deadline.
     fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, TimeoutReason)> {
-        let slow =
-            self.open.first_key_value().map(|(_, began)| (*began + limits.max_request_duration, TimeoutReason::SlowRequest));
+        let slow = self
+            .open
+            .first_key_value()
+            .map(|(_, began)| (*began + limits.max_request_duration, TimeoutReason::SlowRequest));
         let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
         let unread = unread.map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
         if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
@@ -393,7 +395,10 @@ mod tests {
         let mut deadlines = Deadlines::new(now);
         deadlines.note_received(now);
         deadlines.note_received(now + limits.header_read_timeout / 2);
-        assert_eq!(deadlines.check(now + limits.header_read_timeout, &limits, false), Err(TimeoutReason::SlowHead));
+        assert_eq!(
+            deadlines.check(now + limits.header_read_timeout, &limits, false),
+            Err(TimeoutReason::SlowHead)
+        );
     }
 
     #[test]
@@ -408,7 +413,10 @@ mod tests {
             deadlines.end(lively, || later);
             assert!(deadlines.check(later, &limits, false).is_ok());
         }
-        assert_eq!(deadlines.check(now + limits.max_request_duration, &limits, false), Err(TimeoutReason::SlowRequest));
+        assert_eq!(
+            deadlines.check(now + limits.max_request_duration, &limits, false),
+            Err(TimeoutReason::SlowRequest)
+        );
     }
 
     #[test]
@@ -424,8 +432,14 @@ mod tests {
             deadlines
         };
         let soon = now + limits.idle_timeout_when_full;
-        assert_eq!(ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, true), Err(TimeoutReason::Idle));
-        assert_eq!(ended(ConnectionKind::Http2, RequestKind::Endless).check(soon, &limits, true), Err(TimeoutReason::Idle));
+        assert_eq!(
+            ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, true),
+            Err(TimeoutReason::Idle)
+        );
+        assert_eq!(
+            ended(ConnectionKind::Http2, RequestKind::Endless).check(soon, &limits, true),
+            Err(TimeoutReason::Idle)
+        );
         assert!(ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, false).is_ok());
         assert!(ended(ConnectionKind::Member, RequestKind::Call).check(soon, &limits, true).is_ok());
     }
@@ -438,7 +452,10 @@ mod tests {
         begin(&mut deadlines, RequestKind::Stream, now);
         assert!(deadlines.check(now + limits.max_request_duration * 10, &limits, false).is_ok());
         begin(&mut deadlines, RequestKind::Call, now);
-        assert_eq!(deadlines.check(now + limits.max_request_duration, &limits, false), Err(TimeoutReason::SlowRequest));
+        assert_eq!(
+            deadlines.check(now + limits.max_request_duration, &limits, false),
+            Err(TimeoutReason::SlowRequest)
+        );
     }
 
     #[test]

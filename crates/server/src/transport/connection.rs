@@ -22,19 +22,21 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
-use super::activity::{Activity, TimeoutReason, RequestKind};
-use super::preface::{ConnectionKind, MonitoredStream};
+use super::activity::{Activity, RequestKind, TimeoutReason};
 use super::leftover::make_drainable;
-use super::slot::Slot;
+use super::preface::{ConnectionKind, MonitoredStream};
 use super::reply::TrackedBody;
-use super::responses::{Purpose, PendingRequest};
+use super::responses::{PendingRequest, Purpose};
+use super::slot::Slot;
 use super::websocket::Socket;
-use super::{Application, FLUSH_TIMEOUT, DeadlineClass, ListenerSettings, RequestBody, Server, TlsMode, http2};
+use super::{
+    Application, DeadlineClass, FLUSH_TIMEOUT, ListenerSettings, RequestBody, Server, TlsMode, http2,
+};
 use bellwether_api::ReplyBody;
 use bellwether_api::admission::MAX_LONG_CALLS;
 use bellwether_api::event_source;
 use bellwether_api::limits::Limits;
-use bellwether_base::clients::{Exhausted, UsageGuard, Resource};
+use bellwether_base::clients::{Exhausted, Resource, UsageGuard};
 use bellwether_base::env::net::{Audience, BoxStream, Remote};
 use bellwether_base::env::threads::run_on;
 use bellwether_base::env::tls::TlsPeer;
@@ -53,7 +55,11 @@ pub struct AcceptedConnection {
 }
 
 /// Serves one connection until it ends or is cut off.
-pub async fn run<A: Application>(accepted: AcceptedConnection, server: Arc<Server<A>>, activity: Arc<Activity>) {
+pub async fn run<A: Application>(
+    accepted: AcceptedConnection,
+    server: Arc<Server<A>>,
+    activity: Arc<Activity>,
+) {
     let AcceptedConnection { stream, address, settings, accepted_on, slot } = accepted;
     let is_here = Handle::current().id() == accepted_on;
     let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
@@ -135,7 +141,8 @@ async fn identify<A: Application>(
                 "members must use TLS: set BELLWETHER_PEER_CERT_FILE or BELLWETHER_CERT_FILE on every node",
             ));
         }
-        (ConnectionKind::Member, Some(false)) | (ConnectionKind::Http1 | ConnectionKind::Http2, Some(true)) => {
+        (ConnectionKind::Member, Some(false))
+        | (ConnectionKind::Http1 | ConnectionKind::Http2, Some(true)) => {
             return Err(rejection(
                 "the TLS handshake and the first bytes disagree whether this is a member or a client",
             ));
@@ -282,7 +289,12 @@ impl<A: Application> Requests<A> {
         let Server { app, metrics, .. } = &*self.server;
         let is_member = self.connection_kind == ConnectionKind::Member;
         let pending = (!is_member).then(|| {
-            PendingRequest::new(metrics.clone(), self.remote.address.ip(), &request, self.purpose(&request, kind))
+            PendingRequest::new(
+                metrics.clone(),
+                self.remote.address.ip(),
+                &request,
+                self.purpose(&request, kind),
+            )
         });
 
         // The future is boxed, because its state is large and would be moved several times.
@@ -307,7 +319,9 @@ impl<A: Application> Requests<A> {
             Purpose::Check
         } else if kind == RequestKind::Endless {
             Purpose::Stream
-        } else if kind != RequestKind::Request || request.uri().query().is_some_and(|query| app.may_wait(query)) {
+        } else if kind != RequestKind::Request
+            || request.uri().query().is_some_and(|query| app.may_wait(query))
+        {
             Purpose::Wait
         } else {
             Purpose::Work
@@ -315,7 +329,11 @@ impl<A: Application> Requests<A> {
     }
 
     /// Returns the client's share for a request that may last forever.
-    fn admit<B>(&self, request: &Request<B>, kind: RequestKind) -> Result<Option<UsageGuard>, Box<Response<ReplyBody>>> {
+    fn admit<B>(
+        &self,
+        request: &Request<B>,
+        kind: RequestKind,
+    ) -> Result<Option<UsageGuard>, Box<Response<ReplyBody>>> {
         if let Some(refusal) = self.refusal(request) {
             return Err(refusal.into());
         }

@@ -24,14 +24,14 @@
 mod activity;
 mod connection;
 mod frames;
-mod preface;
 mod http2;
 mod leftover;
-mod slot;
+mod preface;
 mod probes;
 mod reply;
 mod reserve;
 mod responses;
+mod slot;
 #[cfg(test)]
 mod tests;
 mod websocket;
@@ -61,8 +61,8 @@ use bellwether_base::env::{Security, Threads};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 use connection::AcceptedConnection;
-use slot::Slot;
 use reserve::Reserve;
+use slot::Slot;
 
 /// The pause after a failed accept, which usually means that no file descriptor is free. It is long enough
 /// for some connection to end, and short enough to go unnoticed.
@@ -284,8 +284,13 @@ impl Connections {
         }
 
         let activity = Activity::new(server.busy.clone(), &server.ending.draining);
-        let accepted =
-            AcceptedConnection { stream, address, settings, accepted_on: Handle::current().id(), slot: slot.clone() };
+        let accepted = AcceptedConnection {
+            stream,
+            address,
+            settings,
+            accepted_on: Handle::current().id(),
+            slot: slot.clone(),
+        };
         let running = connection::run(accepted, server.clone(), activity.clone());
         let task = self.tasks.spawn_on(running, &server.threads.next_serving());
         if refusal.is_some() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use bellwether_base::clients::{Clients, Exhausted, UsageGuard, Resource, Usage};
+use bellwether_base::clients::{Clients, Exhausted, Resource, Usage, UsageGuard};
 
 /// A connection without a slot is in the [reserve](super::reserve), and tries again with each request.
 pub struct Slot {

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::{
-    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, LEASES, IncrementalChanges, META,
-    OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
+    AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, IncrementalChanges,
+    LEASES, META, OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
 use crate::database::{Database, Writer, invalid};
 use crate::meta::Meta;

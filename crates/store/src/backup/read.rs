@@ -10,7 +10,7 @@ use prost::Message;
 
 use super::load::{BackupFile, corrupt};
 use super::{
-    ChangePage, KEYS, IncrementalChanges, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
+    ChangePage, IncrementalChanges, KEYS, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
     RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
 use crate::database::invalid;

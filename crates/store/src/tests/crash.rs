@@ -204,7 +204,7 @@ async fn a_flipped_bit_in_any_value_is_refused() {
         let place = place.expect("the value as it is") as u64;
         disk.flip(database::STATE_FILE, place + 7, 0x10).expect("flips");
         let refused = open(&disk).err().expect("it opened").to_string();
-        assert!(refused.starts_with("DATA_DIR/state.redb is damaged"), "{refused}");
+        assert!(refused.starts_with("DATA_DIR/state.redb is corrupt"), "{refused}");
         disk.flip(database::STATE_FILE, place + 7, 0x10).expect("flips back");
     }
     let store = open(&disk).expect("opens, whole again");

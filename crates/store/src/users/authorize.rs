@@ -95,7 +95,9 @@ impl UserPermissions {
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
     pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
-        let Some(permissions) = self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))? else {
+        let Some(permissions) =
+            self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))?
+        else {
             return Ok(());
         };
         match &command.op {

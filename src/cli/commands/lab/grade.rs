@@ -14,7 +14,9 @@ use crate::cli::ui::output;
 use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
 use bellwether_base::types::ElectionPolicy;
-use bellwether_lab::grader::{self, ProgressListener, Options, Outcome, Part, Report, STAGES, Stage, StageReport};
+use bellwether_lab::grader::{
+    self, Options, Outcome, Part, ProgressListener, Report, STAGES, Stage, StageReport,
+};
 
 const HELP: &str = "\
 The command gets NODE_ID, PORT and PEERS as in the course chapter, an empty directory in DATA_DIR, and a copy of the \

@@ -16,7 +16,7 @@ use bellwether_client::{
 use bellwether_http::{excerpt, excerpts};
 use serde_json::{Value as Json, json};
 
-use super::prefix::{Difference, Parts, PartError};
+use super::prefix::{Difference, PartError, Parts};
 use crate::cli::Failure;
 use crate::cli::backups::Keys;
 use crate::cli::connect::ranges::is_queue_entry;
@@ -162,7 +162,8 @@ impl BackupRevert {
                 Err(error) => error,
             };
             // A later refusal does not undo an attempt that may have been applied.
-            uncertainty = uncertainty.or(Some(error.clone()).filter(|error| matches!(error, Error::Unknown { .. })));
+            uncertainty =
+                uncertainty.or(Some(error.clone()).filter(|error| matches!(error, Error::Unknown { .. })));
             let should_retry =
                 attempts < ATTEMPTS && (error.is_temporary() || self.mark_ended_leases(part).await?);
             if !should_retry {

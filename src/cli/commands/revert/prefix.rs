@@ -209,7 +209,9 @@ async fn write(
             true => "the old values of the others are only in backups now; see --from".to_owned(),
             false => format!("to finish, run the command again with {same}"),
         };
-        return Err(failure.hint(format!("{} of {keys} keys are reverted{uncertainty}; {rest}", done.writes())));
+        return Err(
+            failure.hint(format!("{} of {keys} keys are reverted{uncertainty}; {rest}", done.writes()))
+        );
     }
 }
 

@@ -129,7 +129,9 @@ impl Counters {
             match name {
                 SYNCS => counters.syncs = number,
                 SYNC_SECONDS => counters.sync_seconds = number,
-                _ if name.starts_with(REQUESTS) && CLIENT_REQUEST_LABELS.iter().any(|label| name.contains(label)) => {
+                _ if name.starts_with(REQUESTS)
+                    && CLIENT_REQUEST_LABELS.iter().any(|label| name.contains(label)) =>
+                {
                     counters.requests += number;
                 }
                 _ => {}

@@ -98,7 +98,11 @@ impl Keys {
         let entries = self.find(Call::List(prefix))?.iter().map(|entry| {
             let name = String::from_utf8_lossy(&entry.key.as_bytes()[length..]).into_owned();
             let key = entry.key.to_string();
-            TemplateValue::from_pairs([("key", key.into()), ("name", name.into()), ("value", shown(&entry.value))])
+            TemplateValue::from_pairs([
+                ("key", key.into()),
+                ("name", name.into()),
+                ("value", shown(&entry.value)),
+            ])
         });
         Ok(entries.collect())
     }
@@ -186,7 +190,8 @@ fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
         SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
     environment.set_syntax(syntax.expect("the usual delimiters"));
     let (get, list) = (keys.clone(), keys.clone());
-    environment.add_function("get", move |key: String, default: Rest<TemplateValue>| lock(&get).get(key, default.0));
+    environment
+        .add_function("get", move |key: String, default: Rest<TemplateValue>| lock(&get).get(key, default.0));
     environment.add_function("list", move |prefix: String| lock(&list).list(prefix));
     environment
 }

@@ -78,7 +78,8 @@ async fn relay(index: usize, name: String, stderr: impl AsyncRead + Unpin, termi
     let mut line = Vec::new();
     // Reads bytes instead of `lines()`: one invalid byte in a panic message must not end the output.
     while matches!(reader.read_until(b'\n', &mut line).await, Ok(read) if read > 0) {
-        last_line_at = terminal.node_line(index, &name, String::from_utf8_lossy(&line).trim_end(), last_line_at);
+        last_line_at =
+            terminal.node_line(index, &name, String::from_utf8_lossy(&line).trim_end(), last_line_at);
         line.clear();
     }
 }
@@ -185,12 +186,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_paused_node_can_be_stopped() {
-        assert_eq!(run_script("exec sleep 600", &[NodeCommand::Pause, NodeCommand::Stop]).await, "was ended by signal 15");
+        assert_eq!(
+            run_script("exec sleep 600", &[NodeCommand::Pause, NodeCommand::Stop]).await,
+            "was ended by signal 15"
+        );
     }
 
     #[tokio::test]
     async fn standard_input_stays_open_while_the_node_runs() {
-        let outcome = tokio::time::timeout(Duration::from_millis(200), run_script("read line; exit 1", &[])).await;
+        let outcome =
+            tokio::time::timeout(Duration::from_millis(200), run_script("read line; exit 1", &[])).await;
         assert!(outcome.is_err(), "the node saw the end of its input: {outcome:?}");
     }
 }

@@ -63,7 +63,8 @@ impl Terminal {
     pub fn node_line(&self, index: usize, name: &str, line: &str, last: String) -> String {
         let (at, rest_of_line) = split_time(line);
         let style = Style::new().fg_color(Some(Color::Ansi(COLOURS[index % COLOURS.len()])));
-        let time = at.filter(|_| self.shows_time && rest_of_line.len() < line.len()).map(|at| format!("{at} "));
+        let time =
+            at.filter(|_| self.shows_time && rest_of_line.len() < line.len()).map(|at| format!("{at} "));
         let (time, rest_of_line) = (time.unwrap_or_default(), without_name(name, rest_of_line));
         let at = at.map_or(last, str::to_owned);
         self.print(at.clone(), format!("{time}{style}[{name}]{style:#} {rest_of_line}"));

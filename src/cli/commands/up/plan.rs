@@ -275,7 +275,11 @@ fn write_layout(dir: &Path, layout: &ClusterLayout) -> Result<(), Failure> {
 }
 
 /// Keeps the layout of an existing cluster. Refuses a request for a different one.
-fn choose(known: Option<&ClusterLayout>, nodes: Option<u16>, port: Option<u16>) -> Result<ClusterLayout, Failure> {
+fn choose(
+    known: Option<&ClusterLayout>,
+    nodes: Option<u16>,
+    port: Option<u16>,
+) -> Result<ClusterLayout, Failure> {
     let Some(known) = known else {
         let (nodes, port) = (nodes.unwrap_or(DEFAULT_NODES), port.unwrap_or(DEFAULT_PORT));
         return Ok(ClusterLayout { nodes, port, ..ClusterLayout::default() });

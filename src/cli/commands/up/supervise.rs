@@ -15,7 +15,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::child::{self, NodeExit, NodeCommand};
+use super::child::{self, NodeCommand, NodeExit};
 use super::event_log::{Hints, Terminal, example_commands};
 use super::plan::{NodeSpec, Plan};
 use super::script::Script;
@@ -398,7 +398,12 @@ impl Supervisor {
     }
 
     /// Sends every node the command, and waits for its exit. A further signal kills the remaining nodes.
-    async fn stop_all(&mut self, command: NodeCommand, ends: &mut mpsc::UnboundedReceiver<NodeExit>, stop: &mut Stop) {
+    async fn stop_all(
+        &mut self,
+        command: NodeCommand,
+        ends: &mut mpsc::UnboundedReceiver<NodeExit>,
+        stop: &mut Stop,
+    ) {
         self.send_to_all(command);
         while self.slots.iter().any(|slot| slot.commands.is_some()) {
             tokio::select! {
@@ -413,7 +418,10 @@ impl Supervisor {
     }
 
     fn send_to_all(&self, command: NodeCommand) {
-        self.slots.iter().filter_map(|slot| slot.commands.as_ref()).for_each(|commands| send(commands, command));
+        self.slots
+            .iter()
+            .filter_map(|slot| slot.commands.as_ref())
+            .for_each(|commands| send(commands, command));
     }
 }
 

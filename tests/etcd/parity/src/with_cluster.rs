@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::cluster::{Programs, System, as_root};
 
 /// The time after which a program counts as hanging. The program only waits for elections.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// The time in which a cluster must elect a leader.
 const ELECTED: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -64,7 +64,7 @@ impl WithCluster {
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("starting {program}"))?;
-        let served = timeout(PATIENCE, serve(&mut child, &cluster, &nodes)).await;
+        let served = timeout(TIMEOUT, serve(&mut child, &cluster, &nodes)).await;
         served.context("it hangs")??;
         Ok(child.wait().await?.success())
     }

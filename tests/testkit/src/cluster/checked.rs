@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Cluster;
 use crate::process::{Process, tail, wait_until_logged};
-use crate::{Certs, Failure, WAIT_TIMEOUT, Reply, Request, eventually};
+use crate::{Certs, Failure, Reply, Request, WAIT_TIMEOUT, eventually};
 
 impl Cluster {
     /// Starts a cluster, and waits until all nodes know the leader.
@@ -157,7 +157,11 @@ impl Cluster {
     #[track_caller]
     pub fn wait_logged(&self, i: usize, what: &str) -> impl Future<Output = ()> {
         eventually(WAIT_TIMEOUT, move || async move {
-            if self.has_logged(i, what) { Ok(()) } else { Err(format!("{} has not logged {what:?}", self.name(i))) }
+            if self.has_logged(i, what) {
+                Ok(())
+            } else {
+                Err(format!("{} has not logged {what:?}", self.name(i)))
+            }
         })
     }
 

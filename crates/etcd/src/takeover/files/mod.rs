@@ -11,13 +11,13 @@
 //! etcd writes each entry to its log at once, but to its database only every 100 ms. So after a crash, the last
 //! entries are only in the log. `commands` applies them.
 
+mod database;
 mod log;
 mod snapshot;
-mod database;
 
+pub use database::{DatabaseFile, EtcdDatabase};
 pub use log::{EtcdLog, LogEntry, entries_after, last_entry};
 pub use snapshot::{EtcdSnapshot, V2Node};
-pub use database::{DatabaseFile, EtcdDatabase};
 
 use std::fmt::Display;
 use std::io;

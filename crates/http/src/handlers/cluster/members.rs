@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::{LEARNER, REPLACES, URL, VOTER};
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
 use bellwether_base::types::{LogIndex, MemberId};

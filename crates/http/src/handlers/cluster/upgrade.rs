@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::reply::error::ApiResult;
 use crate::request::Request;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]

@@ -59,7 +59,11 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
 /// If `since` is a revision that this node does not have yet, the page is empty. The client may have it from
 /// a node that is ahead, and asks again.
-async fn read<'a>(request: &Request<'a>, range: &KeyRange, since: Revision) -> Result<ChangesPage<'a>, ApiError> {
+async fn read<'a>(
+    request: &Request<'a>,
+    range: &KeyRange,
+    since: Revision,
+) -> Result<ChangesPage<'a>, ApiError> {
     let mut reader = request.session.changes(range.clone(), since, request.read_options()).await?;
     let _entered = request.long_reads().enter()?;
 

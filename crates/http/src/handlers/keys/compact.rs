@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::REVISION;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
 
@@ -23,7 +23,8 @@ impl Write for Compaction {
     type Result = CompactReply;
 
     async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<CompactReply>> {
-        let done = WriteOutcome::applied(writer.session().compact(self.0, writer.options).await?, |it| it.revision)?;
+        let done =
+            WriteOutcome::applied(writer.session().compact(self.0, writer.options).await?, |it| it.revision)?;
         Ok(done.map(|_| CompactReply { success: true, compacted_revision: self.0 }))
     }
 }

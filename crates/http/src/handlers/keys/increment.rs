@@ -9,7 +9,7 @@ use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::request::Request;
 use crate::request::params::BY;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::{Increment, Incremented};

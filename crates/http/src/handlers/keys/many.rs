@@ -7,7 +7,7 @@ use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::rows::{DEFAULT_ROWS, Row};
 use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION};
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::limits::MAX_KEY_BYTES;
 use bellwether_base::error::Result;
@@ -88,7 +88,9 @@ impl Write for DeleteKeys {
     async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<DeleteReply>> {
         let delete = Delete { range: self.0, prev_kv: false };
         let done =
-            WriteOutcome::applied(writer.session().delete(delete, None, writer.options).await?, |it| it.revision)?;
+            WriteOutcome::applied(writer.session().delete(delete, None, writer.options).await?, |it| {
+                it.revision
+            })?;
         Ok(done.map(|it| DeleteReply { success: true, deleted: it.deleted, revision: it.revision }))
     }
 }

@@ -16,7 +16,7 @@ use crate::reply::value::{self, ShownValue};
 use crate::reply::{self, OCTETS};
 use crate::request::params::REVISION;
 use crate::request::query::TimeToLive;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, conditions, media};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_VALUE_BYTES;

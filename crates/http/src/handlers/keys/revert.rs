@@ -9,7 +9,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
 use crate::request::params::{ALL, PREFIX, REVISION, SINCE};
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::error::Result;

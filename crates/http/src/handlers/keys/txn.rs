@@ -18,7 +18,7 @@ use crate::reply::rows::Row;
 use crate::reply::value::{self, Encoding, ShownValue};
 use crate::request::params::MAX_ROWS;
 use crate::request::query::seconds_to_live;
-use crate::request::write::{WriteOutcome, Write, Writer};
+use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};

@@ -31,7 +31,7 @@ use bellwether_etcd_api::mvccpb::Event;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
 use bellwether_node::session::{ReadOptions, Session, WatchEvent, Watches};
-use bellwether_node::{Delivery, WatchEndReason, RefusedWatch, Subject, WatchSpec};
+use bellwether_node::{Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
 /// longer, usually for a minute.
@@ -157,7 +157,9 @@ fn refused(why: RefusedWatch) -> ApiError {
 fn ended(session: &Session, why: WatchEndReason) -> ApiError {
     match why {
         WatchEndReason::Stopping => session.why_watches_stop().into(),
-        WatchEndReason::StateDiffers => Error::StateDiffers { why: "this node is in alarm".to_owned() }.into(),
+        WatchEndReason::StateDiffers => {
+            Error::StateDiffers { why: "this node is in alarm".to_owned() }.into()
+        }
         WatchEndReason::LoggedOut => Error::from(Unauthorized::UserEmpty).into(),
     }
 }

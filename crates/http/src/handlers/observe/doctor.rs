@@ -105,9 +105,8 @@ async fn facts_of(session: &Session, member: &Member, probed: bool) -> Result<Fa
     };
     let late =
         |_| RelayError::Broken(format!("it did not answer {} within {timeout:.0?}", session.config().name));
-    let text = tokio::time::timeout(timeout, relay::get(session, &member.node_id, target))
-        .await
-        .map_err(late)??;
+    let text =
+        tokio::time::timeout(timeout, relay::get(session, &member.node_id, target)).await.map_err(late)??;
     serde_json::from_slice(&text).map_err(|error| RelayError::Broken(format!("unreadable facts: {error}")))
 }
 

@@ -1,9 +1,9 @@
 //! `GET /v1/events`: the state of this node and its events, as a stream. The page at `/` listens to this stream
 //! of every member.
 
-mod rates;
 mod all_members;
 mod election;
+mod rates;
 
 use std::iter::zip;
 use std::time::Duration;

@@ -37,12 +37,14 @@ impl Trial<'_> {
         let read = Request::Read(observation.key().to_owned());
         // A node may refuse reads during an election, but the first value counts.
         let has_answered = |reads: &[Call]| reads[0].value().map(drop);
-        let (Ok((_, reads)) | Err(reads)) = self.until(&[node], &read, self.liveness_timeout(), has_answered).await;
+        let (Ok((_, reads)) | Err(reads)) =
+            self.until(&[node], &read, self.liveness_timeout(), has_answered).await;
         if reads[0].value() == Some(value.as_ref()) {
             return Ok(());
         }
 
-        let verb = if matches!(observation.request, Request::Put { .. }) { "acknowledged" } else { "applied" };
+        let verb =
+            if matches!(observation.request, Request::Put { .. }) { "acknowledged" } else { "applied" };
         let expected = format!(
             "every node keeps {}, because {} has {verb} that write",
             observation.key(),

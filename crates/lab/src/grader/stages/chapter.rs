@@ -16,7 +16,15 @@ pub async fn leader(trial: &Trial<'_>) -> Graded {
 
     trial.report_wait("a timeout, in which the leader must stay");
     let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer.";
-    trial.expect_stable_leader(&trial.all(), &agreement, trial.timeout() + SLACK * 2, "without any fault", hint).await
+    trial
+        .expect_stable_leader(
+            &trial.all(),
+            &agreement,
+            trial.timeout() + SLACK * 2,
+            "without any fault",
+            hint,
+        )
+        .await
 }
 
 pub async fn replication(trial: &Trial<'_>) -> Graded {
@@ -116,7 +124,9 @@ async fn by_policy(trial: &Trial<'_>, nodes: &[usize]) -> Graded<Agreement> {
     };
     let leads = |statuses: &[Call]| agreed_leader(statuses).filter(|leader| *leader == wanted);
     trial.report_wait(&format!("the node with the {which} name to lead"));
-    if let Ok((leader, statuses)) = trial.until(nodes, &Request::Status, trial.liveness_timeout(), leads).await {
+    if let Ok((leader, statuses)) =
+        trial.until(nodes, &Request::Status, trial.liveness_timeout(), leads).await
+    {
         return Ok(Agreement { leader, statuses });
     }
 

@@ -65,9 +65,8 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
             let happened =
                 format!("{} acknowledged a write while both other nodes were down", name(survivor));
             let hint = "A node cannot tell dead peers from a broken network, behind which they have their own leader. So it may lead only with the votes of a majority: two of three, including its own.";
-            return Err(
-                Flaw::new("one node of three refuses writes", happened, hint).with_evidence([&status, &write])
-            );
+            return Err(Flaw::new("one node of three refuses writes", happened, hint)
+                .with_evidence([&status, &write]));
         }
         sleep(POLL_INTERVAL * 2).await;
     }
@@ -76,9 +75,8 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
     if read.value() != Some(before.resulting_value().as_ref()) && read.status() != Some(503) {
         let happened = format!("{} {}", name(survivor), returned(&read));
         let hint = "A node without a majority keeps its data, and keeps answering. It must not store a write that it refuses.";
-        return Err(
-            Flaw::new("the last node returns its value, or 503", happened, hint).with_evidence([&before, &read])
-        );
+        return Err(Flaw::new("the last node returns its value, or 503", happened, hint)
+            .with_evidence([&before, &read]));
     }
     recovers(trial).await
 }
@@ -127,9 +125,8 @@ async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
         if seen.is_some_and(|seen| seen.is_none_or(|seen| seen > price)) {
             let happened = format!("{} {}", name(read.node), returned(&read));
             let hint = "A follower may lag, but it must keep the old value until the new one has arrived.";
-            return Err(
-                Flaw::new("a follower returns an old value or the new one", happened, hint).with_evidence([&read])
-            );
+            return Err(Flaw::new("a follower returns an old value or the new one", happened, hint)
+                .with_evidence([&read]));
         }
     }
 
@@ -200,7 +197,13 @@ pub async fn disruption(trial: &Trial<'_>) -> Graded {
 
     let hint = "The leader must go on serving the other follower. It needs a timeout for each message, and must not wait for one follower before it sends to the next.";
     trial
-        .expect_stable_leader(&trial.others(follower), &before, Duration::ZERO, "while one follower was cut off", hint)
+        .expect_stable_leader(
+            &trial.others(follower),
+            &before,
+            Duration::ZERO,
+            "while one follower was cut off",
+            hint,
+        )
         .await?;
 
     trial.network.heal();

@@ -100,7 +100,8 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     let is_misled = |statuses: &[Call]| {
         (statuses[0].parsed.leader == Some(old) || before.is_ahead_of(&statuses[0])).then_some(())
     };
-    let misled = trial.until_every(HANDLING_TIME, &[follower], &Request::Status, HANDLING_TIME * 10, is_misled).await;
+    let misled =
+        trial.until_every(HANDLING_TIME, &[follower], &Request::Status, HANDLING_TIME * 10, is_misled).await;
     let Ok(((), statuses)) = misled else { return Ok(()) };
 
     // A node may note the sender before it refuses, so only a loss is a fault.
@@ -187,7 +188,11 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     drop(trial.until_every(HANDLING_TIME, &[candidate], &Request::Status, limit, has_moved_on).await);
     network.hold(voter, candidate, Default::default());
     let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
-    if trial.until_every(HANDLING_TIME, &[candidate], &Request::Status, HANDLING_TIME * 5, leads).await.is_err() {
+    if trial
+        .until_every(HANDLING_TIME, &[candidate], &Request::Status, HANDLING_TIME * 5, leads)
+        .await
+        .is_err()
+    {
         return Ok(());
     }
 

@@ -114,7 +114,9 @@ impl Trial<'_> {
                 if let Some(victory) = status.filter(has_won) {
                     return Campaign::Won(Box::new(victory));
                 }
-                if self.has_sent(candidate, opened_at..self.timeline().now().saturating_sub(HANDLING_TIME * 4)) {
+                if self
+                    .has_sent(candidate, opened_at..self.timeline().now().saturating_sub(HANDLING_TIME * 4))
+                {
                     result = Campaign::Lost;
                     break;
                 }

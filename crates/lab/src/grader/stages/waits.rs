@@ -121,13 +121,14 @@ impl Trial<'_> {
         let mut newest_term =
             nodes.iter().filter_map(|node| self.timeline().last_status(*node)?.term()).max();
         for attempt in 1.. {
-            let statuses = match self.until(nodes, &Request::Status, self.liveness_timeout(), agreed_leader).await {
-                Ok((leader, statuses)) => {
-                    self.has_agreed.set(true);
-                    return Ok(Agreement { leader, statuses });
-                }
-                Err(statuses) => statuses,
-            };
+            let statuses =
+                match self.until(nodes, &Request::Status, self.liveness_timeout(), agreed_leader).await {
+                    Ok((leader, statuses)) => {
+                        self.has_agreed.set(true);
+                        return Ok(Agreement { leader, statuses });
+                    }
+                    Err(statuses) => statuses,
+                };
             let term = statuses.iter().filter_map(Call::term).max();
             if attempt == SPOILED_ELECTIONS || term <= newest_term || !self.has_agreed.get() {
                 return Err(self.disagreement(&statuses, hint));
@@ -236,7 +237,13 @@ impl Trial<'_> {
     }
 
     /// Like [`Trial::wait_replicated`], for some of the nodes in `group`, which reach each other.
-    pub async fn wait_replicated_among(&self, group: &[usize], nodes: &[usize], write: &Call, hint: &str) -> Graded {
+    pub async fn wait_replicated_among(
+        &self,
+        group: &[usize],
+        nodes: &[usize],
+        write: &Call,
+        hint: &str,
+    ) -> Graded {
         let value = write.resulting_value();
         let is_current = |read: &Call| read.value() == Some(value.as_ref());
         self.report_wait(&format!("{} to have the write", names(nodes.iter().copied())));
@@ -268,12 +275,16 @@ impl Trial<'_> {
 
         let stale = reads.iter().find(|read| !is_current(read)).expect("not all were current");
         let result = value.as_ref().map_or("no value".to_owned(), ToString::to_string);
-        let expected =
-            format!("every running node returns {result} for {} within {:.0?}", write.key(), self.liveness_timeout());
+        let expected = format!(
+            "every running node returns {result} for {} within {:.0?}",
+            write.key(),
+            self.liveness_timeout()
+        );
         let hint = if stale.value().is_some() { hint } else { REFUSED_READ };
         let flaw = Flaw::new(expected, format!("{} {}", name(stale.node), returned(stale)), hint);
         // An election can lose a write that was acknowledged a moment before, which the chapter allows.
-        Err(if last_write == write.began { flaw } else { flaw.possibly_flaky() }.with_evidence([write, stale]))
+        Err(if last_write == write.began { flaw } else { flaw.possibly_flaky() }
+            .with_evidence([write, stale]))
     }
 
     /// Writes a value, and waits until these nodes all have it.

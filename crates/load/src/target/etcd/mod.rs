@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 use super::group::spread;
-use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, node_for, confirms_leadership};
+use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, confirms_leadership, node_for};
 use grpc::{Channel, Replies, Requests};
 
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -351,7 +351,8 @@ pub struct Watcher {
 impl Watcher {
     async fn open(mut channel: Channel, prefix: &str) -> Result<Self> {
         let key = Bytes::copy_from_slice(prefix.as_bytes());
-        let create = WatchCreateRequest { key, range_end: prefix_end(prefix)?, ..WatchCreateRequest::default() };
+        let create =
+            WatchCreateRequest { key, range_end: prefix_end(prefix)?, ..WatchCreateRequest::default() };
         let create = watch_request::RequestUnion::CreateRequest(create);
         let request = WatchRequest { request_union: Some(create) };
         let (requests, mut replies) = channel.stream(WATCH, &request).await?;

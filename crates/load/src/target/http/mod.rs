@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::task::LocalSet;
 
 use super::group::spread;
-use super::{Address, Freshness, Group, Route, Session, Swap, Target, node_for, confirms_leadership};
+use super::{Address, Freshness, Group, Route, Session, Swap, Target, confirms_leadership, node_for};
 pub use link::Link;
 use link::SharedLink;
 

@@ -108,7 +108,9 @@ async fn request_hash(peer: &Arc<Peer>, at: LogId) -> Option<HashStatus> {
 
 fn hash_status(reply: pb::StateHashReply) -> HashStatus {
     match reply.result {
-        Some(Answer::Hash(hash)) => StateHash::try_from(hash.as_ref()).map_or(HashStatus::Unavailable, HashStatus::Hash),
+        Some(Answer::Hash(hash)) => {
+            StateHash::try_from(hash.as_ref()).map_or(HashStatus::Unavailable, HashStatus::Hash)
+        }
         Some(Answer::Later(_)) => HashStatus::Pending,
         Some(Answer::Never(_)) | None => HashStatus::Unavailable,
     }

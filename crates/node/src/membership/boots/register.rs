@@ -166,8 +166,10 @@ impl Registration {
             let ask = |member: &&MemberView| {
                 let unreachable = not_found(&member.url);
                 // A timeout keeps the results so far.
-                let asked =
-                    tokio::time::timeout(self.local.timing().callback_timeout(), self.register_fully(member.id));
+                let asked = tokio::time::timeout(
+                    self.local.timing().callback_timeout(),
+                    self.register_fully(member.id),
+                );
                 asked.map(|asked| asked.unwrap_or(Err(unreachable)))
             };
             let asking_prompt = async {

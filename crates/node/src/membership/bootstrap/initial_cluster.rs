@@ -5,7 +5,7 @@ use std::io;
 
 use bellwether_base::proto::log;
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
-use bellwether_raft::types::{PromotionPlan, Member, decode_member};
+use bellwether_raft::types::{Member, PromotionPlan, decode_member};
 
 /// An initial member: its name, the incarnation of its data directory, and its peer URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,7 +57,10 @@ impl InitialCluster {
         let cluster = self.cluster;
         let member = |initial_member: &InitialMember| {
             let InitialMember { name, incarnation, url } = initial_member.clone();
-            (member_id(cluster, &name, incarnation), Member { name, url, incarnation, promotion: PromotionPlan::default() })
+            (
+                member_id(cluster, &name, incarnation),
+                Member { name, url, incarnation, promotion: PromotionPlan::default() },
+            )
         };
         self.initial_members.iter().map(member).collect()
     }

@@ -19,7 +19,7 @@ use crate::health::Exit;
 use bellwether_base::advice::RECOVER;
 use bellwether_base::proto::peer::{self as pb, join_reply};
 use bellwether_base::types::{ClusterId, Incarnation, MemberId, MemberName};
-use bellwether_raft::types::{PromotionPlan, Member};
+use bellwether_raft::types::{Member, PromotionPlan};
 use bellwether_raft::view::{MemberView, View};
 
 use crate::membership::bootstrap::initial_cluster::member_id;

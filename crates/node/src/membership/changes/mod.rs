@@ -28,7 +28,7 @@ use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
 use bellwether_base::types::{Incarnation, LogIndex, MemberId, MemberName};
 use bellwether_raft::network::connection::authority;
 use bellwether_raft::network::progress::SnapshotProgress;
-use bellwether_raft::types::{PromotionPlan, Member, decode_membership};
+use bellwether_raft::types::{Member, PromotionPlan, decode_membership};
 use bellwether_raft::view::{MemberView, View, first_http};
 use bellwether_raft::{Consensus, ProposeError};
 
@@ -416,7 +416,10 @@ fn check_url_is_free(members: &[MemberView], url: &str, except: Option<MemberId>
 
 /// Refuses another learner at the limit of `MAX_LEARNERS`.
 fn check_learner_limit(members: &[MemberView], limit: Option<usize>) -> Result<()> {
-    let learners = members.iter().filter(|member| !member.voter && member.promotion == PromotionPlan::StayLearner).count();
+    let learners = members
+        .iter()
+        .filter(|member| !member.voter && member.promotion == PromotionPlan::StayLearner)
+        .count();
     if limit.is_none_or(|limit| learners < limit) {
         return Ok(());
     }
@@ -524,7 +527,11 @@ mod tests {
     #[test]
     fn only_learners_count_towards_their_limit() {
         let member = |voter, promotion| MemberView { voter, promotion, ..MemberView::default() };
-        let members = [member(true, PromotionPlan::StayLearner), member(false, PromotionPlan::Promote), member(false, PromotionPlan::StayLearner)];
+        let members = [
+            member(true, PromotionPlan::StayLearner),
+            member(false, PromotionPlan::Promote),
+            member(false, PromotionPlan::StayLearner),
+        ];
         for (limit, allowed) in [(None, true), (Some(2), true), (Some(1), false), (Some(0), false)] {
             assert_eq!(check_learner_limit(&members, limit).is_ok(), allowed, "{limit:?}");
         }

@@ -36,7 +36,7 @@ use bellwether_base::proto::data::Peers;
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName};
 use bellwether_raft::types::{RaftMembership, decode_membership_bytes};
 use bellwether_store::repair::{CORRUPT_FILE, has_corrupt_file};
-use bellwether_store::{CorruptDatabase, CheckedDatabase, Users};
+use bellwether_store::{CheckedDatabase, CorruptDatabase, Users};
 use bellwether_wal::CheckedLog;
 
 use crate::membership::bootstrap::initial_cluster::member_id;
@@ -365,7 +365,9 @@ impl PendingImport {
 }
 
 fn outdated(database: LogIndex, reached: LogIndex) -> String {
-    format!("DATA_DIR/state.redb is an older copy: it ends at entry {database}, but had reached entry {reached}")
+    format!(
+        "DATA_DIR/state.redb is an older copy: it ends at entry {database}, but had reached entry {reached}"
+    )
 }
 
 /// The message for a node that is no longer a member.

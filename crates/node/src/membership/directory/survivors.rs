@@ -25,7 +25,7 @@ use bellwether_doctor::Side;
 use bellwether_raft::types::decode_membership_bytes;
 use bellwether_store::{Backup, CheckedDatabase, LostRows, Salvaged, Store};
 use bellwether_wal::salvage::{self, EntryRange};
-use bellwether_wal::{Entry, EntryKind, CheckedLog};
+use bellwether_wal::{CheckedLog, Entry, EntryKind};
 
 use crate::membership::directory::identity::{Identity, Membership};
 use crate::membership::directory::{Directory, State};
@@ -91,17 +91,19 @@ impl Survivor {
                     flaws.push("a member has refused this directory as an older copy".to_owned());
                 }
                 unless_corrupt(CheckedLog::read(disk.as_ref()), &mut flaws)?;
-                let database = match unless_corrupt(CheckedDatabase::read(disk.as_ref(), workers), &mut flaws)? {
-                    Some(database) => database,
-                    None => salvage_database(&disk, workers, &mut flaws, &mut has_gaps)?,
-                };
+                let database =
+                    match unless_corrupt(CheckedDatabase::read(disk.as_ref(), workers), &mut flaws)? {
+                        Some(database) => database,
+                        None => salvage_database(&disk, workers, &mut flaws, &mut has_gaps)?,
+                    };
                 (false, database)
             }
         };
 
         let database = database.filter(|database| database.applied.last.is_some());
         let has_database = database.is_some();
-        let committed = database.as_ref().and_then(|database| database.applied.last).map_or(0, |last| last.index);
+        let committed =
+            database.as_ref().and_then(|database| database.applied.last).map_or(0, |last| last.index);
         if !has_database {
             disk.remove("state.redb")?;
         }
@@ -262,8 +264,9 @@ fn salvage_database(
 ) -> io::Result<Option<CheckedDatabase>> {
     // The log is complete if its stretches cover all indexes from 0 without a gap.
     let entry_ranges = salvage::entry_ranges(disk.as_ref())?;
-    let reach =
-        |next, entry_range: &EntryRange| Some(entry_range.indexes()).filter(|it| it.start <= next).map(|it| it.end);
+    let reach = |next, entry_range: &EntryRange| {
+        Some(entry_range.indexes()).filter(|it| it.start <= next).map(|it| it.end)
+    };
     if entry_ranges.iter().try_fold(0, reach).is_some_and(|end| end > 0) {
         return Ok(None);
     }

@@ -93,7 +93,8 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         true => members.iter().map(|(id, _)| *id).collect(),
         false => membership.configs.iter().flat_map(|set| &set.voters).map(|id| MemberId(*id)).collect(),
     };
-    let stays_learner = members.iter().any(|(id, it)| *id == member && it.promotion == PromotionPlan::StayLearner);
+    let stays_learner =
+        members.iter().any(|(id, it)| *id == member && it.promotion == PromotionPlan::StayLearner);
 
     // An older version says nothing about its data, so it may have some.
     let state = if leader.is_some() { report::State::Serving } else { report::State::Held };

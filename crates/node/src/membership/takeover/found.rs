@@ -18,7 +18,7 @@ use crate::writes::formats::format_of;
 use bellwether_base::proto::log::{Command, CommandBatch, EtcdData, VoterSet};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId};
 use bellwether_bolt::ReadAt;
-use bellwether_raft::types::{PromotionPlan, Member, encode_member};
+use bellwether_raft::types::{Member, PromotionPlan, encode_member};
 use bellwether_store::{BackupFile, Restored};
 use bellwether_wal::{Entry, EntryKind, Log};
 
@@ -88,7 +88,10 @@ fn membership(config: &Config, identity: &Identity, data: &EtcdData) -> Bytes {
         let url = config.advertise_url.clone().unwrap_or(known);
         let name = identity.name.clone();
         let incarnation = identity.incarnation;
-        *member = encode_member(member.id, &Member { name, url, incarnation, promotion: PromotionPlan::StayLearner });
+        *member = encode_member(
+            member.id,
+            &Member { name, url, incarnation, promotion: PromotionPlan::StayLearner },
+        );
     }
 
     membership.configs = vec![VoterSet { voters: vec![data.member] }];

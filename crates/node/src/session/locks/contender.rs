@@ -74,7 +74,11 @@ impl Contender {
         reply.await.unwrap_or(Err(Error::Stopping))
     }
 
-    async fn serve(&self, undo: &mut Undo, client_gone: impl Future<Output = ()>) -> Result<Option<Acquisition>> {
+    async fn serve(
+        &self,
+        undo: &mut Undo,
+        client_gone: impl Future<Output = ()>,
+    ) -> Result<Option<Acquisition>> {
         let Self { session, queue, timeout, .. } = self;
         let (deadline, mut client_gone) = (Instant::now() + self.wait, std::pin::pin!(client_gone));
 

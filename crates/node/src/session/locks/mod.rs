@@ -24,7 +24,7 @@ use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::{Consistency, LogId, Revision};
 use bellwether_store::{Access, Store};
 
-pub use self::contender::{Contender, Acquisition};
+pub use self::contender::{Acquisition, Contender};
 use super::ops::{
     Change, Compare, Comparison, Delete, Deleted, HistoryReader, KeyRange, KeyValue, PageLimit, Put,
     RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
@@ -146,7 +146,13 @@ fn if_created_at(key: Bytes, created: i64, then: TxnOp) -> Txn {
 impl Session {
     /// Takes a place in the queue `name`, or finds the place that the lease already has. Lease 0: a
     /// lease is made for the place.
-    pub async fn line_up(&self, name: &[u8], lease: i64, value: Bytes, timeout: Duration) -> Result<QueueEntry> {
+    pub async fn line_up(
+        &self,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+        timeout: Duration,
+    ) -> Result<QueueEntry> {
         let queue = Queue::of(name);
         if lease != 0 {
             return self.take_place(&queue, lease, false, value, timeout).await;
@@ -174,7 +180,8 @@ impl Session {
         let txn = queue.line_up(&key, lease, value);
         let (done, at) = self.txn(txn, WriteOptions::committed(timeout)).await.and_then(Written::applied)?;
         let TxnDone { revision, succeeded, replies } = done;
-        let unexpected_reply = || Error::Unknown { why: "the request to join the queue got an unexpected reply".to_owned() };
+        let unexpected_reply =
+            || Error::Unknown { why: "the request to join the queue got an unexpected reply".to_owned() };
         let [own, TxnReply::Range(head)] = &replies[..] else { return Err(unexpected_reply()) };
         let found = match own {
             TxnReply::Range(found) => found.kvs.first().cloned(),

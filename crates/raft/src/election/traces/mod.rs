@@ -16,7 +16,7 @@ use bellwether_wal::Vote;
 
 use super::cluster::{Cluster, Engine, Voter};
 use super::tests::{ms, new_cluster, voter};
-use super::{Action, PreVoteDecision, LeaderTransfer, Candidacy, Election, Grant, Policy, PreVote};
+use super::{Action, Candidacy, Election, Grant, LeaderTransfer, Policy, PreVote, PreVoteDecision};
 use crate::timing::tests::DEFAULTS;
 
 const TICK: Duration = Duration::from_millis(20);
@@ -194,8 +194,7 @@ impl Model {
     }
 
     fn send_pings(&mut self, from: usize) {
-        let rtts =
-            self.reached_by(from).into_iter().map(|to| (id(to), self.min_rtt(from, to))).collect();
+        let rtts = self.reached_by(from).into_iter().map(|to| (id(to), self.min_rtt(from, to))).collect();
         let (now, candidacy) = (self.now, Candidacy { priority: self.nodes[from].priority, rtts });
         for to in self.reached_by(from) {
             self.process(to).election.on_ping(now, id(from), Some(candidacy.clone()));

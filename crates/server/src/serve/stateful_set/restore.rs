@@ -226,7 +226,11 @@ mod tests {
             "refuses",
             "another claim may hold a cluster"
         );
-        assert_eq!(decide(1, &[1], true, PriorRestore::Nothing), "refuses", "the data is from an earlier release");
+        assert_eq!(
+            decide(1, &[1], true, PriorRestore::Nothing),
+            "refuses",
+            "the data is from an earlier release"
+        );
         assert_eq!(
             decide(1, &[5, 5, 5], true, PriorRestore::Nothing),
             "skips",
@@ -236,10 +240,18 @@ mod tests {
 
     #[test]
     fn a_rollback_does_not_restore_again() {
-        assert_eq!(decide(1, &[1, 2, 2], true, PriorRestore::SameBackup), "skips", "only the set was replaced");
+        assert_eq!(
+            decide(1, &[1, 2, 2], true, PriorRestore::SameBackup),
+            "skips",
+            "only the set was replaced"
+        );
         assert_eq!(decide(1, &[5], false, PriorRestore::SameBackup), "restores", "a new installation");
         assert_eq!(decide(1, &[1, 6, 6], true, PriorRestore::SameSet), "skips");
-        assert_eq!(decide(1, &[9, 6, 6], false, PriorRestore::SameSet), "skips", "the other members catch it up");
+        assert_eq!(
+            decide(1, &[9, 6, 6], false, PriorRestore::SameSet),
+            "skips",
+            "the other members catch it up"
+        );
         assert_eq!(
             decide(1, &[9], false, PriorRestore::SameSet),
             "refuses",

@@ -44,7 +44,9 @@ impl Application for App {
     fn deadline_class(&self, path: &str) -> DeadlineClass {
         match path {
             SNAPSHOT | DEFRAGMENT => DeadlineClass::Transfer,
-            WATCH | KEEP_ALIVE | "/v3lockpb.Lock/Lock" | "/bellwether.peer.v1.Peer/Append" => DeadlineClass::Client,
+            WATCH | KEEP_ALIVE | "/v3lockpb.Lock/Lock" | "/bellwether.peer.v1.Peer/Append" => {
+                DeadlineClass::Client
+            }
             _ => DeadlineClass::Bounded,
         }
     }
@@ -401,8 +403,12 @@ async fn in_the_reserve_a_new_connection_evicts_a_silent_one() {
 
 #[tokio::test]
 async fn at_the_limit_idle_connections_make_room() {
-    let limits =
-        Limits { max_connections: 1, first_byte_timeout: SHORT, idle_timeout_when_full: SHORT, ..no_deadlines() };
+    let limits = Limits {
+        max_connections: 1,
+        first_byte_timeout: SHORT,
+        idle_timeout_when_full: SHORT,
+        ..no_deadlines()
+    };
     let running = start(limits).await;
     let mut idle = running.kept_alive().await;
     let mut newcomer = running.connect().await;
@@ -476,7 +482,8 @@ async fn only_an_unread_download_is_cut_off() {
 }
 
 async fn only_an_unread_reply_is_cut_off(path: &str) {
-    let running = start(Limits { unread_timeout: SHORT, max_request_duration: SHORT, ..no_deadlines() }).await;
+    let running =
+        start(Limits { unread_timeout: SHORT, max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut reader = http2(&running).await;
     let reading = reader.send_request(request(path, "application/grpc")).await.expect("served");
     let read = tokio::spawn(async move {

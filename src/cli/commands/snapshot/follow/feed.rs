@@ -41,7 +41,8 @@ impl<'a> Feed<'a> {
 
     /// The changes after `since`. If the cluster does not have them, the page starts at another revision.
     pub async fn next(&mut self, since: Option<Revision>) -> Result<FetchedPage, Failure> {
-        let (mut failures, mut idle_timeout, mut has_reported) = (FailureStreak::default(), INITIAL_TIMEOUT, false);
+        let (mut failures, mut idle_timeout, mut has_reported) =
+            (FailureStreak::default(), INITIAL_TIMEOUT, false);
         loop {
             let failure = match self.fetch_from_any(since, idle_timeout).await {
                 Ok(fetched) if has_reported => {
@@ -71,7 +72,11 @@ impl<'a> Feed<'a> {
         }
     }
 
-    async fn fetch_from_any(&mut self, since: Option<Revision>, idle_timeout: Duration) -> Result<FetchedPage, Error> {
+    async fn fetch_from_any(
+        &mut self,
+        since: Option<Revision>,
+        idle_timeout: Duration,
+    ) -> Result<FetchedPage, Error> {
         self.client.check_endpoints().await?;
         let (endpoints, mut errors) = (self.client.endpoints(), Vec::new());
         for _ in endpoints {
@@ -91,7 +96,12 @@ impl<'a> Feed<'a> {
         Err(errors.into_iter().min_by_key(rank).expect("a client has an endpoint"))
     }
 
-    async fn fetch(&self, endpoint: &str, since: Option<Revision>, idle_timeout: Duration) -> Result<FetchedPage, Error> {
+    async fn fetch(
+        &self,
+        endpoint: &str,
+        since: Option<Revision>,
+        idle_timeout: Duration,
+    ) -> Result<FetchedPage, Error> {
         let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {idle_timeout:?}") };
         let odd = |what: &str| Error::Server { status: 200, message: format!("{endpoint} has sent {what}") };
         // The node times out first, so that a missing leader is reported as such.

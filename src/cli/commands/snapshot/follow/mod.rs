@@ -16,7 +16,7 @@ use bellwether_node::{ChangePage, RevisionTime};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::feed::{FetchedPage, Feed};
+use self::feed::{Feed, FetchedPage};
 use super::download::{self, Destination};
 use super::schedule::{self, FailureStreak};
 use super::{Save, note_if_auth_off_in_etcd};
@@ -117,7 +117,11 @@ fn last_series(dir: &Path) -> Result<Option<(Series, SeriesEnd)>, Failure> {
 }
 
 /// Returns the reason why a page does not continue a series.
-fn break_between(series: &Series, end: &RecordHeader, FetchedPage { cluster, page, .. }: &FetchedPage) -> Option<String> {
+fn break_between(
+    series: &Series,
+    end: &RecordHeader,
+    FetchedPage { cluster, page, .. }: &FetchedPage,
+) -> Option<String> {
     // A revision keeps its time, or gets an earlier one when the node thins its times out.
     let is_rewritten =
         RevisionTime::find(&page.times, page.after).is_some_and(|time| time > end.last_time_ms);
@@ -161,7 +165,13 @@ impl Writer {
         let fetched = feed.next(None).await?;
         let series = Series::create(dir, &fetched.cluster).map_err(cannot("write to", dir))?;
         report(format!("{}: following from revision {}", series.dir.display(), fetched.page.after));
-        Ok((writer(series, SeriesEnd { file: 0, header: RecordHeader::default(), requested_at: fetched.requested_at }), fetched))
+        Ok((
+            writer(
+                series,
+                SeriesEnd { file: 0, header: RecordHeader::default(), requested_at: fetched.requested_at },
+            ),
+            fetched,
+        ))
     }
 
     /// Returns when the history no longer continues the series.
@@ -277,7 +287,10 @@ async fn save_full(
         if download.cluster() != Some(series.cluster()) || revision < before.header.last {
             return Err(Failure::error("it is from another history than the changes"));
         }
-        Ok(Destination { path: series.path_of_full(before.file, revision), label: series.label_of_full(revision) })
+        Ok(Destination {
+            path: series.path_of_full(before.file, revision),
+            label: series.label_of_full(revision),
+        })
     };
     let received = download::receive(client, options.max_rate, destination).await?;
 

@@ -8,7 +8,7 @@ use etcd_client::{
 use tokio::time::timeout;
 
 use crate::before::Held;
-use crate::{PATIENCE, passed, retry};
+use crate::{TIMEOUT, passed, retry};
 
 /// The number of writes after the death of the leader. The watch must report each of them.
 const WRITES: usize = 20;
@@ -66,7 +66,7 @@ async fn watched(client: &Client, patient: &Client, revision: i64) -> Result<()>
     .await?;
     let (mut last, mut keys) = (revision, std::collections::BTreeSet::new());
     while last < newest {
-        let told = timeout(PATIENCE, stream.message()).await.context("nothing is told")??;
+        let told = timeout(TIMEOUT, stream.message()).await.context("nothing is told")??;
         for event in told.context("the stream ended")?.events() {
             let kv = event.kv().context("an event of a key")?;
             ensure!(
@@ -103,7 +103,7 @@ async fn lock(client: &Client, key: Vec<u8>, next: tokio::task::JoinHandle<Vec<u
         async move { client.unlock(key).await }
     })
     .await?;
-    let next = timeout(PATIENCE, next).await.context("nobody gets the lock")??;
+    let next = timeout(TIMEOUT, next).await.context("nobody gets the lock")??;
     ensure!(next != key, "the next holder has a key of its own");
     Ok(())
 }

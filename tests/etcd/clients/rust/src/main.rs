@@ -20,7 +20,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time in which a cluster must recover from the loss of its leader.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after which a call to a dead node is repeated.
 const CALL: Duration = Duration::from_secs(3);
 /// The pause between two attempts.
@@ -64,7 +64,7 @@ where
     E: Into<anyhow::Error>,
     F: Future<Output = Result<T, E>>,
 {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     loop {
         let error = match timeout(CALL, call()).await {
             Ok(Ok(done)) => return Ok(done),

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use super::speaker::Speaker;
 
 /// The time after which a request counts as unanswered.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A call and its path in the gateway, after `/v3/`.
 pub struct Call {
@@ -74,7 +74,7 @@ impl Gateway {
         let request = request.body(Full::from(body));
         let sent = self.client.request(request.map_err(odd)?);
         let late = |_| Status::deadline_exceeded("no answer");
-        let response = tokio::time::timeout(PATIENCE, sent).await.map_err(late)?;
+        let response = tokio::time::timeout(TIMEOUT, sent).await.map_err(late)?;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         let status = response.status();
         let body = response.into_body().collect().await.map_err(odd)?.to_bytes();

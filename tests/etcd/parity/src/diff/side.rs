@@ -22,7 +22,7 @@ use super::users::{UsersReply, UsersRequest};
 use super::watches::{Marks, WatchStream};
 
 /// The time after which a request counts as unanswered.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The start and the end of the range of all keys.
 const ALL: &[u8] = b"\0";
 /// The number of puts before the first sequence, so that there is a history to compact.
@@ -411,7 +411,7 @@ fn put(key: impl Into<bytes::Bytes>) -> PutRequest {
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
-    match tokio::time::timeout(PATIENCE, call).await {
+    match tokio::time::timeout(TIMEOUT, call).await {
         Ok(reply) => reply.map(Response::into_inner),
         Err(_) => Err(Status::deadline_exceeded("no answer")),
     }

@@ -24,7 +24,7 @@ const QUEUE: usize = 8;
 /// The id of the watch that serves as a fence. It is much higher than the ids that servers choose.
 const FENCE: i64 = 1 << 40;
 /// The time after which a fence or an event counts as missing.
-const PATIENCE: Duration = Duration::from_secs(6);
+const TIMEOUT: Duration = Duration::from_secs(6);
 /// The id in answers to progress requests.
 const NO_WATCH: i64 = -1;
 
@@ -121,7 +121,7 @@ impl WatchStream {
             requests.try_send(request).map_err(|_| tonic::Status::internal("the queue is too short"))?;
         }
         let opening = client.watch(ReceiverStream::new(queue));
-        let replies = tokio::time::timeout(PATIENCE, opening)
+        let replies = tokio::time::timeout(TIMEOUT, opening)
             .await
             .map_err(|_| tonic::Status::deadline_exceeded("the watch stream did not open"))??
             .into_inner();
@@ -160,9 +160,9 @@ impl WatchStream {
     pub async fn settle(&mut self, marks: &BTreeMap<Bytes, Marks>) -> Result<Vec<Watched>> {
         let due = self.live.iter().filter_map(|(id, live)| Some((*id, live.due(marks)?)));
         let due: Vec<(i64, i64)> = due.collect();
-        let patience = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while let Some(silent) = due.iter().find(|(id, revision)| !self.has_told(*id, *revision)) {
-            match timeout_at(patience, self.replies.message()).await {
+            match timeout_at(deadline, self.replies.message()).await {
                 Ok(Ok(Some(reply))) => drop(self.file(reply)),
                 Ok(Ok(None)) => bail!("the watch stream ended"),
                 Ok(Err(status)) => return Err(status).context("watching"),
@@ -208,9 +208,9 @@ impl WatchStream {
         let asked = asked.and_then(|request| request.request_union.as_ref());
         let is_answered = !matches!(asked, Some(WatchUnion::CreateRequest(_)));
         let mut control = Vec::new();
-        let patience = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let reply = timeout_at(patience, self.replies.message()).await;
+            let reply = timeout_at(deadline, self.replies.message()).await;
             let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("a fence had no answer"))??;
             let reply = reply.ok_or_else(|| tonic::Status::unavailable("the watch stream ended"))?;
             let is_refused = reply.watch_id == NO_WATCH && reply.canceled;

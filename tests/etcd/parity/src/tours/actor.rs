@@ -14,7 +14,7 @@ use super::plain::Plain;
 use super::script::ShellLine;
 
 /// The time after which a line of a tour counts as hanging.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two checks whether the line has ended.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -38,10 +38,10 @@ impl Actor {
     pub async fn run(&mut self, step: &ShellLine) -> Result<String> {
         let mut child = self.spawn(&step.line)?;
         let group = child.id().and_then(|id| Pid::from_raw(id as i32));
-        let said = timeout(PATIENCE, hear(&mut child, step.until.as_deref())).await;
+        let said = timeout(TIMEOUT, read_until(&mut child, step.until.as_deref())).await;
         let text = match said {
             Ok(said) => said.with_context(|| step.line.clone())?,
-            Err(_) => format!("(hangs for {} s)\n", PATIENCE.as_secs()),
+            Err(_) => format!("(hangs for {} s)\n", TIMEOUT.as_secs()),
         };
         if let Some(group) = group {
             end(&mut child, group).await?;
@@ -76,7 +76,7 @@ impl Actor {
 /// Ends the remaining programs, and waits until a client has given up its lock or its leadership. Programs
 /// that a shell started in the background ignore interrupts, so they get SIGTERM.
 async fn end(child: &mut Child, group: Pid) -> Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     // If the group cannot be signalled, it has no more processes.
     let mut sent = kill_process_group(group, Signal::TERM);
     while sent.is_ok() {
@@ -91,7 +91,7 @@ async fn end(child: &mut Child, group: Pid) -> Result<()> {
 }
 
 /// Returns the output until its end, or until a line contains the expected text.
-async fn hear(child: &mut Child, until: Option<&str>) -> Result<String> {
+async fn read_until(child: &mut Child, until: Option<&str>) -> Result<String> {
     let mut out = BufReader::new(child.stdout.take().context("its output")?);
     let mut errors = child.stderr.take().context("its errors")?;
     let mut said = String::new();
