@@ -6,7 +6,7 @@ test:
 
 # Writes anew what tests compare with: elections, permissions, and the guarantees' tests; read the diff.
 bless:
-    TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces everything_served_asks
+    TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces every_route_and_call_checks_permissions
     TEST_BLESS=1 cargo test --workspace --test it the_appendix_is_up_to_date
 
 # The tests for every change, or only the given steps.

@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use tokio::process::Child;
 
 use crate::support::child::{command, end, finish, lines, next, signal};
+use crate::support::metrics::metric;
 use crate::support::{Cluster, Etcd, WAIT_TIMEOUT, client, eventually};
 
 /// The keys of the import that goes on while a leader dies: enough for a second.
@@ -280,6 +281,13 @@ async fn an_import_renews_the_copy_of_a_lease() {
         let ttl = new_etcd.time_to_live(lease).await.map_err(|status| status.to_string())?.ttl;
         let was_renewed = ttl > 0 && ttl > lowest_ttl.fetch_min(ttl, Ordering::Relaxed);
         if was_renewed { Ok(()) } else { Err(format!("the copy has a TTL of {ttl}")) }
+    })
+    .await;
+
+    // Each renewal is a stream, and a node allows a client only so many open ones.
+    eventually(WAIT_TIMEOUT, || async {
+        let ended = metric(&new, 0, "grpc_server_handled_total", "LeaseKeepAlive").await;
+        if ended > 0 { Ok(()) } else { Err("the stream of the renewal is still open".to_owned()) }
     })
     .await;
 }

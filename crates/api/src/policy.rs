@@ -44,7 +44,9 @@ pub enum DeadlineClass {
 /// The rules that apply to a request before and while its handler runs.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestPolicy {
+    /// The access that the caller needs.
     pub right: AccessLevel,
+    /// How long the request may take.
     pub life: DeadlineClass,
     pub limit: Limit,
     /// A description in a few words.

@@ -46,7 +46,7 @@ impl Action {
 
 /// A value as a read returned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReadValue {
     pub value: ValueId,
     /// The key's modification revision, if the reply contained it.
     pub revision: Option<Revision>,
@@ -60,7 +60,7 @@ pub enum Outcome {
     /// A delete found no such key.
     NotFound,
     /// The read was answered. `None` means that the key does not exist.
-    Read(Option<Seen>),
+    Read(Option<ReadValue>),
     /// A write was refused because its condition did not hold.
     PreconditionFailed,
     /// The server reports that nothing was changed or read. The call must have no effect.
@@ -126,10 +126,10 @@ impl fmt::Display for Op {
             Outcome::Done { revision: Some(at) } => write!(f, " -> done, revision {at}")?,
             Outcome::Done { revision: None } => write!(f, " -> done")?,
             Outcome::NotFound | Outcome::Read(None) => write!(f, " -> no such key")?,
-            Outcome::Read(Some(Seen { value, revision: Some(at) })) => {
+            Outcome::Read(Some(ReadValue { value, revision: Some(at) })) => {
                 write!(f, " -> {value}, revision {at}")?
             }
-            Outcome::Read(Some(Seen { value, .. })) => write!(f, " -> {value}")?,
+            Outcome::Read(Some(ReadValue { value, .. })) => write!(f, " -> {value}")?,
             Outcome::PreconditionFailed => write!(f, " -> precondition failed")?,
             Outcome::NotApplied => write!(f, " -> not applied")?,
             Outcome::Unknown => write!(f, " -> unknown")?,

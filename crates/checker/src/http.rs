@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::Value;
 
-use crate::{Action, Condition, Outcome, Seen};
+use crate::{Action, Condition, Outcome, ReadValue};
 
 /// A request without its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub fn outcome(action: Action, status: u16, etag: Option<u64>, body: &Value) -> 
     let unexpected = |why: &str| Err(format!("{why} in the answer to {action:?}: {status} {body}"));
     Ok(match (status, action) {
         (200, Action::Get) => match body["value"].as_u64() {
-            Some(value) => Outcome::Read(Some(Seen { value, revision: etag })),
+            Some(value) => Outcome::Read(Some(ReadValue { value, revision: etag })),
             None => return unexpected("a value that nobody wrote"),
         },
         // The revision comes from the body, because a delete leaves no entity that could have a tag.

@@ -32,7 +32,7 @@ mod revisions;
 mod search;
 mod watches;
 
-pub use history::{Action, Condition, Op, OpId, Outcome, Recorder, Revision, Seen, Time, ValueId};
+pub use history::{Action, Condition, Op, OpId, Outcome, ReadValue, Recorder, Revision, Time, ValueId};
 pub use http::{Call, Failure, outcome};
 pub use report::{Illegal, Verdict};
 pub use revisions::check_revisions;

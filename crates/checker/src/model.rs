@@ -3,7 +3,7 @@
 //! The revision of a write without a response is unknown, so a state may contain a value without a revision. A
 //! condition on such a value may hold or fail, and both are allowed.
 
-use crate::history::{Action, Condition, Outcome, Revision, Seen};
+use crate::history::{Action, Condition, Outcome, ReadValue, Revision};
 
 /// The content of the key between two operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -51,7 +51,7 @@ impl KeyState {
         }
     }
 
-    fn read(&self, seen: Option<Seen>) -> Option<KeyState> {
+    fn read(&self, seen: Option<ReadValue>) -> Option<KeyState> {
         match (self.value, seen) {
             (None, None) => Some(*self),
             (Some(held), Some(seen)) if held.value == seen.value => {

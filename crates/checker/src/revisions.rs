@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, Op, Outcome, Revision, Seen, Time, ValueId};
+use crate::history::{Action, Op, Outcome, ReadValue, Revision, Time, ValueId};
 use crate::report::Verdict;
 
 type Finding = Result<(), Verdict>;
@@ -33,7 +33,7 @@ fn acknowledged(history: &[Op]) -> impl Iterator<Item = (Revision, &Op)> {
 }
 
 /// Answered reads that found something.
-fn reads(history: &[Op]) -> impl Iterator<Item = (Seen, &Op)> {
+fn reads(history: &[Op]) -> impl Iterator<Item = (ReadValue, &Op)> {
     history.iter().filter_map(|op| match op.effective_outcome() {
         Outcome::Read(Some(seen)) => Some((seen, op)),
         _ => None,
@@ -153,7 +153,7 @@ fn key_never_goes_back(ops: &[&Op]) -> Finding {
     let mut newest = HighWaterMarks::default();
     for op in ops {
         let known = match op.effective_outcome() {
-            Outcome::Read(Some(Seen { revision, .. })) | Outcome::Done { revision } => revision,
+            Outcome::Read(Some(ReadValue { revision, .. })) | Outcome::Done { revision } => revision,
             _ => None,
         };
         if let Some(revision) = known {
@@ -165,7 +165,7 @@ fn key_never_goes_back(ops: &[&Op]) -> Finding {
         let Outcome::Read(seen) = op.effective_outcome() else { continue };
         let Some((earlier, floor)) = newest.before(op.invoked_at) else { continue };
         match seen {
-            Some(Seen { revision: Some(at), .. }) if at < floor => {
+            Some(ReadValue { revision: Some(at), .. }) if at < floor => {
                 let why = format!("a read saw revision {at} after the key had reached revision {floor}");
                 return Err(Verdict::illegal(&op.key, why, vec![earlier, op]));
             }

@@ -1,7 +1,7 @@
 //! Histories written by hand: some must pass, and the others must fail with the message that users would get.
 
 use bellwether_check::{
-    Action, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, Verdict, check, check_linearizable,
+    Action, Condition, DEFAULT_STEPS, Op, Outcome, ReadValue, Recorder, Verdict, check, check_linearizable,
     check_revisions,
 };
 
@@ -31,7 +31,7 @@ fn delete(began: u64, ended: u64, revision: u64) -> Op {
 }
 
 fn get(began: u64, ended: u64, value: u64, revision: u64) -> Op {
-    op(began, ended, Action::Get, Outcome::Read(Some(Seen { value, revision: Some(revision) })))
+    op(began, ended, Action::Get, Outcome::Read(Some(ReadValue { value, revision: Some(revision) })))
 }
 
 fn gone(began: u64, ended: u64) -> Op {
@@ -74,7 +74,7 @@ fn without_revisions(history: &[Op]) -> Vec<Op> {
     let strip = |op: &Op| {
         let outcome = match op.outcome {
             Outcome::Done { .. } => Outcome::Done { revision: None },
-            Outcome::Read(Some(seen)) => Outcome::Read(Some(Seen { revision: None, ..seen })),
+            Outcome::Read(Some(seen)) => Outcome::Read(Some(ReadValue { revision: None, ..seen })),
             other => other,
         };
         Op { outcome, ..op.clone() }
@@ -246,7 +246,7 @@ fn a_long_history_is_quick() {
             _ => op(from + c, from + 90, Action::put(value + c), Outcome::Done { revision: None }),
         }));
         let last = if (round + 4) % 10 == 0 { 3 } else { 4 };
-        let seen = Seen { value: value + last, revision: None };
+        let seen = ReadValue { value: value + last, revision: None };
         history.push(op(from + 95, from + 96, Action::Get, Outcome::Read(Some(seen))));
     }
     check(&history, DEFAULT_STEPS / 10).expect_ok();
@@ -259,7 +259,7 @@ fn the_recorder_numbers_moments() {
     let open = recorder.begin(2, "k", Action::put(11));
     recorder.end(write, done(2), "node-1");
     let read = recorder.begin(3, "k", Action::Get);
-    recorder.end(read, Outcome::Read(Some(Seen { value: 10, revision: Some(2) })), "");
+    recorder.end(read, Outcome::Read(Some(ReadValue { value: 10, revision: Some(2) })), "");
     let history = recorder.history();
     assert_eq!((history[0].invoked_at, history[0].completed_at), (1, Some(3)));
     assert_eq!(history[1].completed_at, None, "{open:?} is still under way");

@@ -2,7 +2,7 @@
 //! trial of every order of a few operations.
 
 use bellwether_check::{
-    Action, Condition, DEFAULT_STEPS, Op, Outcome, Seen, check, check_linearizable, check_revisions,
+    Action, Condition, DEFAULT_STEPS, Op, Outcome, ReadValue, check, check_linearizable, check_revisions,
 };
 use proptest::prelude::*;
 
@@ -53,7 +53,7 @@ fn execute(requests: &[(Request, Timing)]) -> Vec<Op> {
         };
         let outcome = match action {
             _ if !holds => Outcome::PreconditionFailed,
-            Action::Get => Outcome::Read(held.map(|(value, at)| Seen { value, revision: Some(at) })),
+            Action::Get => Outcome::Read(held.map(|(value, at)| ReadValue { value, revision: Some(at) })),
             Action::Delete { .. } if held.is_none() => Outcome::NotFound,
             _ => {
                 revision += 1;
@@ -104,7 +104,7 @@ proptest! {
             .collect();
         prop_assume!(!reads.is_empty());
         let read = &mut history[reads[pick.index(reads.len())]];
-        read.outcome = Outcome::Read(Some(Seen { value: 7, revision: None }));
+        read.outcome = Outcome::Read(Some(ReadValue { value: 7, revision: None }));
         prop_assert!(check_revisions(&history).is_illegal());
         prop_assert!(check_linearizable(&history, DEFAULT_STEPS).is_illegal());
     }
@@ -136,7 +136,7 @@ fn small_histories() -> impl Strategy<Value = Vec<Op>> {
     let delete = (when, prop_oneof![3 => writes, 1 => Just(Outcome::NotFound)])
         .prop_map(|(when, outcome)| (Action::Delete { when }, outcome));
     let get = prop::option::weighted(0.8, value)
-        .prop_map(|v| (Action::Get, Outcome::Read(v.map(|value| Seen { value, revision: None }))));
+        .prop_map(|v| (Action::Get, Outcome::Read(v.map(|value| ReadValue { value, revision: None }))));
     let call = (prop_oneof![4 => put, 2 => delete, 4 => get], 0u64..30, 1u64..30);
     prop::collection::vec(call, 1..7).prop_map(|calls| {
         let to_op = |((action, outcome), began, lasts)| Op {

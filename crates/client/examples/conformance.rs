@@ -24,7 +24,7 @@ async fn hold(client: &Client) -> Result<(), Error> {
 
 async fn watch(client: &Client) -> Result<(), Error> {
     let mut watch = client.watch(&KeyRange::prefix("config/"), None).await?;
-    watch.set_patience(Duration::from_secs(3));
+    watch.set_reconnect_timeout(Duration::from_secs(3));
     loop {
         match watch.next().await {
             Ok(changes) => {

@@ -51,8 +51,14 @@ impl Download {
     }
 
     /// Sets how long the client tries to resume the download while the node is unreachable.
-    pub fn set_patience(&mut self, resume_timeout: Duration) {
-        self.resume_timeout = resume_timeout;
+    pub fn set_resume_timeout(&mut self, timeout: Duration) {
+        self.resume_timeout = timeout;
+    }
+
+    /// The former name of [`Self::set_resume_timeout`].
+    #[deprecated(since = "0.5.0", note = "renamed to `set_resume_timeout`")]
+    pub fn set_patience(&mut self, timeout: Duration) {
+        self.set_resume_timeout(timeout);
     }
 
     /// The revision of the store, as the reply reports it.

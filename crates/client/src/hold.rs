@@ -23,10 +23,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::boot_clock::{BootInstant, sleep_until};
 use crate::client::lock;
 use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::real_time::{RealTime, sleep_until};
 use crate::reply::{found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::present;
@@ -68,7 +68,7 @@ pub struct KeptLease {
     lease: Lease,
     loss: Arc<watch::Sender<Option<Error>>>,
     /// The lease lives at least until then, unless somebody revokes it.
-    safe_until: Arc<Mutex<RealTime>>,
+    safe_until: Arc<Mutex<BootInstant>>,
     /// Tells the task to revoke the lease. `None` after that.
     end: Option<oneshot::Sender<RevokeRequest>>,
 }
@@ -93,7 +93,7 @@ impl KeptLease {
     /// The time for which the lease lives at least without another renewal. It is zero if this process or its
     /// machine has slept for too long, and then the work that depends on the lease must stop at once.
     pub fn time_left(&self) -> Duration {
-        lock(&self.safe_until).saturating_duration_since(RealTime::now())
+        lock(&self.safe_until).saturating_duration_since(BootInstant::now())
     }
 
     /// Waits until the lease is lost, and returns [`Error::Lost`]. This is at the latest when four fifths of
@@ -253,7 +253,7 @@ impl Queue {
 impl Client {
     /// Grants a lease and renews it in the background.
     pub async fn keep_lease(&self, ttl: Duration) -> Result<KeptLease, Error> {
-        let asked_at = RealTime::now();
+        let asked_at = BootInstant::now();
         let lease = self.grant_lease(ttl).await?;
         let (loss, (end, ended)) = (Arc::new(watch::Sender::new(None)), oneshot::channel());
         let safe_until = Arc::new(Mutex::new(asked_at + lease.ttl));
@@ -449,7 +449,7 @@ impl Client {
 async fn keep(
     client: Client,
     lease: Lease,
-    safe_until: Arc<Mutex<RealTime>>,
+    safe_until: Arc<Mutex<BootInstant>>,
     loss: Arc<watch::Sender<Option<Error>>>,
     mut ended: oneshot::Receiver<RevokeRequest>,
 ) {
@@ -469,14 +469,14 @@ async fn keep(
 
 /// Renews a lease, and returns when it may expire soon. The TTL is counted from the moment each request was sent,
 /// because the client cannot know when the cluster applied the renewal.
-async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<RealTime>) -> Error {
+async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<BootInstant>) -> Error {
     let mut why = "no node has renewed the lease in time".to_owned();
     loop {
         let end = *lock(safe_until);
         let lost_at = end - lease.ttl / 5;
         sleep_until(end - lease.ttl * 2 / 3).await;
         let renewed_until = loop {
-            let asked_at = RealTime::now();
+            let asked_at = BootInstant::now();
             tokio::select! { biased;
                 () = sleep_until(lost_at) => return lost_because(why),
                 renewed = client.renew_lease_within(lease.id, lease.ttl / 3) => match renewed {
@@ -485,7 +485,7 @@ async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<RealTime>)
                     Err(error) => why = format!("the lease could not be renewed: {error}"),
                 },
             }
-            sleep_until(lost_at.min(RealTime::now() + RETRY_INTERVAL)).await;
+            sleep_until(lost_at.min(BootInstant::now() + RETRY_INTERVAL)).await;
         };
         *lock(safe_until) = renewed_until;
     }

@@ -4,6 +4,7 @@
 // and retries the request where that is safe. `transport` sends it over a pooled HTTP/1.1 connection. `reply`
 // classifies the response: done, refused without effect, or unknown.
 
+mod boot_clock;
 mod client;
 mod download;
 mod endpoint;
@@ -18,7 +19,6 @@ mod lock_status;
 mod one_cluster;
 mod options;
 mod password;
-mod real_time;
 mod register;
 mod reply;
 mod requests;

@@ -111,7 +111,7 @@ impl View {
         let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
         let listing = self.client.list(&self.range, &options).await?;
         let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
-        watch.set_patience(STALE_AFTER);
+        watch.set_reconnect_timeout(STALE_AFTER);
 
         self.entries =
             listing.entries.into_iter().map(|entry| (entry.key.as_bytes().to_vec(), entry)).collect();

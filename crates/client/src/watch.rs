@@ -145,8 +145,14 @@ impl Client {
 impl Watch {
     /// Sets for how long the watch looks for a node that answers before [`Watch::next`] returns an error. The
     /// default is 30 s.
-    pub fn set_patience(&mut self, reconnect_timeout: Duration) {
-        self.reconnect_timeout = reconnect_timeout;
+    pub fn set_reconnect_timeout(&mut self, timeout: Duration) {
+        self.reconnect_timeout = timeout;
+    }
+
+    /// The former name of [`Self::set_reconnect_timeout`].
+    #[deprecated(since = "0.5.0", note = "renamed to `set_reconnect_timeout`")]
+    pub fn set_patience(&mut self, timeout: Duration) {
+        self.set_reconnect_timeout(timeout);
     }
 
     /// All changes up to this revision have been returned. A new watch after this revision continues exactly

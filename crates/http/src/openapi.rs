@@ -79,13 +79,13 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
         };
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
-    let in_query = spec.query.iter().map(|Param { name, takes, about }| {
+    let in_query = spec.query.iter().map(|Param { name, takes: param_type, about }| {
         let is_time =
-            matches!(takes, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
+            matches!(param_type, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
         let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
         let mut parameter =
-            json!({"name": name, "in": "query", "description": about, "schema": values(*takes)});
-        if *takes == ParamType::Flag {
+            json!({"name": name, "in": "query", "description": about, "schema": param_schema(*param_type)});
+        if *param_type == ParamType::Flag {
             // The name alone means `true`.
             parameter["allowEmptyValue"] = json!(true);
         }
@@ -105,7 +105,7 @@ fn headers(spec: &RouteSpec, schema: &Schema) -> Vec<(&'static str, &'static str
         (
             supports.idempotency != Idempotency::Refused,
             "Idempotency-Key",
-            "a repetition with this key gets the first answer",
+            "a retry with this key returns the original response",
         ),
     ];
     let supported =
@@ -114,10 +114,10 @@ fn headers(spec: &RouteSpec, schema: &Schema) -> Vec<(&'static str, &'static str
 }
 
 /// The schema of a parameter. Times may also have a unit, as in `2s`.
-fn values(takes: ParamType) -> Value {
-    let (least, most) = takes.bounds();
+fn param_schema(param_type: ParamType) -> Value {
+    let (least, most) = param_type.bounds();
     let number = json!({"type": "integer", "minimum": least, "maximum": most});
-    match takes {
+    match param_type {
         ParamType::Text => json!({"type": "string"}),
         ParamType::Flag => json!({"type": "boolean"}),
         ParamType::Integer => json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX}),
@@ -134,7 +134,7 @@ fn lease() -> Value {
 }
 
 /// An object with these required fields, perhaps also the optional ones, and no others.
-fn form(required: &[(&str, Value)], optional: &[(&str, Value)]) -> Value {
+fn object_schema(required: &[(&str, Value)], optional: &[(&str, Value)]) -> Value {
     let names: Vec<&str> = required.iter().map(|(name, _)| *name).collect();
     let fields = required.iter().chain(optional).map(|(name, schema)| ((*name).to_owned(), schema.clone()));
     let fields: Map<String, Value> = fields.collect();
@@ -164,28 +164,30 @@ pub fn txn_body() -> Value {
         fields
     };
     let or_null = json!({"anyOf": [lease(), {"type": "null"}]});
-    let mut conditions = vec![form(&with_key(vec![("exists", json!({"type": "boolean"}))], "key"), &[])];
+    let mut conditions =
+        vec![object_schema(&with_key(vec![("exists", json!({"type": "boolean"}))], "key"), &[])];
     for (name, schema) in
         [("revision", &number), ("createRevision", &number), ("version", &number), ("lease", &or_null)]
     {
-        conditions.push(form(&with_key(vec![(name, schema.clone())], "key"), std::slice::from_ref(&is)));
+        conditions
+            .push(object_schema(&with_key(vec![(name, schema.clone())], "key"), std::slice::from_ref(&is)));
     }
     let mut operations = Vec::new();
     let ttl = json!({"type": "string", "pattern": "^([2-9]s|[1-9][0-9]{1,4}s|[1-9][0-9]{0,4}[mhd])$", "examples": ["30s"]});
     for value in values_in_body() {
-        conditions.push(form(&with_key(value.clone(), "key"), std::slice::from_ref(&is)));
+        conditions.push(object_schema(&with_key(value.clone(), "key"), std::slice::from_ref(&is)));
         let put = with_key(value, "put");
-        operations.push(form(&put, &[("lease", lease())]));
-        operations.push(form(&put, &[("ttl", ttl.clone())]));
+        operations.push(object_schema(&put, &[("lease", lease())]));
+        operations.push(object_schema(&put, &[("ttl", ttl.clone())]));
     }
     for name in ["delete", "deletePrefix", "get"] {
-        operations.push(form(&with_key(Vec::new(), name), &[]));
+        operations.push(object_schema(&with_key(Vec::new(), name), &[]));
     }
-    operations.push(form(&[("getPrefix", json!({"type": "string"}))], &[]));
+    operations.push(object_schema(&[("getPrefix", json!({"type": "string"}))], &[]));
     let list =
         |forms: Vec<Value>| json!({"type": "array", "maxItems": MAX_TXN_OPS, "items": {"anyOf": forms}});
     let branch = list(operations);
-    form(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
+    object_schema(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
 }
 
 fn responses(spec: &RouteSpec, schema: &Schema) -> Value {
@@ -203,7 +205,7 @@ fn responses(spec: &RouteSpec, schema: &Schema) -> Value {
             json!({"description": "The key still has the ETag in `If-None-Match`. The reply has no body"});
     }
     // A failed check answers in the form of a successful one.
-    let other = if schema.is_check { merged(content, refusal) } else { refusal };
+    let other = if schema.is_health_check { merged(content, refusal) } else { refusal };
     responses["default"] = json!({"description": "Refused. `hint` says what to do", "content": other});
     responses
 }
@@ -240,7 +242,11 @@ fn errors(spec: &RouteSpec, schema: &Schema) -> Vec<(StatusCode, &'static str)> 
         (schema.body.is_some(), StatusCode::PAYLOAD_TOO_LARGE, "The body is too large"),
         (!is_served_always, StatusCode::TOO_MANY_REQUESTS, "The node is overloaded"),
         (!is_served_always, StatusCode::SERVICE_UNAVAILABLE, "Ask another node, or retry"),
-        (has("timeout"), StatusCode::GATEWAY_TIMEOUT, "The time is over. The outcome of a write is unknown"),
+        (
+            has("timeout"),
+            StatusCode::GATEWAY_TIMEOUT,
+            "The request timed out. The outcome of a write is unknown",
+        ),
         (spec.changes_cluster(), StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
     ];
     all.into_iter().filter_map(|(applies, status, about)| applies.then_some((status, about))).collect()
@@ -340,8 +346,8 @@ mod tests {
         for (list, count) in [("if", 8), ("then", 10), ("else", 10)] {
             let forms = body["properties"][list]["items"]["anyOf"].as_array().expect("forms");
             assert_eq!(forms.len(), count);
-            for form in forms {
-                let asked = json!({ list: [example(form)] }).to_string();
+            for object_schema in forms {
+                let asked = json!({ list: [example(object_schema)] }).to_string();
                 if let Err(error) = txn::check(&asked.clone().into()) {
                     panic!("{asked}: {}", error.text());
                 }

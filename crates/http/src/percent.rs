@@ -7,8 +7,8 @@ use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, percent_encode};
 
-/// Encodes a user's name for a URL that a hint suggests.
-pub fn path(name: &[u8]) -> PercentEncode<'_> {
+/// Percent-encodes the name of a lock or an election, for a URL in an error hint.
+pub fn encode_path(name: &[u8]) -> PercentEncode<'_> {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
     percent_encode(name, ENCODED)
 }

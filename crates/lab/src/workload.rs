@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bellwether_check::{
-    Action, Condition as When, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, Verdict, check,
+    Action, Condition as When, DEFAULT_STEPS, Op, Outcome, ReadValue, Recorder, Verdict, check,
 };
 use bellwether_client::{Ack, Client, Condition, Error, ReadOptions, Value, WriteOptions};
 use parking_lot::Mutex;
@@ -215,7 +215,7 @@ impl WorkloadState {
                 _ => Action::Put { value, when: Some(When::Revision(last_seen)) },
             };
             let outcome = self.call(&recorder, client, &key_name(round, key), action).await;
-            if let Outcome::Read(Some(Seen { revision: Some(at), .. })) = outcome {
+            if let Outcome::Read(Some(ReadValue { revision: Some(at), .. })) = outcome {
                 last_seen = at;
             }
             sleep(PAUSE).await;
@@ -231,7 +231,7 @@ impl WorkloadState {
                     Ok(None) => Outcome::Read(None),
                     Ok(Some(entry)) => match &entry.value {
                         Value::Json(text) => text.parse().map_or(Outcome::NotApplied, |value| {
-                            Outcome::Read(Some(Seen { value, revision: entry.revision }))
+                            Outcome::Read(Some(ReadValue { value, revision: entry.revision }))
                         }),
                         Value::Bytes(_) => Outcome::NotApplied,
                     },

@@ -68,9 +68,11 @@ impl LeaderTransfer {
     /// or when no other member can take over.
     pub async fn step_down(&self, why: &str) {
         let timing = self.consensus.timing();
-        wait_until(Instant::now() + timing.allow(DRAIN_TIMEOUT, 2), || self.writes.queue.unanswered() == 0)
-            .await;
-        let deadline = Instant::now() + timing.allow(TRANSFER_TIMEOUT, 6);
+        wait_until(Instant::now() + timing.plus_rtts(DRAIN_TIMEOUT, 2), || {
+            self.writes.queue.unanswered() == 0
+        })
+        .await;
+        let deadline = Instant::now() + timing.plus_rtts(TRANSFER_TIMEOUT, 6);
         while self.leads() && Instant::now() < deadline {
             let Some(to) = self.consensus.transferee() else {
                 if self.consensus.view().voters().count() <= 1 {
@@ -127,7 +129,7 @@ impl LeaderTransfer {
         let has_new_leader = || self.consensus.view().leader.is_some_and(|leader| leader != me);
         if wait_until(Instant::now() + timing.catch_up_timeout(), has_new_leader).await {
             // The new leader's first message is on its way to the others, too.
-            tokio::time::sleep(timing.allow(FORWARD_GRACE_PERIOD, 2)).await;
+            tokio::time::sleep(timing.plus_rtts(FORWARD_GRACE_PERIOD, 2)).await;
         }
     }
 
@@ -190,7 +192,7 @@ impl LeaderTransfer {
         let name = view.name_of(to);
         self.consensus.log_event(&format!("Handing over to {name} {why}"));
         self.consensus.transfer(to, initiator == TransferInitiator::Operator).await;
-        wait_until(Instant::now() + self.consensus.timing().allow(ATTEMPT_TIMEOUT, 3), || !self.leads())
+        wait_until(Instant::now() + self.consensus.timing().plus_rtts(ATTEMPT_TIMEOUT, 3), || !self.leads())
             .await;
     }
 }

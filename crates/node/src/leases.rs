@@ -129,7 +129,7 @@ impl Leases {
             return false;
         }
         let (is_full, timeout) =
-            (ids.len() == MAX_EXPIRED_AT_ONCE, self.consensus.timing().allow(WRITE_TIMEOUT, 2));
+            (ids.len() == MAX_EXPIRED_AT_ONCE, self.consensus.timing().plus_rtts(WRITE_TIMEOUT, 2));
 
         self.writes.unused_leases.mark(self.consensus.term(), &ids);
         if self.writes.submit_as_leader(Op::LeaseTick(LeaseTick {}), timeout).await.is_err() {
@@ -151,7 +151,7 @@ impl Leases {
         let action = LeaseAction::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&action, LeaseAction::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = action.command() else { return false };
-        let (began, timeout) = (Instant::now(), self.consensus.timing().allow(WRITE_TIMEOUT, 2));
+        let (began, timeout) = (Instant::now(), self.consensus.timing().plus_rtts(WRITE_TIMEOUT, 2));
         let written = self.writes.submit_as_leader(op.clone(), timeout).await;
         if let Op::LeaseExpire(expire) = op {
             self.note_expiry(expire, began, &written);

@@ -117,7 +117,7 @@ struct Shared {
     store: Store,
     health: Arc<Health>,
     reads: Arc<Reads>,
-    watching: watch::Hub,
+    watch_hub: watch::Hub,
     /// Wakes the contenders for locks and elections. These are not client watches, and do not count as such.
     contenders: watch::Hub,
     leaderless: Arc<Leaderless>,

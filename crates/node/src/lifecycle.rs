@@ -165,7 +165,7 @@ impl Node {
         // The hub for contenders has metrics of its own, so that they are not counted as client watches.
         let limits = watch::limits::Limits::new(&config.memory, config.watch_progress_interval);
         let contenders = watch::Hub::new(store.clone(), Arc::default(), limits.for_contenders());
-        let watching = watch::Hub::new(store.clone(), metrics.clone(), limits);
+        let watch_hub = watch::Hub::new(store.clone(), metrics.clone(), limits);
 
         let config = Arc::new(config);
         let local = Arc::new(LocalNode::new(config.clone(), &world, identity));
@@ -173,7 +173,7 @@ impl Node {
 
         let shared = Shared {
             faults,
-            watching,
+            watch_hub,
             contenders,
             directory: Arc::new(DirectoryCheck::new(fenced.clone(), log.clone(), store.clone())),
             leaderless: Arc::default(),
@@ -347,7 +347,7 @@ impl Node {
     /// under way are answered, and another member becomes the leader.
     pub async fn drain(&self) {
         self.shared.health.drain();
-        self.shared.watching.end(WatchEndReason::Stopping);
+        self.shared.watch_hub.end(WatchEndReason::Stopping);
         let Some(running) = self.shared.running.get() else { return };
         running.consensus.set_condition(Condition::Stopping, true);
         running.leader_transfer.step_down_for_shutdown("before the stop").await;
@@ -361,7 +361,10 @@ impl Node {
     /// The bytes of the snapshot that arrives, and the last applied entry. One of them changes while a node catches up.
     pub fn catch_up_progress(&self) -> (Option<u64>, Option<u64>) {
         let Some(running) = self.shared.running.get() else { return (None, None) };
-        (running.consensus.receiving().map(|snapshot| snapshot.bytes), running.consensus.view().applied)
+        (
+            running.consensus.incoming_snapshot().map(|snapshot| snapshot.bytes),
+            running.consensus.view().applied,
+        )
     }
 
     /// Returns when this member has known no leader for some election timeouts.

@@ -40,7 +40,7 @@ impl Consensus {
     /// Whether a leader has begun a leader transfer a moment ago, so that there will be a leader again very soon.
     pub fn is_transferring(&self) -> bool {
         let since = self.inner.transfer_started.lock().map(|(_, at)| at.elapsed());
-        since.is_some_and(|since| since < self.timing().allow(TRANSFER_DURATION, 4))
+        since.is_some_and(|since| since < self.timing().plus_rtts(TRANSFER_DURATION, 4))
     }
 
     /// Notes that the leader is stopping. It transfers leadership before it exits.

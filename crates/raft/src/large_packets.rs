@@ -104,7 +104,7 @@ impl Peer {
             return false;
         }
 
-        let timeout = self.timing().allow(LARGE_PING_TIMEOUT, 4);
+        let timeout = self.timing().plus_rtts(LARGE_PING_TIMEOUT, 4);
         let large = tokio::time::timeout(timeout, connection.send_ping(padded(LARGE_PING_BYTES)));
         let (large, is_slow) = tokio::join!(large, self.is_link_slow(timeout));
         large.is_err() && !is_slow && ping(self, Lane::Control, 0).await

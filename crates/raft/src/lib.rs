@@ -248,7 +248,7 @@ impl Consensus {
     }
 
     /// The snapshot that this node receives, even if its log does not name it as a member yet.
-    pub fn receiving(&self) -> Option<SnapshotProgress> {
+    pub fn incoming_snapshot(&self) -> Option<SnapshotProgress> {
         self.inner.receiving.get()
     }
 

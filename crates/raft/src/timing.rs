@@ -152,7 +152,7 @@ impl Timing {
     }
 
     /// Returns `base` plus this number of RTTs.
-    pub fn allow(&self, base: Duration, round_trips: u32) -> Duration {
+    pub fn plus_rtts(&self, base: Duration, round_trips: u32) -> Duration {
         base + self.round_trip * round_trips
     }
 
@@ -181,7 +181,7 @@ impl Timing {
 
     /// The time between the turns of two ranks: a pre-vote and a vote, each with a sync on a loaded machine.
     pub(super) fn step(&self) -> Duration {
-        self.allow(Duration::from_millis(60).max(self.heartbeat), 2)
+        self.plus_rtts(Duration::from_millis(60).max(self.heartbeat), 2)
     }
 
     /// The age of the engine's last acknowledgement by a quorum at which a leader no longer calls itself
@@ -195,8 +195,8 @@ impl Timing {
     pub(super) fn check_quorum(&self) -> CheckQuorum {
         CheckQuorum {
             quorum_timeout: self.quorum_timeout(),
-            silence: self.allow(self.lease() * 3, 3),
-            probe: self.allow(self.heartbeat * 2, 2),
+            silence: self.plus_rtts(self.lease() * 3, 3),
+            probe: self.plus_rtts(self.heartbeat * 2, 2),
         }
     }
 
@@ -218,24 +218,24 @@ impl Timing {
     /// The time in which a live member answers a short message. The base is longer than the slowest sync of
     /// a healthy disk, and the round trips cover two retransmissions.
     pub fn response_timeout(&self) -> Duration {
-        self.allow(Duration::from_millis(700).max(self.election_timeout), 4)
+        self.plus_rtts(Duration::from_millis(700).max(self.election_timeout), 4)
     }
 
     /// The time for a vote, which must reach the voter's disk first. It is at least that of an election
     /// (`election/election_time.rs`), and the engine ignores responses to an election that is over.
     pub(super) fn vote_timeout(&self) -> Duration {
-        self.allow(Duration::from_secs(10), 4)
+        self.plus_rtts(Duration::from_secs(10), 4)
     }
 
     /// The time in which a live voter answers a heartbeat that has not been sent yet. If writes are paused,
     /// it also catches up in this time.
     pub fn catch_up_timeout(&self) -> Duration {
-        self.allow(Duration::from_millis(500), 3)
+        self.plus_rtts(Duration::from_millis(500), 3)
     }
 
     /// The time in which a leader is confirmed for a read, or replaced.
     pub fn read_index_timeout(&self) -> Duration {
-        self.allow(Duration::from_secs(2), 6)
+        self.plus_rtts(Duration::from_secs(2), 6)
     }
 
     /// The time that a message of this size needs on the slowest supported link.
@@ -247,7 +247,7 @@ impl Timing {
 
     /// The time without a received byte after which a connection with an unanswered ping is dead.
     pub(super) fn idle_timeout(&self) -> Duration {
-        self.allow(Duration::from_millis(1500).max(self.election_timeout), 4)
+        self.plus_rtts(Duration::from_millis(1500).max(self.election_timeout), 4)
     }
 
     /// The time for a new connection and its first call: a round trip each for TCP, TLS, the secret and the

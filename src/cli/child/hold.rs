@@ -35,7 +35,7 @@ pub async fn run(
     command: &[OsString],
 ) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    let held = signals.or_end(acquire).await.and_then(|held| held.map_err(not_acquired));
+    let held = signals.unless_terminated(acquire).await.and_then(|held| held.map_err(not_acquired));
     if held.is_err() {
         // This process may still have an entry in the queue.
         client.settle().await;

@@ -104,15 +104,15 @@ impl Signals {
     }
 
     /// Waits until this process is asked to end.
-    pub async fn until_end(&mut self) -> Failure {
+    pub async fn terminated(&mut self) -> Failure {
         Failure::passed(exit_code(self.wait_for_termination().await.as_raw()))
     }
 
     /// Waits for `work`, or fails when this process is asked to end.
-    pub async fn or_end<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    pub async fn unless_terminated<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::select! {
             done = work => Ok(done),
-            end = self.until_end() => Err(end),
+            end = self.terminated() => Err(end),
         }
     }
 

@@ -50,7 +50,7 @@ impl Compact {
             return Err(Failure::usage("a compaction cannot be undone").hint("without a terminal, add --yes"));
         }
         let client = self.endpoints.client()?;
-        let outcome = endpoints::run_to_the_end(async {
+        let outcome = endpoints::block_on(async {
             let Some(revision) = endpoints::until_signal(Call::Read, self.choose(&client)).await? else {
                 return Ok("the history before that is already gone".to_owned());
             };

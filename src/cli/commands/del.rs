@@ -69,7 +69,7 @@ impl Del {
 
     fn delete_range(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
         let options = self.write.options();
-        let deleted = endpoints::run_to_the_end(async {
+        let deleted = endpoints::block_on(async {
             if !self.yes && io::stdin().is_terminal() {
                 endpoints::until_signal(Call::Read, confirm(client, range)).await?;
             }

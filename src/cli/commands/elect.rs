@@ -64,11 +64,7 @@ impl Elect {
         let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let value = Value::string(&self.value.unwrap_or_else(machine));
         let options = self.hold.options();
-        endpoints::run_to_the_end(hold::run(
-            &client,
-            client.elect(&self.name, value, &options),
-            &self.command,
-        ))
+        endpoints::block_on(hold::run(&client, client.elect(&self.name, value, &options), &self.command))
     }
 }
 

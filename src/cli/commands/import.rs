@@ -114,7 +114,7 @@ impl Import {
     pub fn run(self) -> Result<(), Failure> {
         self.check_delete_scope()?;
         if let Some(etcd) = &self.etcd {
-            return endpoints::run_to_the_end(self.copy(etcd));
+            return endpoints::block_on(self.copy(etcd));
         }
         if self.prefix().ends_with(char::is_alphanumeric) {
             let hint = format!("write {}", shell::flag("--prefix", &format!("{}/", self.prefix())));
@@ -172,7 +172,8 @@ impl Import {
         let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
         let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
         let signals = &mut Signals::ending()?;
-        let mirror = endpoints::until_end(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
+        let mirror =
+            endpoints::until_signal_with(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
         mirror.await?.run(signals, self.until_caught_up).await
     }
 

@@ -103,9 +103,9 @@ impl Lease {
                 let found = endpoints::request(Call::Read, client.lease(lease))?;
                 show(&found.ok_or_else(|| missing(lease))?, format.format())
             }
-            Action::Run { ttl, command } => endpoints::run_to_the_end(async {
+            Action::Run { ttl, command } => endpoints::block_on(async {
                 let mut signals = Signals::listen()?;
-                let lease = signals.or_end(client.keep_lease(ttl)).await??;
+                let lease = signals.unless_terminated(client.keep_lease(ttl)).await??;
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
                 let job = Job::new(&command, env);
                 let end =

@@ -93,7 +93,7 @@ impl Lock {
                 never = note_holder(&client, name) => match never {},
             }
         };
-        endpoints::run_to_the_end(hold::run(&client, acquire, &self.command))
+        endpoints::block_on(hold::run(&client, acquire, &self.command))
     }
 }
 

@@ -49,9 +49,9 @@ pub struct Register {
 impl Register {
     pub fn run(self) -> Result<(), Failure> {
         let (client, value) = (self.endpoints.client()?, self.value()?);
-        endpoints::run_to_the_end(async {
+        endpoints::block_on(async {
             let mut signals = Signals::listen()?;
-            let registered = signals.or_end(client.register(&self.key, value, self.ttl)).await;
+            let registered = signals.unless_terminated(client.register(&self.key, value, self.ttl)).await;
             let mut registration = match registered.and_then(|registered| Ok(registered?)) {
                 Ok(registration) => registration,
                 Err(failure) => {
@@ -81,7 +81,7 @@ impl Register {
 
     async fn work(&self, signals: &mut Signals) -> Result<(), Failure> {
         if self.command.is_empty() {
-            return Err(signals.until_end().await);
+            return Err(signals.terminated().await);
         }
         child::run_to_exit(Job::new(&self.command, Vec::new()), signals).await
     }

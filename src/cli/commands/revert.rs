@@ -139,7 +139,7 @@ impl Revert {
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::prefix(&self.key))?;
         let reverting = |revision| PrefixRevert { revision, is_dry: self.dry_run, is_confirmed: self.yes };
-        endpoints::run_to_the_end(async {
+        endpoints::block_on(async {
             let mut signals = Signals::ending()?;
             if let Some(old) = backup {
                 if old.count() == 0 {
@@ -153,7 +153,7 @@ impl Revert {
             }
             let finding =
                 at::find(&client, self.at().expect("checked above"), ReadOptions::default().timeout);
-            let revision = endpoints::until_end(&mut signals, Call::Read, finding).await?;
+            let revision = endpoints::until_signal_with(&mut signals, Call::Read, finding).await?;
             reverting(revision)
                 .run(client.preview_revert(&self.key, revision, self.since), &mut signals)
                 .await

@@ -72,7 +72,7 @@ impl Status {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.watch {
-            return endpoints::run_to_the_end(live::watch(&client));
+            return endpoints::block_on(live::watch(&client));
         }
         let (rows, unreachable) = endpoints::run(Call::Read, async { Ok(collect(&client).await) })?;
         if rows.is_empty() {

@@ -41,8 +41,8 @@ with a prefix: `key`, `name` (the key without the prefix) and `value`. All value
 Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
 template's directory.
 
-If the command fails, the template ends with its exit code. The next run then runs the command again, even if the \
-file stays the same.";
+If the command fails, `bellwether template` exits with its exit code. The next run then runs the command again, \
+even if the file stays the same.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -77,7 +77,7 @@ impl Template {
         let client = self.endpoints.client()?;
         let source = render::read(&self.file).map_err(cannot("read", &self.file))?;
         let renderer = Renderer { file: self.file.clone(), source };
-        endpoints::run_to_the_end(async {
+        endpoints::block_on(async {
             let mut signals = Signals::listen()?;
             self.follow(&client, &renderer, &mut signals).await
         })
@@ -91,7 +91,7 @@ impl Template {
     ) -> Result<(), Failure> {
         let (mut last, mut problem) = (None, String::new());
         loop {
-            let (text, keys) = signals.or_end(renderer.render(client)).await?;
+            let (text, keys) = signals.unless_terminated(renderer.render(client)).await?;
             let has_response = !matches!(text, Err(RenderError::Cluster(_)));
             match text {
                 Ok(text) => {
@@ -116,7 +116,7 @@ impl Template {
                     Err(error) => return Err(error.into()),
                 },
                 () = sleep(RETRY_INTERVAL), if !has_response => {}
-                end = signals.until_end() => return Err(end),
+                end = signals.terminated() => return Err(end),
             }
         }
     }
@@ -168,7 +168,7 @@ async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> R
     if watches.is_empty() {
         return pending().await;
     }
-    watches.iter_mut().for_each(|watch| watch.set_patience(STALE_AFTER));
+    watches.iter_mut().for_each(|watch| watch.set_reconnect_timeout(STALE_AFTER));
 
     any_change(&mut watches).await?;
     let Some(debounce) = debounce.begin() else { return Ok(()) };

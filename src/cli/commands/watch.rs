@@ -66,7 +66,7 @@ pub struct Watch {
 impl Watch {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        endpoints::run_to_the_end(async {
+        endpoints::block_on(async {
             let (mut signals, mut resume) = (Signals::listen()?, None);
             let end = self.follow(&client, &mut signals, &mut resume).await;
             if let Some(resume) = resume.filter(|_| !self.command.is_empty()) {
@@ -93,7 +93,7 @@ impl Watch {
         if self.initial && self.from.is_none() {
             let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
             let mut pages = client.pages(&range, &options);
-            while let Some(page) = signals.or_end(pages.next()).await?? {
+            while let Some(page) = signals.unless_terminated(pages.next()).await?? {
                 (after, *resume) = (Some(page.revision), Some(Resume::Initial));
                 pending.extend(page.entries.into_iter().map(Change::Put));
                 if !self.debounce.is_set() {
@@ -103,14 +103,14 @@ impl Watch {
             self.deliver(&mut pending, signals).await?;
         }
 
-        let mut watch = signals.or_end(client.watch(&range, after)).await?.map_err(failed)?;
-        watch.set_patience(STALE_AFTER);
+        let mut watch = signals.unless_terminated(client.watch(&range, after)).await?.map_err(failed)?;
+        watch.set_reconnect_timeout(STALE_AFTER);
         self.note_start(client, is_prefix).await;
         let mut outage = Outage::default();
         loop {
             // One revision may have several changes, so the position advances only after the last of them.
             *resume = Some(Resume::From(watch.revision() + 1));
-            let mut next = Some(signals.or_end(watch.next()).await?);
+            let mut next = Some(signals.unless_terminated(watch.next()).await?);
             let debounce = self.debounce.begin();
             while let Some(Ok(changes)) = next {
                 if pending.is_empty() {
@@ -118,7 +118,7 @@ impl Watch {
                 }
                 pending.extend(changes.changes);
                 next = match &debounce {
-                    Some(debounce) => signals.or_end(debounce.more(watch.next())).await?,
+                    Some(debounce) => signals.unless_terminated(debounce.more(watch.next())).await?,
                     None => None,
                 };
             }

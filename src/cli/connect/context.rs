@@ -110,7 +110,7 @@ fn files() -> impl Iterator<Item = PathBuf> {
 }
 
 /// The nodes of the `bellwether up` of this directory, if they are not on the default ports.
-pub fn nodes_of_up() -> Option<String> {
+pub fn local_cluster_endpoints() -> Option<String> {
     /// A part of the file in which `up` remembers its cluster.
     #[derive(Deserialize)]
     struct Ports {

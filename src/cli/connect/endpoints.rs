@@ -18,7 +18,7 @@ use tokio_rustls::rustls::ClientConfig;
 use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::context::{Context, Logins, nodes_of_up};
+use crate::cli::connect::context::{Context, Logins, local_cluster_endpoints};
 use crate::cli::connect::source::Selection;
 use crate::cli::ui::help::CONNECTION;
 use crate::cli::ui::{complete, findings, input, suggestions};
@@ -88,7 +88,7 @@ pub struct Access {
     pub urls: Vec<String>,
     /// The user's name and password.
     pub password: Option<(String, String)>,
-    /// The file from which that password is, if it can be read again.
+    /// The file that the password came from, if it can be read again.
     pub password_file: Option<PathBuf>,
     /// The token of an earlier login.
     pub token: Option<String>,
@@ -138,7 +138,7 @@ impl Endpoints {
     }
 
     pub fn access(&self) -> Result<Access, Failure> {
-        suggestions::remember(&findings::flags(self));
+        suggestions::set_connection_flags(&findings::flags(self));
         self.identity.access(self.endpoint.as_deref(), &default_endpoints())
     }
 
@@ -200,7 +200,9 @@ impl Identity {
         let urls = match endpoints {
             Some(named) => parse_endpoints([named], tls.is_set())?,
             None if !context.endpoints.is_empty() => parse_endpoints(&context.endpoints, tls.is_set())?,
-            None => parse_endpoints([nodes_of_up().as_deref().unwrap_or(otherwise)], tls.is_set())?,
+            None => {
+                parse_endpoints([local_cluster_endpoints().as_deref().unwrap_or(otherwise)], tls.is_set())?
+            }
         };
         Ok((urls, tls, context))
     }
@@ -309,7 +311,7 @@ pub fn runtime() -> Result<Runtime, Failure> {
 /// Runs one call to its end, or to a signal. Everything that the call owns, such as a temporary file, is dropped
 /// first.
 pub fn run<T>(call: Call, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    run_to_the_end(until_signal(call, work))
+    block_on(until_signal(call, work))
 }
 
 /// As [`run`], for a single request of the client.
@@ -322,11 +324,11 @@ pub async fn until_signal<T>(
     call: Call,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    until_end(&mut Signals::ending()?, call, work).await
+    until_signal_with(&mut Signals::ending()?, call, work).await
 }
 
 /// As [`until_signal`], for a command that must miss no signal between its steps.
-pub async fn until_end<T>(
+pub async fn until_signal_with<T>(
     signals: &mut Signals,
     call: Call,
     work: impl Future<Output = Result<T, Failure>>,
@@ -339,7 +341,7 @@ pub async fn until_end<T>(
 }
 
 /// Runs work that handles signals by itself.
-pub fn run_to_the_end<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = runtime()?;
     let outcome = runtime.block_on(work);
     // Name resolution runs on a thread that cannot be stopped, so this function does not wait for it.

@@ -16,7 +16,7 @@ use clap_complete::{ArgValueCandidates, ArgValueCompleter, CompleteEnv, Completi
 
 use self::shells::SHELLS;
 use crate::cli::connect::context::Context;
-use crate::cli::connect::endpoints::{Endpoints, run_to_the_end};
+use crate::cli::connect::endpoints::{Endpoints, block_on};
 use crate::cli::{Cli, Failure};
 
 const VARIABLE: &str = "COMPLETE";
@@ -85,7 +85,7 @@ fn query_cluster<T>(query: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
     let endpoints = Endpoints { endpoint: std::env::var("BELLWETHER_ENDPOINT").ok(), ..Endpoints::default() };
     let client = endpoints.client().ok()?;
     let response = async { Ok(tokio::time::timeout(COMPLETION_TIMEOUT, query(client)).await.ok().flatten()) };
-    run_to_the_end(response).ok().flatten()
+    block_on(response).ok().flatten()
 }
 
 /// The keys up to their next `/` after the prefix, as shells complete paths.

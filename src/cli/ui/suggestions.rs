@@ -18,7 +18,7 @@ const START: &str = "`bellwether ";
 static FLAGS: OnceLock<String> = OnceLock::new();
 
 /// Remembers the flags of this process. A variable needs no flag, because the next command inherits it, too.
-pub fn remember(flags: &[String]) {
+pub fn set_connection_flags(flags: &[String]) {
     let mut text = String::new();
     let mut words = flags.iter().peekable();
     while let Some(flag) = words.next() {

@@ -255,7 +255,7 @@ async fn malformed_calls_of_peers_change_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn random_messages_of_non_members_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
-    println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it random_messages_of_strangers");
+    println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it random_messages_of_non_members");
     let cluster = Cluster::started(3, &[]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut rng = Rng::new(seed);

@@ -1,9 +1,9 @@
 //! A user whose permission to write comes and goes while nodes fail.
 //!
 //! Every member authorizes each write independently, at the write's position in the log. If two members came to
-//! different verdicts, their states would differ, which the [`observer`](crate::observer) notices. This module looks for
-//! another error: a write that succeeded although the permission was revoked before the write began. Each round uses
-//! a new key, because a grant without a reply may still take effect later.
+//! different verdicts, their states would differ, which the [`observer`](crate::observer) notices. This module looks
+//! for another error: a write that succeeded although the permission was revoked before the write began. Each round
+//! uses a new key, because a grant without a reply may still take effect later.
 
 use std::cell::Cell;
 use std::rc::Rc;

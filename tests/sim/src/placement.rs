@@ -37,7 +37,7 @@ pub fn plan(seed: u64) -> Plan {
         ..Plan::on_any_network(seed)
     };
 
-    let mut at = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS);
+    let mut at = plan.plus_rtts(QUIET_START, BOOTSTRAP_ROUND_TRIPS);
     for _ in 0..rng.random_range(0..=FAULTS) {
         plan.faults.push((at, random_fault(&mut rng, nodes, false, &mut false)));
         at += ms(rng.random_range(500..3000));

@@ -242,14 +242,14 @@ impl Plan {
     }
 
     /// Returns `base` plus this number of the longest RTTs.
-    pub(crate) fn allow(&self, base: Duration, round_trips: u32) -> Duration {
+    pub(crate) fn plus_rtts(&self, base: Duration, round_trips: u32) -> Duration {
         base + self.environment.round_trip() * round_trips
     }
 
     /// Demands a commit within `base` and this number of round trips after `from`.
     fn must_commit(&mut self, from: Duration, base: Duration, round_trips: u32) {
-        let attempt = self.allow(ms(500 + 2 * self.usual_sync_ms()), 2);
-        self.commits.push(Commits { from, within: self.allow(base, round_trips), attempt });
+        let attempt = self.plus_rtts(ms(500 + 2 * self.usual_sync_ms()), 2);
+        self.commits.push(Commits { from, within: self.plus_rtts(base, round_trips), attempt });
     }
 
     /// Demands a commit after everything is healed. A node may still sleep then, and all nodes may have to start,
@@ -293,7 +293,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         plan.faults.push((ms(1), Fault::Skew(Target::Node(node), skew)));
     }
     let mut may_wipe = rng.random_bool(0.5);
-    let mut at = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS);
+    let mut at = plan.plus_rtts(QUIET_START, BOOTSTRAP_ROUND_TRIPS);
     while at < length {
         let fault = random_fault(&mut rng, nodes, plan.lab, &mut may_wipe);
         plan.faults.push((at, fault));
@@ -334,7 +334,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
 fn add_disk_faults(plan: &mut Plan, rng: &mut SmallRng) {
     plan.spare_disks();
     let node = rng.random_range(0..plan.initial_members());
-    let bootstrapped = plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS).min(plan.ends);
+    let bootstrapped = plan.plus_rtts(QUIET_START, BOOTSTRAP_ROUND_TRIPS).min(plan.ends);
     let mut add = |share: f64, fault| {
         plan.faults.push((bootstrapped + (plan.ends - bootstrapped).mul_f64(share), fault))
     };
@@ -376,7 +376,7 @@ fn early(rng: &mut SmallRng, length: Duration) -> Duration {
 pub fn lying_campaign(seed: u64, length: Duration) -> Plan {
     let mut plan = campaign(seed, length);
     plan.scenario = "lying-disks".to_owned();
-    plan.faults.push((plan.allow(QUIET_START, BOOTSTRAP_ROUND_TRIPS), Fault::Lie(Target::All)));
+    plan.faults.push((plan.plus_rtts(QUIET_START, BOOTSTRAP_ROUND_TRIPS), Fault::Lie(Target::All)));
     plan.faults.sort_by_key(|(at, _)| *at);
     plan
 }
@@ -457,7 +457,7 @@ pub fn bootstrap(seed: u64, kind: BootstrapFault) -> Plan {
     let nodes = SIZES[rng.random_range(0..SIZES.len())];
     plan.starts = (0..nodes).map(|_| ms(rng.random_range(0..start_window_ms))).collect();
     let someone = rng.random_range(0..nodes);
-    let bootstrapped_ms = plan.allow(ms(1500), BOOTSTRAP_ROUND_TRIPS).as_millis() as u64;
+    let bootstrapped_ms = plan.plus_rtts(ms(1500), BOOTSTRAP_ROUND_TRIPS).as_millis() as u64;
     let moment = ms(rng.random_range(0..bootstrapped_ms + start_window_ms));
     let down_for = ms(rng.random_range(1..3000));
     match kind {
@@ -504,7 +504,7 @@ pub fn bootstrap(seed: u64, kind: BootstrapFault) -> Plan {
             plan.ends = ms(20_000);
         }
     }
-    plan.ends = plan.allow(plan.ends, BOOTSTRAP_ROUND_TRIPS);
+    plan.ends = plan.plus_rtts(plan.ends, BOOTSTRAP_ROUND_TRIPS);
     plan.must_recover()
 }
 
@@ -536,7 +536,7 @@ pub fn outage(seed: u64) -> Plan {
         clients: 4,
         ..Plan::on_any_network(seed)
     };
-    let at = plan.allow(QUIET_START + ms(5000), BOOTSTRAP_ROUND_TRIPS);
+    let at = plan.plus_rtts(QUIET_START + ms(5000), BOOTSTRAP_ROUND_TRIPS);
     plan.leads = Some((if plan.election == "highest-id" { nodes - 1 } else { 0 }, at));
     // The lease, the longest random wait, and a second election. A deaf leader must first fall silent.
     plan.must_commit(at + MAX_CRASH_DELAY, ms(2000), 12);

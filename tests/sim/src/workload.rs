@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bellwether_check::{Action, Call, Condition, Outcome, Recorder, Seen};
+use bellwether_check::{Action, Call, Condition, Outcome, ReadValue, Recorder};
 use bellwether_testkit::coordination::Coordination;
 use bellwether_testkit::workload::{self, KEYS_AT_ONCE, Turns, key_name, outcome};
 use bellwether_testkit::{Failure, Reply, Request};
@@ -124,7 +124,7 @@ impl Workload {
                 Operation::WeakRead(weak_read) => self.weak_read(node, key, weak_read).await,
                 Operation::Call(action, ack) => {
                     let outcome = self.call(id, node, key, action, ack).await;
-                    if let Outcome::Read(Some(Seen { revision: Some(at), .. })) = outcome {
+                    if let Outcome::Read(Some(ReadValue { revision: Some(at), .. })) = outcome {
                         last_seen = at;
                     }
                 }
@@ -196,7 +196,7 @@ impl Workload {
             }
             (Action::Delete { .. }, Outcome::Unknown) => self.facts.note_perhaps_deleted(key),
             (Action::Get, Outcome::Read(seen)) => {
-                if let Some(Seen { value, revision: Some(at) }) = seen {
+                if let Some(ReadValue { value, revision: Some(at) }) = seen {
                     self.facts.note_change(at, key, Some(value));
                 }
                 if let Some(at) = reply.as_ref().ok().and_then(Reply::store_revision) {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, Recorder, Seen, check};
+use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Op, Outcome, ReadValue, Recorder, check};
 use tokio::task::JoinHandle;
 
 use crate::{Cluster, Failure, Reply, Request, Rng, WAIT_TIMEOUT, eventually, wait_count};
@@ -139,7 +139,7 @@ impl Recording {
                 _ => Action::delete(),
             };
             let node = rng.below(self.cluster.len());
-            if let Outcome::Read(Some(Seen { revision: Some(at), .. })) =
+            if let Outcome::Read(Some(ReadValue { revision: Some(at), .. })) =
                 self.call(id, node, &key_name(key), action).await.0
             {
                 last_seen = at;

@@ -1,8 +1,8 @@
 //! Decides what a panic ends: the process, or only one request.
 //!
 //! After a panic in consensus or apply, nobody knows the state of the node, so the process must end at once. A parser
-//! shares no state, but it reads whatever a client sends, and most parsers are not ours. So a panic in [`parse`] fails
-//! only its request (docs/adr/0056).
+//! shares no state, but it reads whatever a client sends, and most parsers are not ours. So a panic in
+//! [`catch_in_parser`] fails only its request (docs/adr/0056).
 
 use std::any::Any;
 use std::cell::Cell;
@@ -15,7 +15,7 @@ thread_local! {
     static IS_PARSING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Makes every panic outside of [`parse`] end the process, before any destructor has run.
+/// Makes every panic outside of [`catch_in_parser`] end the process, before any destructor has run.
 pub fn abort_unless_parsing() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -33,11 +33,16 @@ pub fn abort_unless_parsing() {
 }
 
 /// Runs a parser of a client's input. The parser must take no lock, and change nothing that outlives it.
-pub fn parse<T>(parser: impl FnOnce() -> T) -> Result<T> {
+pub fn catch_in_parser<T>(parser: impl FnOnce() -> T) -> Result<T> {
     let was_parsing = IS_PARSING.replace(true);
     let parsed = panic::catch_unwind(AssertUnwindSafe(parser));
     IS_PARSING.set(was_parsing);
     parsed.map_err(refusal)
+}
+
+#[deprecated(since = "0.5.0", note = "renamed to `catch_in_parser`")]
+pub fn parse<T>(parser: impl FnOnce() -> T) -> Result<T> {
+    catch_in_parser(parser)
 }
 
 #[cold]
@@ -62,7 +67,7 @@ mod tests {
     fn only_a_panic_outside_of_a_parser_ends_the_process() {
         if std::env::var_os(IN_CHILD).is_some() {
             abort_unless_parsing();
-            let nested = parse(|| parse(|| 1).map(|_| -> u8 { panic!("in a parser") }));
+            let nested = catch_in_parser(|| catch_in_parser(|| 1).map(|_| -> u8 { panic!("in a parser") }));
             println!("survived: {nested:?}");
             // A runtime catches the panics of its tasks, and so does this thread's handle.
             drop(std::thread::spawn(|| panic!("elsewhere")).join());

@@ -98,7 +98,7 @@ async fn a_watch_without_a_node_says_so_and_can_go_on() {
     .await;
     let client = Client::new([&mock.url]).expect("valid");
     let mut watch = client.watch(&KeyRange::key("a"), Some(8)).await.expect("a watch");
-    watch.set_patience(Duration::from_millis(100));
+    watch.set_reconnect_timeout(Duration::from_millis(100));
     watch.next().await.expect("a change");
     for _ in 0..2 {
         let error = watch.next().await.expect_err("nobody is ready");

@@ -58,7 +58,7 @@ impl Method {
     /// Encodes the JSON documents of a body. An empty body counts as an empty document. A call with one
     /// request reads the first document and ignores the rest.
     pub fn encode(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
-        panics::parse(|| self.encode_all(body)).map_err(serde::de::Error::custom)?
+        panics::catch_in_parser(|| self.encode_all(body)).map_err(serde::de::Error::custom)?
     }
 
     fn encode_all(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {

@@ -127,13 +127,13 @@ impl ApiError {
 
     /// Another client holds the lock, or leads the election.
     pub fn held(queue: &[u8]) -> Self {
-        let hint = format!("GET /v1/{} says who; ?wait=30s waits", percent::path(queue));
+        let hint = format!("GET /v1/{} says who; ?wait=30s waits", percent::encode_path(queue));
         Self::new(StatusCode::CONFLICT, "held", "Held by another client").with_hint(hint)
     }
 
     /// The client's lease does not hold the lock, or does not lead the election.
     pub fn not_held(queue: &[u8]) -> Self {
-        let hint = format!("stop what needs it, and ask again with POST /v1/{}", percent::path(queue));
+        let hint = format!("stop what needs it, and ask again with POST /v1/{}", percent::encode_path(queue));
         Self::new(StatusCode::CONFLICT, "not-held", "Not held any more").with_hint(hint)
     }
 

@@ -3,9 +3,9 @@
 //!
 //! Small bodies and replies are not counted. The limits of connections and of concurrent requests already
 //! bound them, and a client that hoards memory must not keep out the small requests of other clients. All
-//! bytes beyond [`SMALL_BYTES`] share one budget over all connections. A byte of a body counts from its
-//! arrival until it is freed. A byte of a reply counts from when it is built until it is sent. A page of rows is
-//! built while it is read. [`Memory`](bellwether_node::config::Memory) has the sizes of both budgets.
+//! bytes beyond [`SMALL_BYTES`] share one budget for bodies and one for replies, over all connections. A byte of a
+//! body counts from its arrival until it is freed. A byte of a reply counts from when it is built until it is sent. A
+//! page of rows is built while it is read. [`Memory`](bellwether_node::config::Memory) has the sizes of both budgets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

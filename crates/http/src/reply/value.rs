@@ -54,7 +54,7 @@ pub fn strip_bom(text: Bytes) -> Bytes {
 /// Returns the one JSON value in `body`, without the white space around it. The value shares the body's
 /// memory.
 pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
-    let raw: &RawValue = panics::parse(|| serde_json::from_slice(body))?.map_err(|error| {
+    let raw: &RawValue = panics::catch_in_parser(|| serde_json::from_slice(body))?.map_err(|error| {
         let invalid = ApiError::invalid_json(&error, body.is_empty());
         let is_utf16 = body.starts_with(UTF16_LE_BOM) || body.starts_with(UTF16_BE_BOM);
         if is_utf16 { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }

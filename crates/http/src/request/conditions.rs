@@ -92,7 +92,7 @@ pub fn is_unmodified(
 /// Whether the client's copy may be from before the key was written. Then its tag is from another cluster.
 fn is_older(headers: &HeaderMap, written_ms: Option<u64>) -> Result<bool, ApiError> {
     let Some(date) = headers.get(header::IF_MODIFIED_SINCE) else { return Ok(false) };
-    let date = panics::parse(|| httpdate::parse_http_date(date.to_str().ok()?).ok())?;
+    let date = panics::catch_in_parser(|| httpdate::parse_http_date(date.to_str().ok()?).ok())?;
     // A date that is not valid is to be ignored (RFC 9110, section 13.1.3).
     let Some(known) = date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()) else { return Ok(false) };
     Ok(written_ms.is_none_or(|written_ms| known.as_secs() < written_ms / 1000))

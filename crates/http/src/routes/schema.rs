@@ -20,7 +20,7 @@ pub struct Schema {
     pub(crate) headers: &'static [(&'static str, &'static str)],
     pub(crate) is_cacheable: bool,
     pub(crate) may_conflict: bool,
-    pub(crate) is_check: bool,
+    pub(crate) is_health_check: bool,
     /// The query and the body of a valid request. Both are empty if the route needs neither.
     pub example: (&'static str, &'static str),
 }
@@ -101,7 +101,7 @@ impl Schema {
 
     /// A health check, which reports a failure in the form of a success.
     pub(super) fn check(self) -> Self {
-        Self { is_check: true, ..self }
+        Self { is_health_check: true, ..self }
     }
 
     pub(super) fn example(self, query: &'static str, body: &'static str) -> Self {

@@ -190,7 +190,7 @@ impl EventLogger {
         match member.answered_ago {
             Some(ago) => ago > timeout,
             None => {
-                self.lost_leader == Some(member.id) || led_for > self.consensus.timing().allow(timeout, 2)
+                self.lost_leader == Some(member.id) || led_for > self.consensus.timing().plus_rtts(timeout, 2)
             }
         }
     }

@@ -76,7 +76,7 @@ impl Node {
     /// Has the leader remove a member, unless that would cost the quorum.
     pub async fn remove_member(&self, member: MemberId) -> Result<()> {
         let running = self.shared.running.get().ok_or_else(|| self.shared.health.no_cluster())?;
-        let timeout = running.consensus.timing().allow(REMOVAL_TIMEOUT, REMOVAL_ROUND_TRIPS);
+        let timeout = running.consensus.timing().plus_rtts(REMOVAL_TIMEOUT, REMOVAL_ROUND_TRIPS);
         match running.members.change(Change::Remove(member.0), timeout).await {
             Ok(_) | Err(Error::Unfit(Unfit::MemberNotFound, _)) => Ok(()),
             Err(error) => Err(error),

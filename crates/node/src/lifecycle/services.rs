@@ -102,7 +102,7 @@ impl Node {
         tasks.spawn(event_log::run(consensus.clone()));
         tasks.spawn(write_log.run(consensus.clone()));
         // The watch feeds work for clients, so they run on serving threads.
-        for hub in [&self.shared.watching, &self.shared.contenders] {
+        for hub in [&self.shared.watch_hub, &self.shared.contenders] {
             let feeding = feed_watchers(hub.clone(), consensus.clone(), health.clone());
             tasks.0.spawn_on(feeding, &world.threads.next_serving());
         }
@@ -236,14 +236,14 @@ impl Node {
     }
 
     fn measure_health(&self, registration: Arc<Registration>, had_cluster: bool, tasks: &mut Tasks) {
-        let Shared { config, world, metrics, health, watching, vitals, .. } = &*self.shared;
+        let Shared { config, world, metrics, health, watch_hub, vitals, .. } = &*self.shared;
         // A restored directory has a cluster, but has never been started.
         if had_cluster && !self.shared.had_clean_shutdown && self.shared.local.identity.lock().run.starts > 1
         {
             vitals.note_unclean_start();
         }
         let (consensus, delay) = (registration.consensus.clone(), config.replication_delay);
-        let applying = applying::watch(consensus, health.clone(), watching.clone(), delay);
+        let applying = applying::monitor(consensus, health.clone(), watch_hub.clone(), delay);
         tasks.0.spawn_on(applying.boxed(), &world.threads.next_serving());
         tasks.spawn(vitals.clone().watch_core());
         let measuring = vitals.clone().run_sampler(registration, metrics.clone());
@@ -263,6 +263,6 @@ impl Node {
     }
 }
 
-async fn feed_watchers(watching: watch::Hub, consensus: Consensus, health: Arc<Health>) {
-    watching.feed(consensus.watch_applied(), || !health.is_in_alarm()).await;
+async fn feed_watchers(watch_hub: watch::Hub, consensus: Consensus, health: Arc<Health>) {
+    watch_hub.feed(consensus.watch_applied(), || !health.is_in_alarm()).await;
 }

@@ -25,7 +25,7 @@ impl Leaderless {
             // A leader between two checks counts, too. Otherwise a series of short elections, as in a rolling
             // restart, could look like one long outage.
             let timing = consensus.timing();
-            let next_check = Instant::now() + timing.allow(timing.lease(), 1);
+            let next_check = Instant::now() + timing.plus_rtts(timing.lease(), 1);
             if missed > 0 && timeout_at(next_check, consensus.leader_known()).await.is_ok() {
                 missed = 0;
                 self.set(false);

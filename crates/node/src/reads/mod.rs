@@ -146,7 +146,7 @@ impl Reads {
             return Ok(());
         }
         // A node connects, registers and hears its leader in about twenty round trips.
-        let until = deadline.min(cluster.joined + cluster.consensus.timing().allow(RECOVERY_TIMEOUT, 20));
+        let until = deadline.min(cluster.joined + cluster.consensus.timing().plus_rtts(RECOVERY_TIMEOUT, 20));
         let recovered = tokio::time::timeout_at(until, cluster.consensus.recovered()).await;
         recovered.map_err(|_| Error::NotReady {
             why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; use ?consistency=stale to read it anyway".to_owned(),

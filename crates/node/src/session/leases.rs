@@ -89,7 +89,7 @@ impl Session {
             // A renewal travels to the leader, and from there to a quorum.
             let timing =
                 self.running().map_or_else(|| self.node().local.timing(), |it| it.consensus.timing());
-            let attempt = left.min(timing.allow(timing.lease() * RENEWAL_TIMEOUTS, 2));
+            let attempt = left.min(timing.plus_rtts(timing.lease() * RENEWAL_TIMEOUTS, 2));
             let renewing = self.write::<Granted>(
                 Op::LeaseRenew(LeaseRenew { id }),
                 None,

@@ -186,7 +186,7 @@ impl Session {
         if consensus.is_disk_broken() {
             return Some("this node's disk does not finish its writes".to_owned());
         }
-        if let Some(progress) = consensus.receiving() {
+        if let Some(progress) = consensus.incoming_snapshot() {
             return Some(format!("this node receives its data from the leader: {progress}"));
         }
         match view.member(consensus.me()) {

@@ -114,12 +114,12 @@ impl Tokens {
     /// Returns the user of a token, and the revision of the users at which it was made.
     pub fn read(&self, token: &str, users: &Users, now_ms: u64) -> Result<(String, u64, Proof)> {
         let read = match &self.jwt {
-            None => panics::parse(|| verify(token, users.token_key()))?
+            None => panics::catch_in_parser(|| verify(token, users.token_key()))?
                 .filter(|ticket| is_unexpired(ticket.issued_ms, now_ms, self.ttl))
                 .map(|ticket| (ticket.name, ticket.revision, Proof::Ours(users.token_key().to_vec()))),
             Some(jwt) => {
                 let keys = jwt.keys().now();
-                panics::parse(|| keys.verify(token, now_ms))?.map(
+                panics::catch_in_parser(|| keys.verify(token, now_ms))?.map(
                     |Claims { username, revision, exp, .. }| {
                         (username, revision, Proof::Jwt { keys, ends_ms: exp.saturating_mul(1000) })
                     },

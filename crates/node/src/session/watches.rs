@@ -61,8 +61,8 @@ impl Session {
         self.readable(options).await?;
         let refused =
             |why: RefusedWatch| Error::Overloaded { why: why.to_string(), retry_after: RETRY_AFTER };
-        let stream = node.watching.open_stream().map_err(refused)?;
-        let limit = node.watching.limits().streams;
+        let stream = node.watch_hub.open_stream().map_err(refused)?;
+        let limit = node.watch_hub.limits().streams;
         let share = self.take_share(Resource::WatchStreams, 1, limit).map_err(|_| {
             let why = format!("this client has its share of the member's {limit} watch streams");
             Error::Overloaded { why, retry_after: RETRY_AFTER }
@@ -97,7 +97,7 @@ impl Watches {
     }
 
     fn create_within_share(&mut self, spec: WatchSpec, at: u64) -> Result<CreatedWatch, RefusedWatch> {
-        let (session, limits) = (&self.session, self.session.node().watching.limits());
+        let (session, limits) = (&self.session, self.session.node().watch_hub.limits());
         let watch = session.take_share(Resource::Watches, 1, limits.watches);
         let watch = watch.map_err(|_| RefusedWatch::TooMany(limits.watches))?;
         let bytes = session.take_share(Resource::WatchedBytes, spec.subject.bytes(), limits.key_bytes);

@@ -16,7 +16,8 @@ use bellwether_base::types::LogIndex;
 use bellwether_raft::Consensus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The default timeout of a request. A broken stream of entries is replaced in less than half of that.
+/// How long a node may lack committed entries before it counts as stopped. This equals the default timeout of a
+/// request, and a broken stream of entries is replaced in less than half of it.
 const TIMEOUT_WITHOUT_ENTRIES: Duration = Duration::from_secs(5);
 /// A node that has the entries may be applying a large one, and then all others do so at the same time.
 const TIMEOUT_WITH_ENTRIES: Duration = Duration::from_secs(10);
@@ -29,7 +30,8 @@ struct Progress {
     applied: LogIndex,
     /// The commit index at the last poll.
     committed: LogIndex,
-    /// Counted in polls, so that a pause of this process does not count.
+    /// The time spent behind without applying anything. It is counted in polls, so that a pause of this process does
+    /// not count.
     idle: Duration,
     has_stopped: bool,
 }
@@ -47,7 +49,7 @@ impl Progress {
 }
 
 /// Runs until the node stops. `delay` is the one that the settings add to replication on purpose.
-pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, delay: Duration) {
+pub async fn monitor(consensus: Consensus, health: Arc<Health>, watch_hub: Hub, delay: Duration) {
     let mut progress = Progress::default();
     let mut is_suspended = false;
     loop {
@@ -58,23 +60,24 @@ pub async fn watch(consensus: Consensus, health: Arc<Health>, watching: Hub, del
         let committed = consensus.announced_commit().max(view.committed.unwrap_or(0));
         let timeout = consensus
             .timing()
-            .allow(if has_entries { TIMEOUT_WITH_ENTRIES } else { TIMEOUT_WITHOUT_ENTRIES }, 10)
+            .plus_rtts(if has_entries { TIMEOUT_WITH_ENTRIES } else { TIMEOUT_WITHOUT_ENTRIES }, 10)
             + delay;
 
         // A node without a leader is not ready anyway, and clients of etcd choose whether their watches end then.
         let committed = if view.leader.is_some() || progress.has_stopped { committed } else { applied };
         let has_stopped = progress.update(applied, committed, timeout);
-        // The watchers of a held node would wait in vain, too.
+        // A node that is out of service because of a conflict applies nothing either, so its watchers would wait in
+        // vain.
         let suspends = has_stopped || health.is_held();
         if std::mem::replace(&mut is_suspended, suspends) != suspends {
-            watching.suspend(suspends);
+            watch_hub.suspend(suspends);
         }
         if health.set_stopped_applying(has_stopped) == has_stopped {
             continue;
         }
         match has_stopped {
             // A snapshot has its own log lines, and is not a fault.
-            true if consensus.receiving().is_some() => {}
+            true if consensus.incoming_snapshot().is_some() => {}
             true => {
                 tracing::error!(applied, committed, "{STOPPED}. Check its disk and its link to the leader")
             }

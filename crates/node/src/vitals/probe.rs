@@ -70,7 +70,7 @@ impl Prober {
 }
 
 fn probe_timeout(consensus: &Consensus) -> Duration {
-    consensus.timing().allow(TIMEOUT, 2)
+    consensus.timing().plus_rtts(TIMEOUT, 2)
 }
 
 async fn attempt<T>(call: impl Future<Output = Result<T>>) -> (Attempt, Option<Error>) {
@@ -106,7 +106,7 @@ async fn commit_and_read(running: &Running, reads: &Reads) -> Probe {
 async fn large_packets(consensus: &Consensus) -> BTreeSet<MemberId> {
     let answering = consensus.view().members.into_iter().filter(|member| member.round_trip.is_some());
     let test = |peer: Arc<bellwether_raft::network::pool::Peer>| async move {
-        let is_lost = timeout(consensus.timing().allow(TIMEOUT, 8), peer.loses_large_packets()).await;
+        let is_lost = timeout(consensus.timing().plus_rtts(TIMEOUT, 8), peer.loses_large_packets()).await;
         (is_lost == Ok(true)).then(|| peer.id())
     };
     let tests = answering.filter_map(|member| consensus.peer(member.id)).map(test);

@@ -153,7 +153,7 @@ impl Versions {
             return;
         }
 
-        let reports_due = self.booted_at + consensus.timing().allow(REPORT_TIMEOUT, REPORT_ROUND_TRIPS);
+        let reports_due = self.booted_at + consensus.timing().plus_rtts(REPORT_TIMEOUT, REPORT_ROUND_TRIPS);
         let deadline = deadline.min(reports_due);
         while Instant::now() < deadline && needed > store.newest_format() && self.has_silent_member(consensus)
         {

@@ -46,7 +46,7 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
     let deadline = Instant::now() + timeout;
     let superseded = async {
         next_term.await;
-        tokio::time::sleep(consensus.timing().allow(RESPONSE_GRACE_PERIOD, 1)).await;
+        tokio::time::sleep(consensus.timing().plus_rtts(RESPONSE_GRACE_PERIOD, 1)).await;
     };
     let answer = tokio::select! { biased;
         answer = ask(&peer, question) => answer,

@@ -79,7 +79,7 @@ impl Consensus {
     async fn is_port_closed(&self, contact: Contact) -> bool {
         // A candidate may wait for this node's vote, and it does not wait for long.
         let timing = self.timing();
-        let timeout = timing.allow(timing.shortest_wait() / 2, 2);
+        let timeout = timing.plus_rtts(timing.shortest_wait() / 2, 2);
         let Some(peer) = self.peer(contact.leader) else { return false };
         if !peer.refuses(timeout).await {
             return false;

@@ -281,7 +281,7 @@ impl Consensus {
     fn cluster(&self) -> Cluster {
         let (view, engine) = (self.view(), self.engine());
         let leads = view.leader == Some(self.me());
-        let alive_for = engine.timing.allow(engine.timing.heartbeat * ALIVE_HEARTBEATS, 1);
+        let alive_for = engine.timing.plus_rtts(engine.timing.heartbeat * ALIVE_HEARTBEATS, 1);
         let long_due = self.inner.log_ends.lock().due(view.last_log, MAX_LAG_RTT);
         let voter = |member: &MemberView| {
             let is_caught_up = leads && member.matched >= member.due && member.answered_within(alive_for);

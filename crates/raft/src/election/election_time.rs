@@ -31,7 +31,7 @@ const VOTES: u32 = 3;
 pub fn election_time(timing: Timing, vote_time: Duration, term: Term, led: Term) -> Duration {
     let lease = timing.lease();
     // The votes take one round trip, and the winner's first message half of another.
-    let least = lease.max(timing.allow(vote_time * VOTES, 2));
+    let least = lease.max(timing.plus_rtts(vote_time * VOTES, 2));
     let failed = term.saturating_sub(led).saturating_sub(1);
     let doubled = u32::try_from(failed).ok().and_then(|failed| 1u32.checked_shl(failed));
     doubled.and_then(|times| least.checked_mul(times)).map_or(MAX_TIME, |time| time.min(MAX_TIME)).max(lease)

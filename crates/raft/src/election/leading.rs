@@ -108,7 +108,7 @@ impl Election {
         let led_for =
             self.leader_state.as_ref().map_or(Duration::ZERO, |leader_state| now - leader_state.since);
         // The followers of a new leader must store its vote before they answer.
-        let first_answers = engine.timing.allow(cluster.vote_time, 2);
+        let first_answers = engine.timing.plus_rtts(cluster.vote_time, 2);
         let unanswered =
             engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
         // A leader whose large packets are lost cannot transfer leadership, because no follower has its whole log.

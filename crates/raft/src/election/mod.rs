@@ -384,7 +384,7 @@ impl Election {
         }
 
         // A campaign may be under way. It needs one round trip for the pre-votes, and one for the votes.
-        timing.allow(begins_after + timing.random_wait(self.jitter), 2)
+        timing.plus_rtts(begins_after + timing.random_wait(self.jitter), 2)
     }
 
     /// The candidates have a step each, in rounds. So if the first one is refused because its log is behind, the

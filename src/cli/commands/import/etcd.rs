@@ -25,7 +25,7 @@ use tonic::Status;
 use self::cluster::Cluster;
 use crate::cli::Failure;
 use crate::cli::child::Signals;
-use crate::cli::connect::endpoints::{Access, Call, until_end};
+use crate::cli::connect::endpoints::{Access, Call, until_signal_with};
 use crate::cli::ui::output;
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
@@ -70,13 +70,13 @@ impl Mirror {
 
     /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
     pub async fn run(mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
-        let (copied, mut revision) = until_end(signals, Call::Write, self.copy()).await?;
+        let (copied, mut revision) = until_signal_with(signals, Call::Write, self.copy()).await?;
         output::note(format_args!("{} copied, as of revision {revision}", output::keys(copied)));
 
         let following = self.follow(&mut revision, until_caught_up);
         if until_caught_up {
             // A script must not take an interrupted copy for a complete one.
-            until_end(signals, Call::Write, following).await?;
+            until_signal_with(signals, Call::Write, following).await?;
         } else {
             tokio::select! {
                 followed = following => followed?,

@@ -95,7 +95,7 @@ struct Tally {
 
 impl PrefixRevert {
     pub async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
-        let planned = endpoints::until_end(signals, Call::Read, self.preview(&mut revert)).await?;
+        let planned = endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert)).await?;
         let (revision, keys) = (self.revision, planned.writes());
         if revert.places() > 0 {
             output::note(format_args!(
@@ -133,7 +133,7 @@ impl PrefixRevert {
         }
         if !self.is_confirmed && io::stdin().is_terminal() {
             let question = format!("Revert {} to revision {revision}?", output::keys(keys));
-            if !endpoints::until_end(signals, Call::Read, input::confirm(&question)).await? {
+            if !endpoints::until_signal_with(signals, Call::Read, input::confirm(&question)).await? {
                 return Err(Failure::error("nothing was reverted"));
             }
         }
@@ -182,7 +182,8 @@ async fn write(
     let (keys, bar) = (planned.writes(), output::progress(planned.writes()));
     let mut done = Tally { without_lease: planned.without_lease, ..Tally::default() };
     loop {
-        let next = endpoints::until_end(signals, Call::Write, async { Ok(revert.next().await) }).await;
+        let next =
+            endpoints::until_signal_with(signals, Call::Write, async { Ok(revert.next().await) }).await;
         let (failure, is_compacted) = match next {
             Ok(Ok(None)) => {
                 bar.finish_and_clear();

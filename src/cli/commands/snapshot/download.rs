@@ -108,7 +108,7 @@ pub async fn receive(
     for others in (0..client.endpoints().len()).rev() {
         let mut download = begin(client).await?;
         if others > 0 {
-            download.set_patience(FAILOVER_TIMEOUT);
+            download.set_resume_timeout(FAILOVER_TIMEOUT);
         }
         let Destination { path, label } = destination(&download)?;
         let target = Target::open_new_private(&path).map_err(cannot("write to", name_of(&path)))?;

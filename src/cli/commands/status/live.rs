@@ -40,7 +40,7 @@ pub async fn watch(client: &Client) -> Result<(), Failure> {
             ticks.tick().await;
             poll_nodes(client, &mut before).await
         };
-        screen.show(&signals.or_end(poll).await?)?;
+        screen.show(&signals.unless_terminated(poll).await?)?;
     }
 }
 

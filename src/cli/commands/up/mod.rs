@@ -99,7 +99,7 @@ impl Up {
         }
 
         let plan = plan::Plan::make(&self)?;
-        endpoints::run_to_the_end(supervise::run(plan))
+        endpoints::block_on(supervise::run(plan))
     }
 
     fn prints_json(&self) -> bool {

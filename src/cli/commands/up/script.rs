@@ -50,7 +50,7 @@ impl Script {
     pub async fn run(self, client: Client, on_ready: impl FnOnce()) -> Result<(), Failure> {
         let mut signals = self.command.as_ref().map(|_| Signals::listen()).transpose()?;
         match &mut signals {
-            Some(signals) => signals.or_end(self.until_ready(&client)).await??,
+            Some(signals) => signals.unless_terminated(self.until_ready(&client)).await??,
             None => self.until_ready(&client).await?,
         }
         on_ready();

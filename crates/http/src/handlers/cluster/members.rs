@@ -128,7 +128,7 @@ async fn change(request: &Request<'_>, change: MemberChange) -> ApiResult {
 fn url(request: &Request<'_>) -> Result<String, ApiError> {
     let missing = || ApiError::invalid("the parameter url is missing; add ?url=http://node-4:4000");
     let url = request.query.text(URL).ok_or_else(missing)?;
-    panics::parse(|| parse_node_url(url))?.map_err(ApiError::invalid)
+    panics::catch_in_parser(|| parse_node_url(url))?.map_err(ApiError::invalid)
 }
 
 /// Finds a member by its name or its id.

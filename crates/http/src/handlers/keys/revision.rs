@@ -23,7 +23,7 @@ pub struct RevisionReply {
     /// The time of `revision` on the leader's clock, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
-    /// The revisions after this one may have been made just after the time that was asked for.
+    /// The earliest revision that the store may have had at the requested time, because recorded times are approximate.
     earliest_revision: Revision,
 }
 
@@ -32,7 +32,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let timeline = session.timeline(request.timeout()).await?;
     let now = DateTime::from_timestamp_millis(timeline.now_ms.cast_signed()).unwrap_or_default();
     let text = request.query.text(AT).unwrap_or("now");
-    let at = panics::parse(|| At::parse(text, now, None::<&Utc>))?.map_err(ApiError::invalid)?;
+    let at = panics::catch_in_parser(|| At::parse(text, now, None::<&Utc>))?.map_err(ApiError::invalid)?;
 
     let (earliest_revision, revision) = match at {
         At::Revision(revision) => readable(&timeline, revision).map(|()| (revision, revision))?,

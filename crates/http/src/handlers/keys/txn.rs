@@ -213,7 +213,7 @@ impl Operation<'_> {
 impl<'a> TxnBody<'a> {
     fn parse(body: &'a Bytes) -> Result<Self, ApiError> {
         let json = value::parse_json(body)?;
-        panics::parse(|| serde_json::from_str(json.get()))?
+        panics::catch_in_parser(|| serde_json::from_str(json.get()))?
             .map_err(|error| ApiError::invalid(error.to_string()))
     }
 
@@ -410,7 +410,7 @@ pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
     let asked = TxnBody::parse(&body)?;
-    let txn = panics::parse(|| asked.txn())??;
+    let txn = panics::catch_in_parser(|| asked.txn())??;
     let ttls = asked.ttls()?;
     drop(permit);
 

@@ -167,7 +167,7 @@ async fn read<T: DeserializeOwned>(
     example: &'static str,
 ) -> Result<T, ApiError> {
     let (text, _reservation) = request.body(body).await?;
-    panics::parse(|| serde_json::from_slice(&text))?
+    panics::catch_in_parser(|| serde_json::from_slice(&text))?
         .map_err(|error| ApiError::invalid(format!("invalid request body: {error}")).with_hint(example))
 }
 

@@ -127,14 +127,14 @@ fn flags_for(session: &Session, endpoint: Option<&str>) -> Result<Vec<String>, S
 
 pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (text, _reservation) = request.body(body).await?;
-    let DiagnosisRequest { survey, endpoint } = panics::parse(|| parse(&text))?.map_err(|why| {
+    let DiagnosisRequest { survey, endpoint } = panics::catch_in_parser(|| parse(&text))?.map_err(|why| {
         ApiError::invalid(why).with_hint(r#"send the replies of GET /v1/facts as {"facts":[...]}"#)
     })?;
 
     let flags = flags_for(request.session, endpoint.as_deref()).map_err(ApiError::invalid)?;
 
     // Like a parser, the rules share no state, and compute with whatever numbers the client has sent.
-    Ok(reply::json(StatusCode::OK, &panics::parse(|| diagnose(&survey, &flags))?))
+    Ok(reply::json(StatusCode::OK, &panics::catch_in_parser(|| diagnose(&survey, &flags))?))
 }
 
 fn parse(text: &[u8]) -> Result<DiagnosisRequest, String> {

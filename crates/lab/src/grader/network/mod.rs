@@ -44,8 +44,8 @@ impl Network {
         self.links.iter().for_each(|link| link.change(|old| *old = rule(link.from, link.to)));
     }
 
-    /// All times from now on, for a hold.
-    pub fn future(&self) -> Range<Duration> {
+    /// The time range from now on, to pass to [`Self::hold`].
+    pub fn time_from_now(&self) -> Range<Duration> {
         self.timeline.now()..Duration::MAX
     }
 

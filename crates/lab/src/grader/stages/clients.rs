@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use bellwether_check::{
-    Action, DEFAULT_STEPS, Illegal, Op, Outcome, Recorder, Seen, Verdict, check_linearizable,
+    Action, DEFAULT_STEPS, Illegal, Op, Outcome, ReadValue, Recorder, Verdict, check_linearizable,
 };
 use futures::future::join_all;
 use serde_json::Value;
@@ -123,7 +123,7 @@ impl<'a> Clients<'a> {
             let call = self.trial.ask(node, request.clone()).await;
             let is_from_leader = self.trial.is_from_leader(&call, before).await;
 
-            let seen = |value: &Value| Seen { value: number(value), revision: None };
+            let seen = |value: &Value| ReadValue { value: number(value), revision: None };
             let read = call.value().filter(|_| is_from_leader).map(|value| Outcome::Read(value.map(seen)));
             recorder.end(op, read.unwrap_or(Outcome::NotApplied), self.keep(call));
         };

@@ -76,7 +76,7 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     let rest = trial.others(old);
     // Right after a heartbeat, the next requests are those with the write.
     trial.next_message(rest[0], old).await;
-    let held = trial.network.future();
+    let held = trial.network.time_from_now();
     trial.network.set(|from, to| match from == old {
         true => Rule::holding(Direction::Call, held.clone()),
         false => Rule::cut_if(to == old),
@@ -88,7 +88,7 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
 
     let follower = third(old, write.node);
     let before = trial.ask(follower, Request::Status).await;
-    let later = trial.network.future();
+    let later = trial.network.time_from_now();
     trial.network.set(|from, to| match (from, to) == (old, follower) {
         true => Rule::holding(Direction::Call, later.clone()),
         false => Rule::cut_if(true),
@@ -124,7 +124,7 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
     let network = &trial.network;
     network.isolate(other);
     trial.next_message(follower, leader).await;
-    network.hold(follower, leader, network.future());
+    network.hold(follower, leader, network.time_from_now());
     trial.timeline().note_fault(format!("the replies of {} are held up on their way", name(follower)));
 
     let releasing = async {
@@ -136,7 +136,7 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
     };
     let appending = async {
         let has_reply = trial.next_message(follower, leader).await;
-        network.hold(leader, follower, network.future());
+        network.hold(leader, follower, network.time_from_now());
         trial.timeline().note_fault(format!("no further request of {} arrives anywhere", name(leader)));
         let second = Request::put(&trial.key("second"), "yes");
         Ok((has_reply, trial.while_pending(leader, second, releasing).await?))
@@ -169,7 +169,7 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     sleep(trial.timeout() / 2).await;
     network.isolate(other);
     trial.freeze(other);
-    network.hold(voter, candidate, network.future());
+    network.hold(voter, candidate, network.time_from_now());
     trial.timeline().note_fault(format!(
         "all that {} sends to {} is held up on its way",
         name(voter),
@@ -181,7 +181,7 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     else {
         return Ok(());
     };
-    network.hold(candidate, voter, network.future());
+    network.hold(candidate, voter, network.time_from_now());
     trial.freeze(voter);
 
     let has_moved_on = |statuses: &[Call]| (statuses[0].term() > Some(term)).then_some(());

@@ -165,10 +165,10 @@ async fn depose(trial: &Trial<'_>, trigger: VoteTrigger, reply_delay: Duration) 
     sleep(trial.longest_timeout()).await;
 
     let link = trial.network.link(old, voter);
-    link.hold(Direction::Reply, trial.network.future());
+    link.hold(Direction::Reply, trial.network.time_from_now());
     trial.next_message(voter, old).await;
     let heard_at = Instant::now();
-    link.hold(Direction::Call, trial.network.future());
+    link.hold(Direction::Call, trial.network.time_from_now());
     trial.network.link(voter, old).change(|rule| rule.is_cut = true);
     trial.timeline().note_fault(format!("{} is cut off, but one last reply is on its way to it", name(old)));
 
@@ -245,7 +245,7 @@ async fn inject_fault(trial: &Trial<'_>, kind: usize, node: usize, time: Duratio
         0 => trial.network.isolate(leader),
         1 => trial.network.isolate(node),
         2 => {
-            let held = trial.network.future();
+            let held = trial.network.time_from_now();
             trial.network.set(|from, _| {
                 if from == leader { Rule::holding(Direction::Call, held.clone()) } else { Rule::default() }
             });

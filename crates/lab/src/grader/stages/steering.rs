@@ -131,7 +131,7 @@ impl Trial<'_> {
     }
 
     fn open_for_votes(&self, candidate: usize, voter: usize, may_voter_call: bool) {
-        let held = self.network.future();
+        let held = self.network.time_from_now();
         self.network.set(|from, to| match (from, to) == (candidate, voter) {
             true => Rule::holding(Direction::Call, held.clone()),
             false => Rule::cut_if(!may_voter_call || (from, to) != (voter, candidate)),

@@ -48,7 +48,7 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     freeze_until_timeout(trial, pair, None).await;
 
     // With a delay, both pre-votes are granted before either term rises.
-    let held = trial.network.future();
+    let held = trial.network.time_from_now();
     let delay = (trial.timeout() / 10).min(HANDLING_TIME);
     trial.network.set(|from, to| match pair.contains(&from) && pair.contains(&to) {
         true => Rule { delay, ..Rule::holding(Direction::Call, held.clone()) },
@@ -114,7 +114,7 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
 
     let link = trial.network.link(second, voter);
     let released_at = trial.timeline().now();
-    link.hold(Direction::Call, trial.network.future());
+    link.hold(Direction::Call, trial.network.time_from_now());
     if order == Order::Together {
         let _ = timeout(HANDLING_TIME * 5, link.until_sent(Direction::Reply, released_at)).await;
         sleep(HANDLING_TIME / 4).await;
@@ -157,7 +157,7 @@ async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Gra
     trial.start(voter).await?;
     trial.ask(voter, Request::Status).await;
 
-    let held = trial.network.future();
+    let held = trial.network.time_from_now();
     trial.network.set(|from, to| match to == voter {
         true => Rule::holding(Direction::Call, held.clone()),
         false => Rule::cut_if(from != voter),

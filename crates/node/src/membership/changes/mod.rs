@@ -339,7 +339,7 @@ impl Members {
         if replaced.is_some_and(|old| old.id == consensus.me())
             && self
                 .leader_transfer
-                .move_leader(None, TransferInitiator::Cluster, consensus.timing().allow(POLL_INTERVAL, 3))
+                .move_leader(None, TransferInitiator::Cluster, consensus.timing().plus_rtts(POLL_INTERVAL, 3))
                 .await
                 .is_ok()
         {

@@ -113,8 +113,10 @@ impl Cluster {
     /// Renews a lease, and returns whether it still exists.
     pub async fn keep_alive(&mut self, id: i64) -> Result<bool, Failure> {
         let renew = async |channel, request: Request<LeaseKeepAliveRequest>| {
-            // The stream stays open, because a server may end the call as soon as the client has.
-            let requests = request.map(|first| stream::iter([first]).chain(stream::pending()));
+            // A server may end the call as soon as the client has, so the stream stays open until the response has
+            // arrived. Dropping the sender then ends it, which dropping the responses would not.
+            let (_sender, later) = mpsc::unbounded();
+            let requests = request.map(|first| stream::iter([first]).chain(later));
             let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
             let response = responses.message().await?;
             response.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended"))

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-pub(crate) use boot_time::Instant as RealTime;
+pub(crate) use boot_time::Instant as BootInstant;
 
 /// No timer runs on this clock, so a sleep polls it. A holder may work for this long after the machine resumes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) async fn sleep_until(end: RealTime) {
-    wait_until_over(|| end.saturating_duration_since(RealTime::now())).await;
+pub(crate) async fn sleep_until(end: BootInstant) {
+    wait_until_over(|| end.saturating_duration_since(BootInstant::now())).await;
 }
 
 async fn wait_until_over(left: impl Fn() -> Duration) {
