@@ -259,7 +259,9 @@ fn map_load_error<T>(outcome: anyhow::Result<T>) -> Result<T, Failure> {
 }
 
 async fn addresses(access: &Access) -> Result<Vec<Address>, Failure> {
-    let token = access.fresh_token().await?.map(HeaderValue::try_from).transpose().map_err(Failure::error)?;
+    // The password is exchanged for a token, because verifying it with every request is slow.
+    let token = access.log_in().await?.map(|(_, token)| token).or_else(|| access.token.clone());
+    let token = token.map(HeaderValue::try_from).transpose().map_err(Failure::error)?;
     let credentials = bellwether_load::target::Access { tls: access.tls_config()?, token };
     Address::parse_all_for(&access.urls, &credentials).map_err(Failure::usage)
 }

@@ -119,13 +119,7 @@ impl Access {
         Ok(Some((user.clone(), token.to_owned())))
     }
 
-    /// The token for a connection that does not use our client. A password is exchanged for one, because verifying it
-    /// with every request is slow.
-    pub async fn fresh_token(&self) -> Result<Option<String>, Failure> {
-        Ok(self.log_in().await?.map(|(_, token)| token).or_else(|| self.token.clone()))
-    }
-
-    /// The TLS configuration for such a connection, if a node needs one.
+    /// The TLS configuration for a connection that does not use our client, if a node needs one.
     pub fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
         let uses_tls = self.urls.iter().any(|url| url.starts_with("https://"));
         Ok(uses_tls.then(|| self.tls.config()).transpose()?.map(Arc::new))

@@ -3,12 +3,12 @@
 //! 1. All keys are read in pages, at one revision.
 //! 2. A watch from the next revision on brings every later change. The changes are written in their order.
 //!
-//! Leases keep their ids. Each copy is renewed here as long as etcd has the lease, because its owner still talks
-//! to etcd.
+//! Leases keep their ids, and `leases` keeps their copies alive.
 
 mod cluster;
+mod leases;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bellwether_api::limits::MAX_TXN_OPS;
@@ -23,10 +23,11 @@ use tokio::time::MissedTickBehavior;
 use tonic::Status;
 
 use self::cluster::Cluster;
-use crate::cli::Failure;
+use self::leases::Leases;
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{Access, Call, until_signal_with};
 use crate::cli::ui::output;
+use crate::cli::{Exit, Failure};
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
 const FIRST_ROWS: i64 = 16;
@@ -38,16 +39,10 @@ const MAX_CONCURRENT_BATCHES: usize = 8;
 /// The timeout for reading the revision in the last line. A container engine kills the process 10 seconds after
 /// SIGTERM.
 const FINAL_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often etcd is asked whether all changes have arrived, and leases are renewed.
+/// How often etcd is asked whether all changes have arrived, and whether leases have ended.
 const TICK: Duration = Duration::from_secs(1);
 /// The time between two reports of the copy's lag.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// A lease that was copied.
-struct CopiedLease {
-    ttl: Duration,
-    renewed: Instant,
-}
 
 pub struct Mirror {
     from: Cluster,
@@ -56,7 +51,7 @@ pub struct Mirror {
     range: (Bytes, Bytes),
     /// Removes the keys of the range that etcd does not have.
     deletes: bool,
-    leases: BTreeMap<i64, CopiedLease>,
+    leases: Leases,
 }
 
 impl Mirror {
@@ -64,12 +59,21 @@ impl Mirror {
         let everything = || Bytes::from_static(&[0]);
         let end = KeyRange::end_of_prefix(prefix.as_bytes()).unwrap_or_else(everything);
         let first = if prefix.is_empty() { everything() } else { prefix.to_owned().into() };
-        let (from, to) = (Cluster::open(from).await?, Cluster::open(to).await?);
-        Ok(Self { from, to, range: (first, end), deletes, leases: BTreeMap::new() })
+        let from = Cluster::open("etcd", from).await?;
+        let to = Cluster::open("the target", to).await?;
+        Ok(Self { from, to, range: (first, end), deletes, leases: Leases::default() })
     }
 
     /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
     pub async fn run(mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
+        let renewing = self.leases.clone().keep_renewing(self.to.clone());
+        tokio::select! {
+            failure = renewing => Err(failure),
+            done = self.copy_and_follow(signals, until_caught_up) => done,
+        }
+    }
+
+    async fn copy_and_follow(&mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
         let (copied, mut revision) = until_signal_with(signals, Call::Write, self.copy()).await?;
         output::note(format_args!("{} copied, as of revision {revision}", output::keys(copied)));
 
@@ -130,7 +134,7 @@ impl Mirror {
                 operations.extend(delete_between(&key, &range_end));
             }
             self.write_in_any_order(operations).await?;
-            self.renew_leases().await?;
+            self.leases.revoke_ended(&mut self.from, &mut self.to).await?;
             bar.inc(rows.cast_unsigned());
             if !page.more {
                 let copied = bar.position();
@@ -143,7 +147,8 @@ impl Mirror {
     async fn put(&mut self, row: KeyValue) -> Result<RequestOp, Failure> {
         let KeyValue { key, value, lease, .. } = row;
         // If the lease has just ended, etcd also deletes the key, and the watch brings that.
-        let lease = if lease != 0 && self.has_lease(lease).await? { lease } else { 0 };
+        let has_lease = lease != 0 && self.leases.copy(lease, &mut self.from, &mut self.to).await?;
+        let lease = if has_lease { lease } else { 0 };
         Ok(operation(request_op::Request::RequestPut(PutRequest {
             key,
             value,
@@ -161,44 +166,6 @@ impl Mirror {
         writes.buffer_unordered(MAX_CONCURRENT_BATCHES).try_collect().await
     }
 
-    /// Whether the lease exists in etcd. Copies it if necessary.
-    async fn has_lease(&mut self, id: i64) -> Result<bool, Failure> {
-        if self.leases.contains_key(&id) {
-            return Ok(true);
-        }
-        let Some(ttl) = self.from.granted_ttl(id).await? else { return Ok(false) };
-        // An earlier import may have copied it.
-        if let Err(failure) = self.to.grant(id, ttl).await
-            && !matches!(self.to.granted_ttl(id).await, Ok(Some(_)))
-        {
-            return Err(failure);
-        }
-        let ttl = Duration::from_secs(ttl.cast_unsigned());
-        self.leases.insert(id, CopiedLease { ttl, renewed: Instant::now() });
-        Ok(true)
-    }
-
-    async fn renew_leases(&mut self) -> Result<(), Failure> {
-        let is_due =
-            |(id, lease): (&i64, &CopiedLease)| (lease.renewed.elapsed() > lease.ttl / 3).then_some(*id);
-        let due: Vec<i64> = self.leases.iter().filter_map(is_due).collect();
-        for id in due {
-            if self.from.granted_ttl(id).await?.is_none() {
-                self.leases.remove(&id);
-                self.to.revoke(id).await?;
-                continue;
-            }
-            if !self.to.keep_alive(id).await? {
-                return Err(Failure::error(format_args!(
-                    "the copy of lease {id:x} has ended, and its keys with it"
-                ))
-                .hint("start the import again"));
-            }
-            self.leases.entry(id).and_modify(|lease| lease.renewed = Instant::now());
-        }
-        Ok(())
-    }
-
     fn watch_from(&self, start_revision: i64) -> WatchRequest {
         let (key, range_end) = self.range.clone();
         let create = WatchCreateRequest { key, range_end, start_revision, ..WatchCreateRequest::default() };
@@ -214,7 +181,8 @@ impl Mirror {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Old versions of etcd respond to a progress request before they have sent all changes. So a response
             // counts only when the next one arrives without a change in between.
-            let (mut goal, mut answered) = (None, None);
+            let mut answered = None;
+            let mut goal = None;
             let lost = loop {
                 let reply = tokio::select! {
                     reply = replies.message() => reply,
@@ -223,7 +191,7 @@ impl Mirror {
                         if requests.unbounded_send(watch_request(progress)).is_err() {
                             break Status::unavailable("the watch ended");
                         }
-                        self.renew_leases().await?;
+                        self.leases.revoke_ended(&mut self.from, &mut self.to).await?;
                         continue;
                     }
                 };
@@ -238,10 +206,14 @@ impl Mirror {
                 } else if let Some(last) = reply.events.last().and_then(|event| event.kv.as_ref()) {
                     let last = last.mod_revision;
                     self.apply(reply.events).await?;
-                    (*revision, answered) = (last, None);
+                    *revision = last;
+                    answered = None;
                 } else if !reply.created {
                     *revision = answered.replace(newest).unwrap_or(*revision);
                     goal.get_or_insert(newest);
+                } else if newest <= *revision {
+                    // Nothing has changed, and etcd reports no progress for a watch that starts in the future.
+                    goal = Some(*revision);
                 }
                 if until_caught_up && goal.is_some_and(|goal| *revision >= goal) {
                     return Ok(());
@@ -277,7 +249,7 @@ struct LagReporter {
 
 impl LagReporter {
     fn update(&mut self, revision: i64, behind: i64, is_first: bool) {
-        let is_caught_up = behind <= 0 && !is_first;
+        let is_caught_up = behind <= 0;
         if is_caught_up && !self.is_caught_up {
             output::note(format_args!("caught up at revision {revision}; Ctrl-C ends the import"));
         } else if !is_caught_up && !is_first && self.reported_at.elapsed() > REPORT_INTERVAL {
@@ -291,6 +263,9 @@ impl LagReporter {
 fn cancelled(reply: &WatchResponse) -> Failure {
     let why = &reply.cancel_reason;
     match reply.compact_revision {
+        0 if why.contains("permission denied") => {
+            Failure::new(Exit::Authentication, format_args!("etcd has ended the watch: {why}"))
+        }
         0 => Failure::error(format_args!("etcd has ended the watch: {why}")),
         _ => Failure::error("etcd has compacted changes that were not copied yet")
             .hint("start the import again with --delete, which also removes the keys that etcd has deleted"),
