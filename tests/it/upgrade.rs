@@ -123,6 +123,11 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     }
     cluster.wait_leader().await;
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
+    if !is_older {
+        workload.wait_progress(50).await;
+        let too_early = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(0))]);
+        assert_eq!(too_early.status.code(), Some(1), "{}", output_text(&too_early));
+    }
     for i in 0..3 {
         workload.wait_progress(50).await;
         cluster.term(i);

@@ -62,8 +62,9 @@ impl Recover {
             ))
             .hint("start these nodes: they continue with their data, and the other nodes can rejoin"));
         }
+        let survives = |id| survivors.iter().any(|(_, it)| it.ids.is_some_and(|(_, member)| member == id));
         let lost: Vec<&str> =
-            newest.voters.iter().filter(|(id, _)| !votes(*id)).map(|(_, name)| name.as_str()).collect();
+            newest.voters.iter().filter(|(id, _)| !survives(*id)).map(|(_, name)| name.as_str()).collect();
         let is_longest = survivors.iter().all(|(_, it)| it.last <= newest.last);
         let best = if is_longest { "the longest log" } else { "the newest data without gaps" };
         output::line(format_args!(

@@ -12,6 +12,8 @@ use crate::cli::connect::every_member;
 use crate::cli::ui::log_format::{describe, oldest_reader};
 use crate::cli::ui::output::{self, FormatArgs};
 
+const OLDER_CLUSTER: &str = "the cluster runs an older version than this command";
+
 #[derive(Debug, clap::Args)]
 pub struct Upgrade {
     #[command(subcommand)]
@@ -40,9 +42,7 @@ impl Upgrade {
             UpgradeAction::Finish => endpoints::run(Call::Write, finish(&client))?,
         };
         if format.newest < BATCH_FORMAT {
-            output::note(
-                "The cluster runs an older version than this command. You can roll back an upgrade to this version until you finish it",
-            );
+            output::note(format_args!("This is about an earlier upgrade, because {OLDER_CLUSTER}"));
         }
         match self.action {
             UpgradeAction::Status { flags } if flags.format().is_json() => output::json(&json!({
@@ -83,6 +83,9 @@ async fn format(client: &Client) -> Result<(LogFormat, Vec<Reader>), Failure> {
 async fn finish(client: &Client) -> Result<LogFormat, Failure> {
     let (before, members) = format(client).await?;
     if !before.rollback_possible {
+        if before.newest < BATCH_FORMAT {
+            return Err(Failure::error(OLDER_CLUSTER).hint("upgrade all members first"));
+        }
         return Ok(before);
     }
     if before.read_by_all < before.newest {

@@ -105,7 +105,7 @@ impl Restore {
         let others = match config.peers.is_empty() || config.joins {
             true => "Other nodes join with `bellwether serve --join URL`",
             false => {
-                "Its peers form one cluster with it if you restore the same backup there, or start them with an empty directory and `--join URL`"
+                "Its peers join it from an empty directory, with `--join URL`. After a restore, you can instead restore the same backup on each of them"
             }
         };
         output::done(format_args!(

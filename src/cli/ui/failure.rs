@@ -140,6 +140,11 @@ impl From<Error> for Failure {
             {
                 (Exit::NoLeader, Some(hint_for(ConnectFault::named_in(why))))
             }
+            Error::Timeout { why }
+                if ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
+            {
+                (Exit::Unknown, Some(hint_for(ConnectFault::named_in(why))))
+            }
             Error::PreconditionFailed { .. } => {
                 (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
             }
@@ -156,7 +161,7 @@ impl From<Error> for Failure {
             Error::Unauthenticated { message } if message.contains("permission denied") => (
                 Exit::Authentication,
                 Some(
-                    "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission`",
+                    "your user lacks a permission; ask a user with the role root to grant it with `role grant-permission`",
                 ),
             ),
             Error::Unauthenticated { .. } => (Exit::Authentication, Some("log in with --user NAME")),
@@ -216,6 +221,13 @@ mod tests {
         }
         assert_eq!(Exit::NotFound as u8, 3);
         assert_eq!(Exit::Interrupted as u8, 130);
+    }
+
+    #[test]
+    fn a_rejected_certificate_is_not_blamed_on_the_timeout() {
+        let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired);
+        let failure = Failure::from(Error::Timeout { why: ConnectFault::describe(&alert) });
+        assert!(failure.hint.is_some_and(|hint| hint.contains("--cert")));
     }
 
     #[test]
