@@ -319,12 +319,13 @@ async fn connect(url: &str, tls: Option<Arc<ClientConfig>>) -> anyhow::Result<Ch
         .keep_alive_timeout(PING_TIMEOUT);
     let channel = endpoint.connect_with_connector(connector).await?;
 
-    // A wrong scheme or a rejected certificate shows only in the first call. Any status from the server will do.
+    // A wrong scheme or a rejected certificate shows only in the first call. A refusal by the server will do.
     let probe =
         RangeRequest { key: vec![0].into(), serializable: true, count_only: true, ..RangeRequest::default() };
     match tokio::time::timeout(CONNECT_TIMEOUT, kv(channel.clone()).range(probe)).await {
         Err(_) => bail!("no response within {CONNECT_TIMEOUT:?}"),
         Ok(Err(status)) if status.source().is_some() => Err(status.into()),
+        Ok(Err(status)) if status.code() == Code::Internal => bail!("its response is not gRPC"),
         Ok(_) => Ok(channel),
     }
 }
