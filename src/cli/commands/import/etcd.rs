@@ -175,8 +175,10 @@ impl Mirror {
     /// Copies the changes after `revision`, which always is a revision up to which everything is copied.
     async fn follow(&mut self, revision: &mut i64, until_caught_up: bool) -> Result<(), Failure> {
         let mut report = LagReporter { is_caught_up: false, reported_at: Instant::now() };
+        // The watch fails over independently of the calls that check leases.
+        let mut source = self.from.clone();
         loop {
-            let (requests, mut replies) = self.from.watch(self.watch_from(*revision + 1)).await?;
+            let (requests, mut replies) = source.watch(self.watch_from(*revision + 1)).await?;
             let mut ticks = tokio::time::interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             // Old versions of etcd respond to a progress request before they have sent all changes. So a response
@@ -220,7 +222,7 @@ impl Mirror {
                 }
                 report.update(*revision, newest - *revision, reply.created);
             };
-            self.from.recover_from(&lost).await?;
+            source.recover_from(&lost).await?;
         }
     }
 
