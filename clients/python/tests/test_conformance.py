@@ -129,9 +129,13 @@ def stage(tmp_path):
 
 def start_cluster(stage):
     stage.cli("certs", ".")
+    # A new cluster uses the newest format at once, so only an upgraded one can be rolled back.
+    previous = os.environ.get("TEST_PREVIOUS_RELEASE")
     for number in (1, 2, 3):
-        stage.start_node(number, stage.program)
+        stage.start_node(number, previous or stage.program)
     stage.await_ready()
+    if previous:
+        stage.restart_all()
     stage.cli("auth", "enable")
     stage.write()
 
