@@ -161,7 +161,7 @@ impl From<Error> for Failure {
             Error::Unauthenticated { message } if message.contains("permission denied") => (
                 Exit::Authentication,
                 Some(
-                    "your user lacks a permission; ask a user with the role root to grant it with `role grant-permission`",
+                    "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission --user root`",
                 ),
             ),
             Error::Unauthenticated { .. } => (Exit::Authentication, Some("log in with --user NAME")),

@@ -14,42 +14,65 @@ use crate::cli::ui::output::shell;
 
 const START: &str = "`bellwether ";
 
+/// The flags that name the user. A command that names another user must not inherit them.
+const LOGIN_FLAGS: [&str; 2] = ["--user", "--password-file"];
+
 /// The flags as a shell reads them, each after a space.
-static FLAGS: OnceLock<String> = OnceLock::new();
+#[derive(Default)]
+struct Flags {
+    all: String,
+    without_login: String,
+}
+
+static FLAGS: OnceLock<Flags> = OnceLock::new();
 
 /// Remembers the flags of this process. A variable needs no flag, because the next command inherits it, too.
 pub fn set_connection_flags(flags: &[String]) {
-    let mut text = String::new();
+    // A command that connects twice does so with the same flags.
+    let _ = FLAGS.set(quote(flags));
+}
+
+fn quote(flags: &[String]) -> Flags {
+    let mut quoted = Flags::default();
     let mut words = flags.iter().peekable();
     while let Some(flag) = words.next() {
         let value = words.next_if(|word| !word.starts_with("--"));
         let variable =
             format!("BELLWETHER_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase());
-        match value {
-            Some(value) if std::env::var(variable).as_ref() == Ok(value) => {}
-            Some(value) => text += &format!(" {flag} {}", shell::word(value)),
-            None => text += &format!(" {flag}"),
+        let text = match value {
+            Some(value) if std::env::var(variable).as_ref() == Ok(value) => continue,
+            Some(value) => format!(" {flag} {}", shell::word(value)),
+            None => format!(" {flag}"),
+        };
+
+        quoted.all += &text;
+        if !LOGIN_FLAGS.contains(&flag.as_str()) {
+            quoted.without_login += &text;
         }
     }
-    // A command that connects twice does so with the same flags.
-    let _ = FLAGS.set(text);
+    quoted
 }
 
 pub fn completed(message: &str) -> Cow<'_, str> {
-    match FLAGS.get().filter(|flags| !flags.is_empty() && message.contains(START)) {
+    match FLAGS.get().filter(|flags| !flags.all.is_empty() && message.contains(START)) {
         Some(flags) => with_flags(message, flags).into(),
         None => message.into(),
     }
 }
 
-fn with_flags(message: &str, flags: &str) -> String {
+fn with_flags(message: &str, flags: &Flags) -> String {
     let (mut done, mut rest) = (String::new(), message);
     while let Some((before, after)) = rest.split_once(START)
         && let Some((command, after)) = after.split_once('`')
     {
         // Nothing after `--` is a flag.
         let (words, operands) = command.split_at(command.find(" -- ").unwrap_or(command.len()));
-        let added = if lacks_connection(words) { flags } else { "" };
+        let names_user = words.split(' ').any(|word| word == "--user");
+        let added = match lacks_connection(words) {
+            false => "",
+            true if names_user => &flags.without_login,
+            true => &flags.all,
+        };
         done += &format!("{before}{START}{words}{added}{operands}`");
         rest = after;
     }
@@ -66,7 +89,7 @@ fn lacks_connection(words: &str) -> bool {
         connects |= inner.get_arguments().any(|argument| argument.get_long() == Some("endpoint"));
         command = inner;
     }
-    connects && !words.split(' ').any(|word| ["--endpoint", "--context", "--user"].contains(&word))
+    connects && !words.split(' ').any(|word| ["--endpoint", "--context"].contains(&word))
 }
 
 #[cfg(test)]
@@ -82,7 +105,17 @@ mod tests {
             ("`bellwether snapshot restore`", "`bellwether snapshot restore`"),
             ("`bellwether du --endpoint y`, `bellwether du", "`bellwether du --endpoint y`, `bellwether du"),
         ] {
-            assert_eq!(with_flags(message, " -e x"), expected);
+            assert_eq!(with_flags(message, &quote(&["-e", "x"].map(str::to_owned))), expected);
         }
+    }
+
+    #[test]
+    fn a_command_for_another_user_gets_no_login() {
+        let flags = quote(&["-e", "x", "--user", "alice", "--password-file", "al"].map(str::to_owned));
+        assert_eq!(with_flags("`bellwether du --user root`", &flags), "`bellwether du --user root -e x`");
+        assert_eq!(
+            with_flags("`bellwether du`", &flags),
+            "`bellwether du -e x --user alice --password-file al`"
+        );
     }
 }
