@@ -100,8 +100,9 @@ async fn rows_swept_after_the_checkpoint_leave_the_index() {
 }
 
 /// Like the test above, but in the middle of a pass. Some rows were replaced before the checkpoint,
-/// some after it, and some never.
-#[tokio::test]
+/// some after it, and some never. The clock is paused, because the store's timer would otherwise take steps that
+/// the test does not see.
+#[tokio::test(start_paused = true)]
 async fn rows_swept_by_an_unfinished_pass_leave_the_index() {
     let mut fixture = Fixture::new();
     for n in 0..600u32 {

@@ -482,8 +482,9 @@ async fn only_an_unread_download_is_cut_off() {
 }
 
 async fn only_an_unread_reply_is_cut_off(path: &str) {
-    let running =
-        start(Limits { unread_timeout: SHORT, max_request_duration: SHORT, ..no_deadlines() }).await;
+    // The reader shares the machine with other tests, and must not count as lazy when it waits for a CPU.
+    let unread_timeout = Duration::from_secs(1);
+    let running = start(Limits { unread_timeout, max_request_duration: SHORT, ..no_deadlines() }).await;
     let mut reader = http2(&running).await;
     let reading = reader.send_request(request(path, "application/grpc")).await.expect("served");
     let read = tokio::spawn(async move {
@@ -499,7 +500,10 @@ async fn only_an_unread_reply_is_cut_off(path: &str) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let mut body = reply.into_body();
-    while let Some(Ok(_)) = body.frame().await {}
+    while let Some(Ok(_)) = body.frame().await {
+        // If the wrong reply was cut off, this one never ends.
+        assert!(!read.is_finished(), "the reply that was being read was cut off");
+    }
     assert!(!read.is_finished() && !reader.is_closed());
     assert_eq!(running.refused("unread_stream"), 1);
     read.abort();
