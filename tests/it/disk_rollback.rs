@@ -126,6 +126,29 @@ async fn an_older_copy_is_refused_by_a_peer_that_saw_a_later_boot() {
     comes_back_empty(&cluster, restored).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_that_was_reported_survives_a_crash() {
+    let cluster = Cluster::started(3, &[("LAB", "true")]).await;
+    let [_, restored, witness] = roles(&cluster).await;
+    cluster.stop(restored).await;
+    let copy = keep_copy(&cluster, restored);
+    cluster.start(restored).await;
+    wait_boot_recorded(&cluster, witness, restored).await;
+    (0..3).for_each(|node| cluster.kill9(node));
+    roll_back_disk(&cluster, restored, &copy);
+
+    cluster.start(restored).await;
+    let fault = json!({"fail": "slow", "path": "identity", "delayMs": 500}).to_string();
+    cluster.put(restored, "/v1/lab/disk", &fault).await.expect(200);
+    cluster.spawn(witness);
+    wait_unready(&cluster, restored, FENCED).await;
+    cluster.kill9(restored);
+
+    cluster.kill9(witness);
+    cluster.start(restored).await;
+    wait_unready(&cluster, restored, FENCED).await;
+}
+
 /// The repair gives the copy entries of a later term, as if the cluster had already accepted it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_repair_does_not_get_an_older_copy_accepted() {

@@ -307,15 +307,21 @@ impl Guard {
         let before = self.arbiter.lock().clone();
         let mut arbiter = before.clone();
         let Decision { action, conflict } = arbiter.on_round(Instant::now(), &me, &round);
-        if action != Action::Serve {
-            self.health.set_gate(gate_for(&action, conflict.as_ref(), arbiter.stance().state));
+
+        // The gate closes at once. Its reason is shown only when a crash can no longer undo the decision.
+        if action != Action::Serve && self.health.is_open() {
+            self.health.set_gate(Gate::Checking);
         }
         if arbiter.record() != before.record() && !is_planted(Bug::RefusalForgotten) {
+            let record = arbiter.record().clone();
+            let saved = self.save(move |identity| identity.record = record).await;
             for witness in arbiter.record().fence.iter().flat_map(|fence| &fence.witnesses) {
                 tracing::error!("This node takes no part in consensus, because {}", witness.why);
             }
-            let record = arbiter.record().clone();
-            self.save(move |identity| identity.record = record).await.map_err(Exit::failed)?;
+            saved.map_err(Exit::failed)?;
+        }
+        if action != Action::Serve {
+            self.health.set_gate(gate_for(&action, conflict.as_ref(), arbiter.stance().state));
         }
         let is_changing = action == Action::Wait || arbiter.stance() != before.stance();
         *self.arbiter.lock() = arbiter;
@@ -346,11 +352,11 @@ impl Guard {
     }
 
     async fn depart(&self, departure: Departure) -> Exit {
-        tracing::warn!(
-            "The cluster at {} has all data that this node has. This node leaves its own cluster, and joins that one",
-            departure.urls.join(" and ")
-        );
+        let urls = departure.urls.join(" and ");
         let saved = self.save(|identity| identity.departure = Some(departure)).await;
+        tracing::warn!(
+            "The cluster at {urls} has all data that this node has. This node leaves its own cluster, and joins that one"
+        );
         saved.map_or_else(Exit::failed, |()| Exit::StartAfresh)
     }
 
