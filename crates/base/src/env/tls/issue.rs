@@ -1,8 +1,8 @@
 //! Issues certificates for a first try of TLS: a CA, and certificates that the CA signs.
 
-use std::fs;
+use std::fs::Permissions;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use rcgen::{
@@ -11,7 +11,7 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-use crate::env::disk::cannot;
+use crate::env::disk::{cannot, sync_all};
 
 /// The lifetime of a certificate. Certificates that nobody renews should expire, but not in the middle of a
 /// course.
@@ -29,14 +29,20 @@ pub struct Issued {
 impl Issued {
     /// Writes both to new files. Only the owner may read the file of the key.
     pub fn store(&self, certificate: &Path, key: &Path) -> io::Result<()> {
-        let write = |path: &Path, mode, text: &str| {
-            let options =
-                fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path);
-            options.and_then(|mut file| file.write_all(text.as_bytes())).map_err(cannot("write", path))
-        };
-        write(key, 0o600, &self.key)?;
-        write(certificate, 0o644, &self.certificate)
+        // The certificate comes last, because callers take it as the sign that both exist.
+        replace_file(key, 0o600, &self.key).map_err(cannot("write", key))?;
+        replace_file(certificate, 0o644, &self.certificate).map_err(cannot("write", certificate))
     }
+}
+
+/// Neither a reader, nor a crash, nor a full disk finds or leaves a part of the text at `path`.
+fn replace_file(path: &Path, mode: u32, text: &str) -> io::Result<()> {
+    let dir = path.parent().unwrap_or(Path::new(""));
+    let mut new = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(dir)?;
+    new.write_all(text.as_bytes())?;
+    sync_all(new.as_file())?;
+    new.persist(path)?;
+    Ok(())
 }
 
 /// A CA that can sign certificates.

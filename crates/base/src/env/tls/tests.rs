@@ -1,3 +1,4 @@
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
@@ -28,6 +29,23 @@ fn config(cert: PathBuf, key: PathBuf) -> TlsConfig {
 
 fn problem(config: &TlsConfig) -> String {
     Tls::load(config).err().expect("it cannot be used")
+}
+
+#[test]
+fn a_new_certificate_never_changes_a_file_that_somebody_reads() {
+    let directory = directory();
+    let files = ["a.crt", "a.key"].map(|name| directory.path().join(name));
+    let read = |file: &PathBuf| std::fs::read_to_string(file).expect("read");
+    let old = files.each_ref().map(read);
+    let opened = files.each_ref().map(|file| std::fs::File::open(file).expect("opened"));
+
+    let issued = issue::self_signed("a", &[]).expect("a certificate");
+    store(&issued, directory.path(), "a");
+
+    assert_eq!(opened.map(|file| std::io::read_to_string(file).expect("read")), old);
+    assert_eq!(files.each_ref().map(read), [issued.certificate, issued.key]);
+    assert_eq!(files[1].metadata().expect("it exists").mode() & 0o777, 0o600);
+    assert_eq!(directory.path().read_dir().expect("listed").count(), 4);
 }
 
 #[test]
