@@ -7,7 +7,9 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{Cluster, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, socket_dir};
+use crate::support::{
+    Cluster, Lab, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, slow, socket_dir,
+};
 
 /// Ends the process also if its test fails.
 struct Node(Child);
@@ -99,21 +101,28 @@ async fn catching_up_extends_the_systemd_timeout_and_a_stuck_start_does_not() {
         }
     };
 
-    let cluster = Cluster::started(3, &[]).await;
+    let lab = Lab::started().await;
+    let cluster = &lab.cluster;
     cluster.wait_leader().await;
     cluster.put(0, "/key/a?forward=true", "1").await.expect(200);
     cluster.wait_equal_hashes().await;
-    (0..3).for_each(|node| cluster.kill9(node));
+    cluster.kill9(0);
     cluster.wipe(0);
+    for node in 1..3 {
+        // A node that catches up between two of its own checks needs no extension.
+        lab.set_faults(node, 0, slow(250)).await;
+        cluster.pause(node);
+    }
+
     let _node =
-        Node(serve(&cluster).env("NOTIFY_SOCKET", &path).stderr(Stdio::null()).spawn().expect("it starts"));
+        Node(serve(cluster).env("NOTIFY_SOCKET", &path).stderr(Stdio::null()).spawn().expect("it starts"));
     assert_eq!(extensions_until("STATUS="), 0);
     // The pause is the test's input: the node has nobody to catch up with meanwhile.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     UnixDatagram::unbound().and_then(|socket| socket.send_to(b"MARK", &path)).expect("sent");
     assert_eq!(extensions_until("MARK"), 0);
 
-    (1..3).for_each(|node| cluster.spawn(node));
+    (1..3).for_each(|node| cluster.resume(node));
     assert!(extensions_until("READY=1") > 0);
 }
 
