@@ -1,6 +1,6 @@
 //! Converts messages to JSON and back, by their descriptors.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use bytes::Bytes;
 use prost::Message;
@@ -21,38 +21,45 @@ pub fn descriptors() -> Vec<(String, bool)> {
     let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let described = methods.map(|method| {
         let is_stream = method.is_client_streaming() || method.is_server_streaming();
-        (Method { descriptor: method }.path().trim_start_matches('/').to_owned(), is_stream)
+        (format!("{}/{}", method.parent_service().full_name(), method.name()), is_stream)
     });
     described.collect()
 }
 
 /// A method of a service, with the types of its messages.
 pub struct Method {
-    descriptor: MethodDescriptor,
+    name: &'static str,
+    /// Most nodes never get a call in JSON, so the first one reads the descriptors.
+    descriptor: OnceLock<MethodDescriptor>,
 }
 
 impl Method {
-    /// Finds a method by its name, `package.Service/Method`.
-    pub fn find(name: &str) -> Option<Self> {
-        let (service, method) = name.split_once('/')?;
-        let service = POOL.get_service_by_name(service)?;
-        let descriptor = service.methods().find(|known| known.name() == method)?;
-        Some(Self { descriptor })
+    /// `name` is that of a call in the table, `package.Service/Method`.
+    pub fn named(name: &'static str) -> Self {
+        Self { name, descriptor: OnceLock::new() }
+    }
+
+    fn descriptor(&self) -> &MethodDescriptor {
+        let find = || {
+            let (service, method) = self.name.split_once('/')?;
+            POOL.get_service_by_name(service)?.methods().find(|known| known.name() == method)
+        };
+        self.descriptor.get_or_init(|| find().unwrap_or_else(|| panic!("{} has no descriptor", self.name)))
     }
 
     /// The path of the method in gRPC.
     pub fn path(&self) -> String {
-        format!("/{}/{}", self.descriptor.parent_service().full_name(), self.descriptor.name())
+        format!("/{}", self.name)
     }
 
     pub fn is_server_streaming(&self) -> bool {
-        self.descriptor.is_server_streaming()
+        self.descriptor().is_server_streaming()
     }
 
     /// Whether the call lasts as long as the client listens, as a watch does. Other streams end when their
     /// requests have been answered.
     pub fn keeps_request_stream_open(&self) -> bool {
-        self.descriptor.is_client_streaming() && self.descriptor.name() == "Watch"
+        self.descriptor().is_client_streaming() && self.descriptor().name() == "Watch"
     }
 
     /// Encodes the JSON documents of a body. An empty body counts as an empty document. A call with one
@@ -62,7 +69,7 @@ impl Method {
     }
 
     fn encode_all(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
-        let most = if self.descriptor.is_client_streaming() { usize::MAX } else { 1 };
+        let most = if self.descriptor().is_client_streaming() { usize::MAX } else { 1 };
         let documents = serde_json::Deserializer::from_slice(body).into_iter::<Document>().take(most);
         let encoded: Result<Vec<Bytes>, _> = documents.map(|document| self.encode_one(document?)).collect();
         let mut encoded = encoded?;
@@ -73,7 +80,7 @@ impl Method {
     }
 
     fn encode_one(&self, document: Document) -> Result<Bytes, serde_json::Error> {
-        let input = self.descriptor.input();
+        let input = self.descriptor().input();
         let document = document.for_message(&input);
         // Clients of a newer etcd may send fields that we do not know.
         let options = DeserializeOptions::new().deny_unknown_fields(false);
@@ -83,7 +90,7 @@ impl Method {
 
     /// Converts an encoded response to JSON, with etcd's field names and without fields that are not set.
     fn decode(&self, encoded: &[u8]) -> Option<String> {
-        let message = DynamicMessage::decode(self.descriptor.output(), encoded).ok()?;
+        let message = DynamicMessage::decode(self.descriptor().output(), encoded).ok()?;
         let mut json = serde_json::Serializer::new(Vec::new());
         let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(true);
         message.serialize_with_options(&mut json, &options).ok()?;

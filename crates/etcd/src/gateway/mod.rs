@@ -50,11 +50,10 @@ pub fn router(services: axum::Router, workers: Workers, max_message_bytes: usize
     let converter = Converter::new(workers);
     let max_body_bytes = max_message_bytes * JSON_PER_MESSAGE;
     let paths = CALLS.iter().flat_map(|call| call.json.iter().map(move |path| (path, call.name)));
-    let known = paths.filter_map(|(path, name)| Some((path, Method::find(name)?)));
-    let router = known.fold(axum::Router::new(), |router, (path, method)| {
+    let router = paths.fold(axum::Router::new(), |router, (path, name)| {
         let gateway = Gateway {
             services: services.clone(),
-            method: Arc::new(method),
+            method: Arc::new(Method::named(name)),
             converter: converter.clone(),
             max_body_bytes,
         };
@@ -138,8 +137,9 @@ mod tests {
 
     #[test]
     fn every_path_calls_a_method_that_exists() {
+        let known = descriptors();
         for call in CALLS.iter().filter(|call| !call.json.is_empty()) {
-            assert!(Method::find(call.name).is_some(), "{:?} call {}", call.json, call.name);
+            assert!(known.iter().any(|(name, _)| name == call.name), "{:?} call {}", call.json, call.name);
         }
     }
 
