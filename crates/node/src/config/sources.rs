@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use clap::builder::{PossibleValue, Resettable, TypedValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue};
@@ -373,19 +374,26 @@ fn reason(error: &clap::Error) -> String {
 /// The arguments of [`Settings`], but their values stay as the user wrote them.
 impl Args for WrittenSettings {
     fn augment_args(into: Command) -> Command {
-        let settings = Settings::augment_args(Command::new("settings"));
-        let mut arguments: Vec<Arg> = settings.get_arguments().cloned().collect();
-        // The help shows the headings in the order of their first arguments.
-        arguments.sort_by_cached_key(section);
-        into.args(arguments.into_iter().map(|argument| {
-            let (parser, (_, heading)) = (AnyString(argument.get_value_parser().clone()), section(&argument));
-            argument.value_parser(parser).help_heading(heading)
-        }))
+        // Several commands take the settings, and each start of the program describes all commands.
+        static ARGUMENTS: LazyLock<Vec<Arg>> = LazyLock::new(arguments_as_written);
+        into.args(&*ARGUMENTS)
     }
 
     fn augment_args_for_update(into: Command) -> Command {
         Self::augment_args(into)
     }
+}
+
+fn arguments_as_written() -> Vec<Arg> {
+    let settings = Settings::augment_args(Command::new("settings"));
+    let mut arguments: Vec<_> = settings.get_arguments().map(|it| (section(it), it.clone())).collect();
+    // The help shows the headings in the order of their first arguments.
+    arguments.sort_by_key(|(section, _)| *section);
+    let as_written = |((_, heading), argument): ((usize, &'static str), Arg)| {
+        let parser = AnyString(argument.get_value_parser().clone());
+        argument.value_parser(parser).help_heading(heading)
+    };
+    arguments.into_iter().map(as_written).collect()
 }
 
 impl FromArgMatches for WrittenSettings {

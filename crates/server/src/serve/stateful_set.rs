@@ -3,8 +3,7 @@
 //! A pod cannot tell a restart from a scale-down, nor a new cluster from a lost volume, but the size of its set can:
 //!
 //! - A pod without data asks all other pods of the set. It joins a cluster that any of them has, and bootstraps one
-//!   only
-//!   when all of them have answered that they have none, and no pod beyond the size has left a volume behind. This
+//!   only when all of them have answered that they have none, and no pod beyond the size has left a volume behind. This
 //!   module only turns the set into settings: the node's arbiter decides, as it does with `PEERS`.
 //! - A pod that is stopped while its ordinal is beyond the size removes itself first. It votes until that is
 //!   committed, so even three nodes can become one. Any pod delays its stop while the quorum needs it (`stop`).
