@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::UnixDatagram;
 
 use crate::support::{
     Cluster, Lab, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, slow, socket_dir,
@@ -18,6 +19,14 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
+}
+
+/// A blocking read with a timeout would fail whenever the signal of an ended child reaches its thread.
+async fn next_notification(supervisor: &UnixDatagram) -> String {
+    let mut message = [0; 1024];
+    let received = tokio::time::timeout(WAIT_TIMEOUT, supervisor.recv(&mut message)).await;
+    let length = received.expect("a notification in time").expect("a notification");
+    String::from_utf8_lossy(&message[..length]).into_owned()
 }
 
 fn serve(cluster: &Cluster) -> Command {
@@ -60,19 +69,13 @@ async fn systemd_is_notified_when_the_node_serves_and_gets_the_audit_log() {
     let path = dir.path().join("notify");
     let (supervisor, (journal, stdout)) =
         (UnixDatagram::bind(&path).expect("bound"), UnixStream::pair().expect("sockets"));
-    supervisor
-        .set_read_timeout(Some(WAIT_TIMEOUT))
-        .and_then(|()| journal.set_read_timeout(Some(WAIT_TIMEOUT)))
-        .expect("set");
+    journal.set_read_timeout(Some(WAIT_TIMEOUT)).expect("set");
 
     let cluster = Cluster::new(1, &[]);
     let mut command = serve(&cluster);
     command.arg("--audit-log-file=-").env("NOTIFY_SOCKET", &path).stdout(OwnedFd::from(stdout));
     let _node = Node(command.stderr(Stdio::null()).spawn().expect("it starts"));
-    let mut message = [0; 1024];
-    while !message.starts_with(b"READY=1") {
-        supervisor.recv(&mut message).expect("a notification");
-    }
+    while !next_notification(&supervisor).await.starts_with("READY=1") {}
 
     // No retry is needed, because the node notifies systemd only once it serves.
     Request::put("/key/a", "1").send(cluster.port(0)).await.expect("an answer").expect(200);
@@ -87,12 +90,10 @@ async fn catching_up_extends_the_systemd_timeout_and_a_stuck_start_does_not() {
     let dir = socket_dir();
     let path = dir.path().join("notify");
     let supervisor = UnixDatagram::bind(&path).expect("bound");
-    supervisor.set_read_timeout(Some(WAIT_TIMEOUT)).expect("set");
-    let extensions_until = |end: &str| {
-        let (mut message, mut count) = ([0; 1024], 0);
+    let extensions_until = async |end: &str| {
+        let mut count = 0;
         loop {
-            let length = supervisor.recv(&mut message).expect("a notification");
-            let text = String::from_utf8_lossy(&message[..length]);
+            let text = next_notification(&supervisor).await;
             if text.starts_with(end) {
                 return count;
             }
@@ -116,14 +117,14 @@ async fn catching_up_extends_the_systemd_timeout_and_a_stuck_start_does_not() {
 
     let _node =
         Node(serve(cluster).env("NOTIFY_SOCKET", &path).stderr(Stdio::null()).spawn().expect("it starts"));
-    assert_eq!(extensions_until("STATUS="), 0);
+    assert_eq!(extensions_until("STATUS=").await, 0);
     // The pause is the test's input: the node has nobody to catch up with meanwhile.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-    UnixDatagram::unbound().and_then(|socket| socket.send_to(b"MARK", &path)).expect("sent");
-    assert_eq!(extensions_until("MARK"), 0);
+    UnixDatagram::unbound().expect("a socket").send_to(b"MARK", &path).await.expect("sent");
+    assert_eq!(extensions_until("MARK").await, 0);
 
     (1..3).for_each(|node| cluster.resume(node));
-    assert!(extensions_until("READY=1") > 0);
+    assert!(extensions_until("READY=1").await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +147,7 @@ fn a_check_fails_where_the_start_would() {
         .map(|name| dir.path().join(name).display().to_string());
     std::fs::write(&file, "").expect("written");
     std::os::unix::fs::symlink(&audit, &link).expect("a link");
-    let _socket = UnixDatagram::bind(&socket).expect("a socket");
+    let _socket = std::os::unix::net::UnixDatagram::bind(&socket).expect("a socket");
     let check = |flags: &[&str]| bellwether(&[&["serve", "--check", "--port=0"], flags].concat());
 
     assert!(check(&["--data-dir", &data, "--audit-log-file", &format!("{data}/audit.log")]).status.success());
