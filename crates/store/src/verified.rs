@@ -11,6 +11,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -33,6 +34,8 @@ pub(super) struct VerifiedFile {
     /// The header as redb last wrote it. The lock is held during each change of the file, so its holder sees
     /// a file that matches the checksums.
     header: Mutex<Vec<u8>>,
+    /// The page that redb wrote last, or 0. It changes only under the lock of `header`.
+    newest_page: AtomicUsize,
 }
 
 fn checksum_of(page: &[u8]) -> u32 {
@@ -53,7 +56,12 @@ fn checksum_mismatch(page: usize) -> io::Error {
 impl VerifiedFile {
     /// Trusts the first read of each page. So the file must be new, or its first reader must be `check`.
     pub fn new(file: Arc<dyn File>) -> Self {
-        Self { file, checksums: RwLock::default(), header: Mutex::default() }
+        Self {
+            file,
+            checksums: RwLock::default(),
+            header: Mutex::default(),
+            newest_page: AtomicUsize::default(),
+        }
     }
 
     fn checksum(&self, page: usize) -> u32 {
@@ -88,6 +96,17 @@ impl VerifiedFile {
         let mut found = vec![0; header.len()];
         self.file.read_at(0, &mut found)?;
         if found == *header { Ok(()) } else { Err(checksum_mismatch(0)) }
+    }
+
+    /// Fails unless the file has the page that redb last wrote.
+    pub fn verify_newest_page(&self) -> io::Result<()> {
+        let _unchanging = self.header.lock();
+        let page = self.newest_page.load(Ordering::Relaxed);
+        // No page was written yet, its write has failed, or the file has become shorter.
+        if self.checksum(page) == UNKNOWN {
+            return Ok(());
+        }
+        self.read_at((page * PAGE_BYTES) as u64, &mut [0; PAGE_BYTES])
     }
 
     fn scrub_pages(&self, from: usize) -> io::Result<Option<Range<usize>>> {
@@ -144,6 +163,7 @@ impl File for VerifiedFile {
         // After an error, the contents of these pages are unknown.
         for (page, bytes) in whole_pages(offset, bytes) {
             self.set_checksum(page, if written.is_ok() { checksum_of(bytes) } else { UNKNOWN });
+            self.newest_page.store(page, Ordering::Relaxed);
         }
         if is_header {
             *header = if written.is_ok() { bytes.to_vec() } else { Vec::new() };
