@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::support::advice::{paste, wait_choice, wait_one_cluster, wait_unready};
 use crate::support::{
     Cluster, Files, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, bellwether, copy_dir, eventually, others,
-    output_text,
+    output_text, wait_disk_fault_hit,
 };
 
 const WRITES: usize = 50;
@@ -138,9 +138,15 @@ async fn a_refusal_that_was_reported_survives_a_crash() {
     roll_back_disk(&cluster, restored, &copy);
 
     cluster.start(restored).await;
+    cluster.send_until(restored, Request::get("/key/a?consistency=local"), 404).await;
     let fault = json!({"fail": "slow", "path": "identity", "delayMs": 500}).to_string();
     cluster.put(restored, "/v1/lab/disk", &fault).await.expect(200);
     cluster.spawn(witness);
+    // The node stops answering for its data before it saves the refusal, not afterwards.
+    wait_disk_fault_hit(&cluster, restored).await;
+    if let Ok(read) = cluster.send(restored, Request::get("/key/a?consistency=local")).await {
+        read.expect(503);
+    }
     wait_unready(&cluster, restored, FENCED).await;
     cluster.kill9(restored);
 

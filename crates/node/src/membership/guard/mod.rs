@@ -292,6 +292,7 @@ impl Guard {
     /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that
     /// responded.
     async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, BTreeSet<String>), Exit> {
+        const SAVING: &str = "this node has found a conflict, and waits for its disk to record it";
         let demands = self.inbox.lock().demands;
         let (mut round, confirmed) = self.round(consensus).await;
         let _deciding = self.deciding.lock().await;
@@ -308,11 +309,15 @@ impl Guard {
         let mut arbiter = before.clone();
         let Decision { action, conflict } = arbiter.on_round(Instant::now(), &me, &round);
 
-        // The gate closes at once. Its reason is shown only when a crash can no longer undo the decision.
-        if action != Action::Serve && self.health.is_open() {
-            self.health.set_gate(Gate::Checking);
-        }
+        let closed =
+            (action != Action::Serve).then(|| gate_for(&action, conflict.as_ref(), arbiter.stance().state));
         if arbiter.record() != before.record() && !is_planted(Bug::RefusalForgotten) {
+            // The gate closes at once, but shows its reason only when a crash can no longer undo the decision.
+            match &closed {
+                Some(Gate::Held(_)) => self.health.set_gate(Gate::Held(SAVING.to_owned())),
+                Some(gate) => self.health.set_gate(gate.clone()),
+                None => {}
+            }
             let record = arbiter.record().clone();
             let saved = self.save(move |identity| identity.record = record).await;
             for witness in arbiter.record().fence.iter().flat_map(|fence| &fence.witnesses) {
@@ -320,8 +325,8 @@ impl Guard {
             }
             saved.map_err(Exit::failed)?;
         }
-        if action != Action::Serve {
-            self.health.set_gate(gate_for(&action, conflict.as_ref(), arbiter.stance().state));
+        if let Some(gate) = closed {
+            self.health.set_gate(gate);
         }
         let is_changing = action == Action::Wait || arbiter.stance() != before.stance();
         *self.arbiter.lock() = arbiter;
