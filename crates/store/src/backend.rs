@@ -86,7 +86,7 @@ mod tests {
     use bellwether_base::env::fake_disk::FakeDisk;
 
     const PAGE_BYTES: usize = 4096;
-    const OLD: [u8; 2 * PAGE_BYTES] = [1; 2 * PAGE_BYTES];
+    const OLD: [u8; 3 * PAGE_BYTES] = [0; 3 * PAGE_BYTES];
 
     /// A file that is overwritten with [`OLD`] before its read or write with the number `overwritten_at`.
     #[derive(Debug)]
@@ -138,7 +138,8 @@ mod tests {
                 is_bulk_loading: Arc::default(),
             };
             backend.write(0, &[2; 320]).expect("a header");
-            backend.write(PAGE_BYTES as u64, &[2; PAGE_BYTES]).expect("a page");
+            let padded = [[2; PAGE_BYTES], [0; PAGE_BYTES]].concat();
+            backend.write(PAGE_BYTES as u64, &padded).expect("two pages");
 
             file.calls.store(0, Ordering::Relaxed);
             file.overwritten_at.store(step, Ordering::Relaxed);

@@ -34,7 +34,8 @@ pub(super) struct VerifiedFile {
     /// The header as redb last wrote it. The lock is held during each change of the file, so its holder sees
     /// a file that matches the checksums.
     header: Mutex<Vec<u8>>,
-    /// The page that redb wrote last, or 0. It changes only under the lock of `header`.
+    /// The first page of redb's last write, or 0. Its later pages may be mere padding, which an older copy has too.
+    /// It changes only under the lock of `header`.
     newest_page: AtomicUsize,
 }
 
@@ -98,7 +99,7 @@ impl VerifiedFile {
         if found == *header { Ok(()) } else { Err(checksum_mismatch(0)) }
     }
 
-    /// Fails unless the file has the page that redb last wrote.
+    /// Fails unless the file has the first page of redb's last write.
     pub fn verify_newest_page(&self) -> io::Result<()> {
         let _unchanging = self.header.lock();
         let page = self.newest_page.load(Ordering::Relaxed);
@@ -163,7 +164,9 @@ impl File for VerifiedFile {
         // After an error, the contents of these pages are unknown.
         for (page, bytes) in whole_pages(offset, bytes) {
             self.set_checksum(page, if written.is_ok() { checksum_of(bytes) } else { UNKNOWN });
-            self.newest_page.store(page, Ordering::Relaxed);
+        }
+        if let Some((first, _)) = whole_pages(offset, bytes).next() {
+            self.newest_page.store(first, Ordering::Relaxed);
         }
         if is_header {
             *header = if written.is_ok() { bytes.to_vec() } else { Vec::new() };
