@@ -1,8 +1,8 @@
 //! Issues certificates for a first try of TLS: a CA, and certificates that the CA signs.
 
-use std::fs::Permissions;
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rcgen::{
@@ -37,12 +37,14 @@ impl Issued {
 
 /// Neither a reader, nor a crash, nor a full disk finds or leaves a part of the text at `path`.
 fn replace_file(path: &Path, mode: u32, text: &str) -> io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new(""));
-    let mut new = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(dir)?;
-    new.write_all(text.as_bytes())?;
+    let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    // The library's own ways to create and write would name the temporary file in their errors.
+    let create = |new: &Path| File::options().write(true).create_new(true).mode(mode).open(new);
+    let new = tempfile::Builder::new().make_in(dir, create)?;
+    new.as_file().write_all(text.as_bytes())?;
     sync_all(new.as_file())?;
     new.persist(path)?;
-    Ok(())
+    sync_all(&File::open(dir)?)
 }
 
 /// A CA that can sign certificates.

@@ -49,6 +49,16 @@ fn a_new_certificate_never_changes_a_file_that_somebody_reads() {
 }
 
 #[test]
+fn a_failed_write_names_only_the_file_that_was_asked_for() {
+    let directory = directory();
+    let [certificate, key] = ["c.crt", "missing/c.key"].map(|name| directory.path().join(name));
+    let issued = issue::self_signed("c", &[]).expect("a certificate");
+    let error = issued.store(&certificate, &key).expect_err("no such directory").to_string();
+    assert_eq!(error, format!("cannot write {}: No such file or directory (os error 2)", key.display()));
+    assert!(!certificate.exists());
+}
+
+#[test]
 fn an_unusable_file_or_cipher_suite_is_named() {
     let directory = directory();
     let file = |name| directory.path().join(name);
