@@ -484,8 +484,10 @@ async fn a_node_makes_a_certificate_itself() {
     let certs = Certs::make();
     cluster.spawn_with(0, &env);
     let own = cluster.data_dir(0).join("auto-tls.crt");
-    cluster.wait_logged(0, "Created a self-signed certificate").await;
-    fs::copy(&own, certs.path("auto.crt")).expect("copied");
+    eventually(WAIT_TIMEOUT, || async {
+        fs::copy(&own, certs.path("auto.crt")).map_err(|error| error.to_string())
+    })
+    .await;
     let connector = certs.connector("auto.crt", None, &[]);
     eventually(WAIT_TIMEOUT, || async {
         let reply = Request::get("/livez").send_over(cluster.port(0), Some(&connector)).await;
