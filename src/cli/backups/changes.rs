@@ -9,13 +9,12 @@ use std::io::{self, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use bellwether_base::env::disk::{sync_all, sync_data};
+use bellwether_base::env::disk::{sync_all, sync_data, sync_directory_of};
 use bellwether_base::types::Revision;
 use bellwether_node::{ChangePage, RevisionTime};
 use prost::Message;
 
 use super::series::Series;
-use crate::cli::ui::target::sync_directory_of;
 
 /// The first bytes of each record. The digit is the format.
 const MAGIC: &[u8; 8] = b"BWPAGE1\n";

@@ -16,9 +16,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use bellwether_base::env::disk::sync_directory_of;
 use bellwether_base::types::Revision;
 
-use crate::cli::ui::target::sync_directory_of;
 use crate::cli::{Failure, cannot};
 
 const FULL: &str = ".db.zst";

@@ -4,12 +4,11 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
+use bellwether_base::env::disk::directory_of;
 use bellwether_node::ReadAt;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use zip::ZipArchive;
-
-use crate::cli::ui::target::directory_of;
 
 /// A reader verifies the hash while it reads the pages, so it reads each byte twice.
 const PASSES: u64 = 2;

@@ -13,7 +13,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use bellwether_base::env::disk::sync_all;
+use bellwether_base::env::disk::{directory_of, sync_all, sync_directory_of};
 use bellwether_base::env::platform;
 use rustix::fs::Access;
 use tempfile::NamedTempFile;
@@ -188,17 +188,6 @@ pub fn resolve(path: &Path) -> io::Result<PathBuf> {
 /// Whether this user may create files in the directory.
 pub fn is_writable(dir: &Path) -> bool {
     rustix::fs::access(dir, Access::WRITE_OK).is_ok()
-}
-
-/// Makes the name of a file durable.
-pub fn sync_directory_of(path: &Path) {
-    // Some file systems cannot sync a directory. They keep names in another way.
-    let _ = File::open(directory_of(path)).and_then(|dir| sync_all(&dir));
-}
-
-/// A file without a directory in its path is in the current one.
-pub fn directory_of(path: &Path) -> &Path {
-    path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."))
 }
 
 /// Makes a temporary file and locks it.

@@ -81,6 +81,18 @@ pub fn sync_all(file: &std::fs::File) -> io::Result<()> {
     or_plain_fsync(file.sync_all(), || rustix::fs::fsync(file))
 }
 
+/// Makes the name of a file durable.
+pub fn sync_directory_of(path: &Path) {
+    // Some file systems cannot sync a directory. They keep names in another way. And a directory may be writable
+    // without being readable.
+    let _ = std::fs::File::open(directory_of(path)).and_then(|dir| sync_all(&dir));
+}
+
+/// A file without a directory in its path is in the current one.
+pub fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."))
+}
+
 /// On macOS, Rust syncs with `F_FULLFSYNC`, which also flushes the cache of the drive, but which shares and some
 /// external disks do not have. Any other error is final, because a second sync could hide lost data.
 fn or_plain_fsync(synced: io::Result<()>, fsync: impl FnOnce() -> Result<(), Errno>) -> io::Result<()> {

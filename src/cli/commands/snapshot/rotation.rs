@@ -10,12 +10,12 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use bellwether_base::env::disk::directory_of;
 use bellwether_client::Client;
 use http::Method;
 
 use super::COMPRESSED;
 use crate::cli::backups::series::{self, has_label};
-use crate::cli::ui::target::directory_of;
 use crate::cli::{Failure, cannot};
 
 /// The form of the names before their ending: the time in UTC. Each 0 stands for any digit.

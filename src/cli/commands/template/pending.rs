@@ -11,7 +11,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::cli::connect::context::user_dir;
-use crate::cli::ui::target::{self, directory_of};
+use crate::cli::ui::target;
+use bellwether_base::env::disk::{directory_of, sync_directory_of};
 
 /// The path of the marker, if there is one that this user may write.
 pub struct PendingMarker(Option<PathBuf>);
@@ -48,7 +49,7 @@ impl PendingMarker {
         // Others may write to the directory, so a link in the marker's place is not followed.
         match File::create_new(marker) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            _ => target::sync_directory_of(marker),
+            _ => sync_directory_of(marker),
         }
         Ok(())
     }

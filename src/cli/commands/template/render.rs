@@ -10,12 +10,12 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bellwether_base::env::disk::directory_of;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
 
-use crate::cli::ui::target::directory_of;
 use crate::cli::{Exit, Failure, formats};
 use bellwether_http::strip_bom;
 

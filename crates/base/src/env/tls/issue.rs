@@ -11,7 +11,7 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-use crate::env::disk::{cannot, sync_all};
+use crate::env::disk::{cannot, directory_of, sync_all, sync_directory_of};
 
 /// The lifetime of a certificate. Certificates that nobody renews should expire, but not in the middle of a
 /// course.
@@ -37,14 +37,14 @@ impl Issued {
 
 /// Neither a reader, nor a crash, nor a full disk finds or leaves a part of the text at `path`.
 fn replace_file(path: &Path, mode: u32, text: &str) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
     // The library's own ways to create and write would name the temporary file in their errors.
     let create = |new: &Path| File::options().write(true).create_new(true).mode(mode).open(new);
-    let new = tempfile::Builder::new().make_in(dir, create)?;
+    let new = tempfile::Builder::new().make_in(directory_of(path), create)?;
     new.as_file().write_all(text.as_bytes())?;
     sync_all(new.as_file())?;
     new.persist(path)?;
-    sync_all(&File::open(dir)?)
+    sync_directory_of(path);
+    Ok(())
 }
 
 /// A CA that can sign certificates.
