@@ -915,6 +915,9 @@ pub mod join_reply {
 pub struct ChangeMembersRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
+    /// Empty for a client that has not logged in. Versions up to 0.5.0 send none.
+    #[prost(message, optional, tag = "6")]
+    pub caller: ::core::option::Option<super::super::log::v1::Caller>,
     #[prost(oneof = "change_members_request::Change", tags = "2, 3, 4, 5")]
     pub change: ::core::option::Option<change_members_request::Change>,
 }
@@ -958,6 +961,9 @@ pub struct ChangeMembersReply {
     /// The membership after the change.
     #[prost(message, optional, tag = "4")]
     pub membership: ::core::option::Option<super::super::log::v1::Membership>,
+    /// Overrides the result if the caller may not change the membership.
+    #[prost(enumeration = "super::super::log::v1::Unauthorized", optional, tag = "5")]
+    pub denied: ::core::option::Option<i32>,
     #[prost(oneof = "change_members_reply::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<change_members_reply::Result>,
 }

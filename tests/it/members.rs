@@ -166,7 +166,7 @@ async fn a_node_joins_even_if_the_first_member_in_its_list_has_no_data_yet() {
     let link = format!("/v1/lab/network/127.0.0.1-{}", cluster.port(1));
     cluster.put(0, &link, &cut().to_string()).await.expect(200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    cluster.wait_status(1, |status| !status["memberId"].is_null()).await;
+    cluster.wait_status(1, |status| !status["clusterFingerprint"].is_null()).await;
     let mut env = cluster.env_alone(2);
     env.push(("JOIN".to_owned(), format!("{},{}", cluster.url(1), cluster.url(0))));
     cluster.start_with(2, &env).await;

@@ -7,12 +7,15 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::json;
+
 use crate::backups::state_of;
 use crate::directory_validation::{SOME_PAIRS, choose, refusal};
 use crate::released::data::{Question, wrong_replies};
 use crate::support::{
     self, Cluster, Files, Request, WAIT_TIMEOUT, as_user, bellwether, eventually, free_ports, output_text,
 };
+use crate::users::{base64, call};
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/takeover").join(file)
@@ -290,4 +293,39 @@ fn a_dry_run_and_the_version_take_nothing_over() {
             assert_eq!(state_of(pasts.path()), before, "{command:?}");
         }
     }
+}
+
+/// The backup is what a2804260 made of the same data.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_narrows_a_permission_that_came_from_etcd() {
+    let cluster = Cluster::new(1, &[]);
+    unpack("unsorted-role", &cluster);
+    start(&cluster, 0).await;
+    answers_like_etcd(&cluster, "unsorted-role").await;
+    // etcd's own log has narrowed the fourth one.
+    expect_read_only_after(&cluster, &["y", "c", "b"]).await;
+
+    let cluster = Cluster::new(1, &[]);
+    let backup = path("unsorted-role.a2804260.db.zst").display().to_string();
+    support::run_ok(&[
+        "snapshot",
+        "restore",
+        &backup,
+        &format!("--data-dir={}", cluster.data_dir(0).display()),
+    ]);
+    cluster.start_alone(0).await;
+    expect_read_only_after(&cluster, &["z", "y", "c", "b"]).await;
+}
+
+async fn expect_read_only_after(cluster: &Cluster, narrowed_ends: &[&str]) {
+    for end in narrowed_ends {
+        let permission = json!({"permType": "READ", "key": base64("a"), "range_end": base64(end)});
+        call(cluster, 0, "root", "auth/role/grant", json!({"name": "editor", "perm": permission}))
+            .await
+            .expect(200);
+    }
+
+    let role = call(cluster, 0, "root", "auth/role/get", json!({"role": "editor"})).await.expect(200);
+    assert!(!role.text().contains("WRITE"), "{}", role.text());
+    assert_eq!(role.json()["perm"].as_array().map(Vec::len), Some(4));
 }

@@ -442,3 +442,55 @@ async fn a_limited_user_learns_nothing_indirectly() {
         assert_ne!(reply.json()["code"], 7, "{what}, by root: {}", reply.text());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_key_ends_all_tokens_and_authentication_is_never_off() {
+    let cluster = Cluster::started(3, &[]).await;
+    let rotate = Request::post("/v1/token/rotate-key", "");
+    cluster.ask(0, rotate.clone()).await.expect(400);
+    enable_auth(&cluster, &[("alice", "READ", "a", "b")]).await;
+    let read = Request::get("/key/a?consistency=linearizable");
+    let with_old_token = read.clone().header("authorization", log_in(&cluster, "alice").await);
+    cluster.ask(0, as_user(rotate.clone(), "alice")).await.expect(403);
+    for i in 0..3 {
+        cluster.ask_until(i, with_old_token.clone(), 404).await;
+    }
+
+    let rotations = (0..60).map(|i| cluster.ask(i % 3, as_user(rotate.clone(), "root")));
+    let intruding = async {
+        loop {
+            cluster.get(0, "/key/a").await.expect(401);
+        }
+    };
+    let replies = tokio::select! {
+        replies = futures::future::join_all(rotations) => replies,
+        never = intruding => never,
+    };
+    assert!(replies.iter().all(|reply| reply.status == 200), "{replies:?}");
+
+    let with_new_token = read.header("authorization", log_in(&cluster, "alice").await);
+    for i in 0..3 {
+        cluster.ask_until(i, with_new_token.clone(), 404).await;
+        cluster.ask(i, with_old_token.clone()).await.expect(401);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_passwords_get_no_correct_login_from_their_address_refused() {
+    let cluster = Cluster::started(1, &[]).await;
+    enable_auth(&cluster, &[("alice", "READ", "a", "b"), ("bob", "READ", "a", "b")]).await;
+
+    // One outdated password does not even hurt its own user, and guesses hurt no other one.
+    for (wrong, user) in [(["old"; 4], "alice"), (["one", "two", "three", "four"], "bob")] {
+        for password in wrong {
+            let login = json!({"name": "alice", "password": password});
+            call(&cluster, 0, "", "auth/authenticate", login).await.expect(400);
+        }
+        futures::future::join_all((0..200).map(|_| log_in(&cluster, user))).await;
+    }
+
+    call(&cluster, 0, "root", "auth/user/changepw", json!({"name": "alice", "password": "old"}))
+        .await
+        .expect(200);
+    call(&cluster, 0, "", "auth/authenticate", json!({"name": "alice", "password": "old"})).await.expect(200);
+}

@@ -3,7 +3,7 @@
 // both views stay visible.
 
 import { keep } from "../replay/recorder.js";
-import { follow, homeName, listen, originStatus, seesRealAddresses } from "./feed.js";
+import { follow, homeName, homeNotReady, listen, originStatus, seesRealAddresses } from "./feed.js";
 import { isPaused, watchTabs } from "./tabs.js";
 import { now } from "./time.js";
 
@@ -93,6 +93,9 @@ export function contactProblem() {
   if (status === 401) return { title: "Log in to see the cluster", detail: "This cluster requires authentication." };
 
   const retry = "The page keeps trying.";
+  if (status === 503 && homeNotReady()) {
+    return { title: `${homeName()} is not ready`, detail: `It reports: ${homeNotReady()}. ${retry}` };
+  }
   if (status !== 0 && status !== 200) {
     return {
       title: `${location.host} answers with status ${status}`,

@@ -40,6 +40,11 @@ export function homeName() {
   return home?.nodeId;
 }
 
+/** Why that member is not ready, if it has given a reason. */
+export function homeNotReady() {
+  return home?.notReady;
+}
+
 /** Listens to the relay for as long as the page is open. `onStranger(says)` gets the state of unfollowed members. */
 export async function listen(onStranger) {
   let relay = null;

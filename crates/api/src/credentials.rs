@@ -82,9 +82,20 @@ pub async fn identify(
     (method, path): (&str, &str),
 ) -> Result<Session> {
     let session = session.on(head.remote);
-    if !session.auth_enabled() {
-        return Ok(session);
+    let needs_root = matches!(right, AccessLevel::Root | AccessLevel::Member);
+    let admit =
+        |session: Session| if right == AccessLevel::None { session } else { session.admitted(needs_root) };
+
+    if !session.knows_users() {
+        if right == AccessLevel::None {
+            return Ok(session);
+        }
+        Box::pin(session.wait_for_users()).await?;
     }
+    if !session.auth_enabled() {
+        return Ok(admit(session));
+    }
+
     let note_denial = |session: &Session, error: &Error| match right {
         AccessLevel::Write => session.note_denied_write(method, path, error),
         _ => session.note_denial(method, path, error),
@@ -98,13 +109,13 @@ pub async fn identify(
         },
     };
     // The session checks which keys a user may read or write.
-    if matches!(right, AccessLevel::Root | AccessLevel::Member) && session.require_root().is_err() {
+    if needs_root && session.require_root().is_err() {
         // This member may not have the newest users and permissions yet.
         let newest = ReadOptions::newest(false, session.config().request_timeout);
         Box::pin(session.readable(newest)).await?;
         session.require_root().inspect_err(|error| note_denial(&session, error))?;
     }
-    Ok(session)
+    Ok(admit(session))
 }
 
 /// The session of the user whom the headers or the certificate name. Fails if they name no valid user.

@@ -53,6 +53,7 @@ mod watch;
 pub mod watch;
 
 use std::convert::Infallible;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use http::{Request, Response};
@@ -125,6 +126,8 @@ struct Shared {
     relay: Relay,
     last_backup: LastBackup,
     logins: Arc<session::Logins>,
+    /// Whether the store has the cluster's users. Within one boot, this never becomes false again.
+    knows_users: AtomicBool,
     backups: session::Backups,
     lease_owners: session::LeaseOwners,
     requests: Arc<requests::Requests>,

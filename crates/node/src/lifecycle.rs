@@ -182,6 +182,7 @@ impl Node {
             last_backup: LastBackup::load(disk.as_ref()),
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
+            knows_users: false.into(),
             backups: Backups::default(),
             lease_owners: LeaseOwners::default(),
             requests: Arc::new(Requests::open(&config, &world)?),

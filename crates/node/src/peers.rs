@@ -440,7 +440,7 @@ impl Peer for PeerService {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let members = &admitted.running.members;
-        admitted.send_reply(async { Ok(members.handle_forwarded_change(message.change).await) }).await
+        admitted.send_reply(async { Ok(members.handle_forwarded_change(admitted.from, message).await) }).await
     }
 
     type RelayStream = Pin<Box<dyn Stream<Item = Result<pb::RelayPart, Status>> + Send>>;

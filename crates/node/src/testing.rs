@@ -44,7 +44,8 @@ pub(crate) async fn leading_node_on(disk: &FakeDisk) -> Node {
     let node = Node::open(config(), world(disk), Arc::default()).expect("opens");
     let running = node.clone();
     tokio::spawn(async move { running.run().await });
-    while node.session(Caller::Anybody).leadership().role != Role::Leader {
+    let session = node.session(Caller::Anybody);
+    while session.leadership().role != Role::Leader || !session.knows_users() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     node

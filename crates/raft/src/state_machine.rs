@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use bellwether_base::env::Workers;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::proto::log::CommandBatch;
+use bellwether_base::proto::log::command::Op;
 use bellwether_base::types::LogId;
 use bellwether_store::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Store};
 use bellwether_wal::Log;
@@ -96,6 +97,11 @@ impl StateMachine {
                 // carries it.
                 if !batch.is_only_ticks() {
                     self.log.write_committed_soon();
+                }
+                // A restart replays the log up to the committed mark. Without this flush, a crash could turn
+                // authentication off again, or bring back a deleted user, until the node finds a leader.
+                if batch.commands.iter().any(|command| matches!(command.op, Some(Op::ChangeUsers(_)))) {
+                    self.log.flush().await?;
                 }
                 // In the simulation, workers also apply short entries, so that a follower may be the first
                 // that has applied an entry.

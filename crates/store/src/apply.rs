@@ -84,7 +84,11 @@ impl<'a> Applier<'a> {
             .iter()
             .map(|command| {
                 let reply = self.apply_command(command);
-                self.count_and_yield(1);
+                // Readers see a change of users at once, and it may be the first half of a pair: a new key for tokens
+                // begins by turning authentication off.
+                if !matches!(command.op, Some(Op::ChangeUsers(_))) {
+                    self.count_and_yield(1);
+                }
                 reply
             })
             .collect();

@@ -33,6 +33,8 @@ enum AuthAction {
     Disable,
     /// Show whether authentication is on
     Status,
+    /// Replace the key that signs tokens. All tokens become invalid, and clients must log in again
+    RotateKey,
 }
 
 #[derive(Debug, clap::Args)]
@@ -213,6 +215,10 @@ impl Auth {
                 change(client, "enable", &json!({}), "Authentication is on. Log in with --user root")
             }
             AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
+            AuthAction::RotateKey => {
+                endpoints::request(Call::Write, client.call("/v1/token/rotate-key", String::new()))?;
+                output::done("A new key signs tokens. All earlier tokens are invalid, including saved logins")
+            }
             AuthAction::Status => {
                 let status = call(client, "status", &json!({}))?;
                 output::line(if status["enabled"] == true { "enabled" } else { "disabled" })

@@ -139,7 +139,7 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
         "StateHash" => pb::StateHashRequest { header, at: last, format: 0 }.encode_to_vec(),
         "ChangeMembers" => {
             let change = Some(pb::change_members_request::Change::Remove(7));
-            pb::ChangeMembersRequest { header, change }.encode_to_vec()
+            pb::ChangeMembersRequest { header, change, caller: None }.encode_to_vec()
         }
         "Relay" => {
             let (method, target) = ("DELETE".to_owned(), "/v1/keys?all=true&forward=true".to_owned());

@@ -1,4 +1,4 @@
-//! `GET /v1/token`: exchanges a token that is in use for a newer one.
+//! `GET /v1/token`: exchanges a token that is in use for a newer one. `POST /v1/token/rotate-key` ends all tokens.
 //!
 //! A token lives as long as it is used, but each node knows only its own requests, and forgets them when it restarts.
 //! A token that was made a moment ago is valid on all nodes. So a long-running client renews its token regularly.
@@ -9,7 +9,9 @@ use serde::Serialize;
 
 use crate::reply::error::ApiResult;
 use crate::request::Request;
+use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_api::credentials::Head;
+use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -29,4 +31,25 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         request.reply(&TokenReply { token, renew_after_ms: renew_after.map(|it| it.as_millis() as u64) });
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
+}
+
+#[derive(Serialize, JsonSchema)]
+pub struct KeyRotated {
+    success: bool,
+}
+
+struct RotateKey;
+
+impl Write for RotateKey {
+    type Result = KeyRotated;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<KeyRotated>> {
+        let written = writer.session().rotate_token_key(writer.options).await?;
+        Ok(WriteOutcome::applied(written, |done| done.revision)?.map(|_| KeyRotated { success: true }))
+    }
+}
+
+pub async fn rotate_key(request: &Request<'_>) -> ApiResult {
+    let written = request.write(RotateKey).await?;
+    Ok(written.reply(&written.result))
 }

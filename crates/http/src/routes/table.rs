@@ -544,4 +544,10 @@ routes! { |request, body, scrape|
         PLAIN.forwarding(Never),
         untyped(),
         Box::pin(lab::machine::election(request)).await;
+
+    RotateTokenKey: POST "/v1/token/rotate-key" [FORWARD, TIMEOUT],
+        root("replaces the key that signs tokens, which makes all tokens invalid"),
+        PLAIN.forwarding(Always),
+        json::<token::KeyRotated>(),
+        Box::pin(token::rotate_key(request)).await;
 }

@@ -77,7 +77,7 @@ impl Node {
     pub async fn remove_member(&self, member: MemberId) -> Result<()> {
         let running = self.shared.running.get().ok_or_else(|| self.shared.health.no_cluster())?;
         let timeout = running.consensus.timing().plus_rtts(REMOVAL_TIMEOUT, REMOVAL_ROUND_TRIPS);
-        match running.members.change(Change::Remove(member.0), timeout).await {
+        match running.members.change(Change::Remove(member.0), &running.writes.own_caller(), timeout).await {
             Ok(_) | Err(Error::Unfit(Unfit::MemberNotFound, _)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -115,6 +115,8 @@ impl Node {
             consensus: consensus.clone(),
             leader_transfer: leader_transfer.clone(),
             health: health.clone(),
+            reads: self.shared.reads.clone(),
+            store: store.clone(),
             versions,
             metrics: metrics.clone(),
             requests: self.shared.requests.clone(),

@@ -145,12 +145,20 @@ impl Reads {
         if cluster.may_serve() {
             return Ok(());
         }
-        // A node connects, registers and hears its leader in about twenty round trips.
-        let until = deadline.min(cluster.joined + cluster.consensus.timing().plus_rtts(RECOVERY_TIMEOUT, 20));
+        let until = deadline.min(self.recovery_deadline(cluster.joined));
         let recovered = tokio::time::timeout_at(until, cluster.consensus.recovered()).await;
         recovered.map_err(|_| Error::NotReady {
             why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; use ?consistency=stale to read it anyway".to_owned(),
         })
+    }
+
+    /// The time until which requests wait for a node that has `started`, instead of being refused.
+    pub fn recovery_deadline(&self, started: Instant) -> Instant {
+        match self.cluster.get() {
+            // A node connects, registers and hears its leader in about twenty round trips.
+            Some(cluster) => cluster.joined + cluster.consensus.timing().plus_rtts(RECOVERY_TIMEOUT, 20),
+            None => started + RECOVERY_TIMEOUT,
+        }
     }
 
     async fn wait_for_cluster(&self, deadline: Instant) -> Result<&ClusterReads> {
@@ -170,6 +178,13 @@ impl Reads {
         if !self.health.is_open() {
             self.health.require_open(cluster.consensus.role())?;
         }
+        self.catch_up(deadline).await
+    }
+
+    /// Like [`Reads::wait_for_read_index`], but also on a node that serves no reads, because an operator must still be
+    /// able to repair the cluster through it.
+    pub async fn catch_up(&self, deadline: Instant) -> Result<u64> {
+        let cluster = self.cluster()?;
         let timed_out = |why: &str| {
             self.metrics.counts.slow_read_indexes.inc();
             Error::ReadTimeout { why: why.to_owned() }

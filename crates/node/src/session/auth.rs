@@ -1,26 +1,32 @@
 //! Checks the caller's permissions before anything reaches the node.
 //!
-//! No other file in this module has the node. [`Session::authorize`] and [`Tracked::admit`] give access
-//! to it after a successful check. [`Session::node`] gives access for data that every client may
-//! see. With authentication off, every caller may do everything, and a check only reads one flag.
+//! A request is authorized against a state that is at least as new as the one that it reads or changes:
+//!
+//! - A node that does not know the cluster's users passes no check ([`super::known_users`]).
+//! - A read runs inside [`Session::read_authorized`], which checks again when the data has been read.
+//! - A session remembers the access with which its request was let in, and [`Session::readable`] checks it again. So
+//!   a handler that waits for the store to catch up needs no check of its own.
+//! - A write is checked by [`Tracked::admit`], and again when it is applied, so all members decide alike.
+//! - A membership change is checked by the leader (`membership/changes/authorize.rs`).
+//!
+//! With authentication off, every caller may do everything, and a check only reads two flags.
 //!
 //! Every check belongs to a [`Tracked`] request, which writes a denial to the audit log. [`Session::may`] is only a
 //! question: it denies nothing, and gives no access.
-//!
-//! A write is checked twice: by `admit`, and again when it is applied. So a permission that is
-//! revoked in between no longer counts, and all members decide alike.
 
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::peers::Running;
 use crate::requests::{Kind, Outcome};
 use crate::writes::Writes;
 use crate::{Node, Shared};
 use bellwether_base::env::net::Remote;
-use bellwether_base::error::{Error, Result};
+use bellwether_base::error::Result;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, Principal, ReadError, Store};
@@ -65,11 +71,20 @@ impl Caller {
     }
 }
 
+#[derive(Clone, Copy)]
+enum Admitted {
+    Anybody,
+    User,
+    Root,
+}
+
 /// A node as one caller sees it. Clones have the same caller.
 #[derive(Clone)]
 pub struct Session {
     node: Node,
     caller: Caller,
+    /// The access with which the protocol has let the request in.
+    admitted: Admitted,
     /// The caller's connection, if there is one.
     pub(super) remote: Option<Arc<Remote>>,
     /// The key of the caller's write, if it has one.
@@ -78,7 +93,13 @@ pub struct Session {
 
 impl Node {
     pub fn session(&self, caller: Caller) -> Session {
-        Session { node: self.clone(), caller, remote: None, idempotency_key: None }
+        Session {
+            node: self.clone(),
+            caller,
+            admitted: Admitted::Anybody,
+            remote: None,
+            idempotency_key: None,
+        }
     }
 }
 
@@ -133,9 +154,47 @@ impl Session {
         self.running().ok_or_else(|| self.node().health.no_cluster())
     }
 
-    /// Gives access to the node if the caller has the permission `access`. For an operation that is reported only if
-    /// it is denied.
-    pub(super) fn authorize(&self, operation: &'static str, access: Access<'_>) -> Result<&Shared> {
+    /// Marks this session as that of a request which needs a login, or the role `root`.
+    #[doc(hidden)]
+    pub fn admitted(self, needs_root: bool) -> Self {
+        Self { admitted: if needs_root { Admitted::Root } else { Admitted::User }, ..self }
+    }
+
+    pub(super) fn authorize_again(&self) -> Result<()> {
+        match self.admitted {
+            Admitted::Anybody => Ok(()),
+            Admitted::User => self.authorize("request", Access::Login),
+            Admitted::Root => self.authorize("request", Access::Root),
+        }
+    }
+
+    /// Returns the result of `read` if the caller has the permission both before and after it. Another thread may apply
+    /// an entry or install a snapshot in between.
+    pub(super) fn read_authorized<T>(
+        &self,
+        operation: &'static str,
+        access: Access<'_>,
+        read: impl FnOnce(&Shared) -> T,
+    ) -> Result<T> {
+        self.authorize(operation, access)?;
+        let found = read(self.node());
+        self.authorize(operation, access).map(|()| found)
+    }
+
+    /// Like [`Session::read_authorized`], for a read that waits.
+    pub(super) async fn await_authorized<'a, F: Future>(
+        &'a self,
+        operation: &'static str,
+        access: Access<'_>,
+        read: impl FnOnce(&'a Shared) -> F,
+    ) -> Result<F::Output> {
+        self.authorize(operation, access)?;
+        let found = read(self.node()).await;
+        self.authorize(operation, access).map(|()| found)
+    }
+
+    /// Fails unless the caller has the permission now. For an operation that is reported only if it is denied.
+    pub(super) fn authorize(&self, operation: &'static str, access: Access<'_>) -> Result<()> {
         self.check(access).inspect_err(|error| {
             let kind = if matches!(access, Access::Write(_) | Access::WriteKey(_)) {
                 Kind::Write
@@ -151,9 +210,16 @@ impl Session {
         self.check(access).is_ok()
     }
 
-    fn check(&self, access: Access<'_>) -> Result<&Shared> {
-        self.store().authorize_access(self.caller.who(), access)?;
-        Ok(self.node())
+    fn check(&self, access: Access<'_>) -> Result<()> {
+        if !matches!(access, Access::Open) {
+            self.require_known_users()?;
+        }
+        Ok(self.store().authorize_access(self.caller.who(), access)?)
+    }
+
+    fn check_command(&self, command: &log::Command) -> Result<()> {
+        self.require_known_users()?;
+        Ok(self.store().authorize(command)?)
     }
 
     /// Whether authentication is on.
@@ -173,31 +239,55 @@ impl Session {
 
     /// For a protocol that authorizes a request before it parses it. It reports a denial with [`Session::note_denial`].
     pub fn require_login(&self) -> Result<()> {
-        self.check(Access::Login).map(drop)
+        self.check(Access::Login)
     }
 
     /// Like [`Session::require_login`], for the role `root`.
     pub fn require_root(&self) -> Result<()> {
-        self.check(Access::Root).map(drop)
+        self.check(Access::Root)
     }
 
     /// Returns an error if the caller may not read this node's metrics.
     pub fn require_metrics(&self) -> Result<()> {
         let access = if self.config().metrics_need_login { Access::Login } else { Access::Open };
-        self.authorize("metrics", access).map(drop)
+        self.authorize("metrics", access)
     }
 }
 
 impl<'a> Tracked<&'a Session> {
-    /// Gives access to the node if the caller has the permission `access`. A denial ends this request.
-    pub fn authorize(&mut self, access: Access<'_>) -> Result<&'a Shared> {
+    /// Like [`Session::await_authorized`].
+    pub async fn await_authorized<F: Future>(
+        &mut self,
+        access: Access<'_>,
+        read: impl FnOnce(&'a Shared) -> F,
+    ) -> Result<F::Output> {
+        self.authorize(access)?;
+        let found = read(self.session.node()).await;
+        self.authorize(access).map(|()| found)
+    }
+
+    /// For a change that the leader makes outside the log. A new leader may not have applied the last changes of users
+    /// yet.
+    pub async fn authorize_on_leader(&mut self, timeout: Duration) -> Result<()> {
+        let deadline = Instant::now() + timeout;
+        let consensus = self.session.running().map(|running| &running.consensus);
+        // Any other node refuses the change itself.
+        if consensus.is_some_and(|consensus| consensus.view().engine_leads) {
+            let caught_up = self.session.node().reads.catch_up(deadline).await;
+            caught_up.inspect_err(|error| self.finish(Outcome::Failed(error)))?;
+        }
+        self.authorize(Access::Root)
+    }
+
+    /// Fails unless the caller has the permission now. A denial ends this request.
+    pub fn authorize(&mut self, access: Access<'_>) -> Result<()> {
         let session = self.session;
         session.check(access).inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
     /// Like [`Tracked::authorize`], with all permissions that a command needs.
     pub fn authorize_command(&mut self, command: &log::Command) -> Result<()> {
-        let allowed = self.session.store().authorize(command).map_err(Error::from);
+        let allowed = self.session.check_command(command);
         allowed.inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
@@ -211,7 +301,8 @@ impl<'a> Tracked<&'a Session> {
         read: impl FnOnce(&Store) -> Result<T, ReadError>,
     ) -> Result<T> {
         let auth_revision = self.session.store().auth_revision();
-        let found = read(&self.authorize(access)?.store).map_err(|error| error.at(at))?;
+        self.authorize(access)?;
+        let found = read(self.session.store()).map_err(|error| error.at(at))?;
         if self.session.store().auth_revision() != auth_revision {
             self.authorize(access)?;
         }
@@ -223,8 +314,9 @@ impl<'a> Tracked<&'a Session> {
     /// newest users and permissions, which this member may not have yet.
     pub async fn admit(&mut self, command: &log::Command, timeout: Duration) -> Result<&'a Writes> {
         let session = self.session;
-        if session.store().authorize(command).is_err() {
-            let newest = Box::pin(session.readable(ReadOptions::newest(false, timeout))).await;
+        if session.check_command(command).is_err() {
+            let options = ReadOptions::newest(false, timeout);
+            let newest = Box::pin(session.node().reads.wait_until_readable(options)).await;
             newest.inspect_err(|error| self.finish(Outcome::Failed(error)))?;
             self.authorize_command(command)?;
         }

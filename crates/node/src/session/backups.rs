@@ -159,8 +159,8 @@ impl Session {
     /// backup has every write that was acknowledged before this call.
     pub async fn backup(&self, rest: Option<ResumePoint>) -> Result<BackupParts> {
         let mut tracked = self.track_long("backup", Kind::Access);
-        let node = tracked.authorize(Access::Root)?;
-        tracked.finish_with(self.begin_backup(node, rest).await)
+        let backup = tracked.await_authorized(Access::Root, |node| self.begin_backup(node, rest)).await?;
+        tracked.finish_with(backup)
     }
 
     /// The changes after the revision `since`, for a continuous backup. If this store does not have them all, or
@@ -173,8 +173,10 @@ impl Session {
     ) -> Result<ChangePage> {
         let is_due = self.node().backups.is_audit_due((self.caller().clone(), self.address()));
         let mut tracked = self.track_long("backup", if is_due { Kind::Access } else { Kind::Read });
-        let node = tracked.authorize(Access::Root)?;
-        tracked.finish_with(self.read_changes(node, since, pace, timeout).await)
+        let page = tracked
+            .await_authorized(Access::Root, |node| self.read_changes(node, since, pace, timeout))
+            .await?;
+        tracked.finish_with(page)
     }
 
     async fn read_changes(
@@ -216,6 +218,9 @@ impl Session {
             None => {
                 // A missing leader is no error: a node that is left alone needs a backup most of all.
                 let confirmed = self.readable(ReadOptions::newest(false, node.config.request_timeout)).await;
+                if let Err(denial @ Error::Refused(_)) = confirmed {
+                    return Err(denial);
+                }
                 self.require_running()?.consensus.flush().await.map_err(failed)?;
                 let mut source = node.store.backup_source().map_err(failed)?;
                 source.is_possibly_stale = confirmed.is_err();

@@ -51,19 +51,20 @@ impl Session {
 
     /// Tests whether the cluster can commit and confirm a read. The next facts have the result.
     pub async fn probe(&self) -> Result<()> {
-        let node = self.authorize("facts", Access::Login)?;
+        self.authorize("facts", Access::Login)?;
+        let node = self.node();
         node.vitals.prober.run(self.running(), &node.reads).await;
         Ok(())
     }
 
     /// The figures of the last hour, the oldest first.
     pub fn series(&self) -> Result<Vec<Point>> {
-        Ok(self.authorize("series", Access::Login)?.vitals.series.points())
+        self.read_authorized("series", Access::Login, |node| node.vitals.series.points())
     }
 
     /// The latest elections, restarts and changes of the membership, the oldest first.
     pub fn cluster_events(&self) -> Result<Vec<ClusterEvent>> {
-        Ok(self.authorize("series", Access::Login)?.vitals.timeline.events())
+        self.read_authorized("series", Access::Login, |node| node.vitals.timeline.events())
     }
 
     /// The names of the members that do not answer this node. Unlike their addresses, they are no secret.

@@ -53,6 +53,17 @@ impl Session {
         condition: Option<Condition>,
         options: WriteOptions,
     ) -> impl Future<Output = Result<Written<T>>> {
+        self.write_after(None, op, condition, options)
+    }
+
+    /// Like [`Session::write`], with another operation that is applied first. Nobody sees the state in between.
+    pub(super) fn write_after<T: TryFrom<Reply, Error = Error>>(
+        &self,
+        before: Option<Box<Op>>,
+        op: Op,
+        condition: Option<Condition>,
+        options: WriteOptions,
+    ) -> impl Future<Output = Result<Written<T>>> {
         // Outside the future, which would otherwise keep room for both the command and its parts.
         let precondition = condition.map(|is| log::Precondition { is: Some(is) });
         let command = log::Command { precondition, caller: self.caller().to_log(), ..op.into() };
@@ -62,7 +73,7 @@ impl Session {
             let mut tracked = self.track_command(&command, Kind::Write);
             // This check of the permissions only refuses early. Apply makes the one that counts.
             let writes = tracked.admit(&command, options.timeout).await?;
-            let written = writes.submit(command, options).await.and_then(|(written, sent)| {
+            let written = writes.submit(before, command, options).await.and_then(|(written, sent)| {
                 tracked.request.waited = sent;
                 match written.reply {
                     Some(Reply::Refused { why }) => Err(Error::Refused(why)),
@@ -234,7 +245,11 @@ impl Session {
             return Ok(Vec::new());
         }
         let all = RangeQuery { limit, keys_only: true, ..RangeQuery::default() };
-        let found = node.store.range(&all).map_err(|error| error.at(None))?;
+        let everything = Access::Read(&all.range);
+        let Ok(found) = self.read_authorized("range", everything, |node| node.store.range(&all)) else {
+            return Ok(Vec::new());
+        };
+        let found = found.map_err(|error| error.at(None))?;
         Ok(found.kvs.into_iter().map(|kv| kv.key).collect())
     }
 

@@ -53,8 +53,8 @@ fn link_state(peer: MemberName, link: &Link) -> LinkState {
 impl Session {
     /// Returns the lab for the role `root`. `None`: the node was started without `--lab`.
     pub fn lab(&self) -> Result<Option<Lab<'_>>> {
-        let node = self.authorize("lab", Access::Root)?;
-        Ok(self.config().lab.then_some(Lab(node)))
+        self.authorize("lab", Access::Root)?;
+        Ok(self.config().lab.then_some(Lab(self.node())))
     }
 }
 

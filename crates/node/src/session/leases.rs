@@ -111,29 +111,30 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<(Revision, Option<LeaseState>)> {
-        let node = self.authorize("lease-get", Access::Login)?;
-        let clock_ms = node.reads.lease_clock_ms(timeout).await?;
-        let store = &node.store;
-        let revision = store.revision();
-        let Some(lease) = store.lease(id) else { return Ok((revision, None)) };
+        let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;
+        let revision = self.revision();
+        let lease = self.read_authorized("lease-get", Access::Login, |node| node.store.lease(id))?;
+        let Some(lease) = lease else { return Ok((revision, None)) };
         let keys = if with_keys { self.keys_of_lease(id, pace).await? } else { Vec::new() };
         Ok((revision, Some(LeaseState { keys, ..LeaseState::at(clock_ms, &lease) })))
     }
 
     /// The states of these leases, without their keys. Leases that have ended are left out.
     pub async fn lease_states(&self, ids: Vec<i64>, timeout: Duration) -> Result<Vec<(i64, LeaseState)>> {
-        let node = self.authorize("lease-list", Access::Login)?;
-        let clock_ms = node.reads.lease_clock_ms(timeout).await?;
-        let state = |id| Some((id, LeaseState::at(clock_ms, &node.store.lease(id)?)));
-        Ok(ids.into_iter().filter_map(state).collect())
+        let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;
+        self.read_authorized("lease-list", Access::Login, |node| {
+            let state = |id| Some((id, LeaseState::at(clock_ms, &node.store.lease(id)?)));
+            ids.into_iter().filter_map(state).collect()
+        })
     }
 
     /// Returns all keys of a lease if the caller may read all of them, otherwise an error.
     async fn keys_of_lease(&self, id: i64, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut keys: Vec<Bytes> = Vec::new();
         loop {
-            let some =
-                self.authorize("lease-get", Access::Login)?.store.lease_keys(id, keys.last(), ITEMS_PER_STEP);
+            let some = self.read_authorized("lease-get", Access::Login, |node| {
+                node.store.lease_keys(id, keys.last(), ITEMS_PER_STEP)
+            })?;
             self.may_read_each(&some)?;
             let are_last = some.len() < ITEMS_PER_STEP;
             keys.extend(some);
@@ -148,20 +149,20 @@ impl Session {
         if self.may(Access::Read(&KeyRange::default())) {
             return Ok(());
         }
-        keys.iter().try_for_each(|key| self.authorize("lease-get", Access::ReadKey(key)).map(drop))
+        keys.iter().try_for_each(|key| self.authorize("lease-get", Access::ReadKey(key)))
     }
 
     /// Returns the ids of all leases, in the order in which they end, and the revision.
     pub async fn leases(&self, pace: &impl Pace, options: ReadOptions) -> Result<(Revision, Vec<i64>)> {
         self.readable(options).await?;
-        let store = &self.authorize("lease-list", Access::Login)?.store;
-        let sees_all = self.may(Access::Read(&KeyRange::default()));
-        let revision = store.revision();
+        let revision = self.revision();
         let (mut ids, mut last) = (Vec::new(), None);
         loop {
-            let some = store.leases_by_deadline(last, ITEMS_PER_STEP);
+            let some = self.read_authorized("lease-list", Access::Login, |node| {
+                node.store.leases_by_deadline(last, ITEMS_PER_STEP)
+            })?;
             last = some.last().copied();
-            if !sees_all {
+            if !self.may(Access::Read(&KeyRange::default())) {
                 // As in etcd: a caller who may not read the keys of some lease gets no list at all.
                 for (id, _) in &some {
                     self.keys_of_lease(*id, pace).await?;

@@ -24,7 +24,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_store::{Store, Users};
 
-use super::login_throttle::{LoginThrottle, Turn};
+use super::login_throttle::{LoginThrottle, PAUSE, Turn};
 use super::tokens::{KEY_BYTES, Proof, Tokens};
 use super::{Caller, ReadOptions, Session};
 
@@ -50,6 +50,8 @@ pub struct Logins {
     tokens: Tokens,
     /// Checked logins, by a hash of their credentials.
     known: Cache<[u8; KEY_BYTES], Arc<Login>>,
+    /// Wrong credentials, by their hash, with the user's password hash that they did not match.
+    wrong: Cache<[u8; KEY_BYTES], String>,
     throttle: LoginThrottle,
     key: [u8; KEY_BYTES],
 }
@@ -88,6 +90,10 @@ fn password_matches(password: &str, hash: &str) -> bool {
         .is_ok_and(|hash| Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
 }
 
+fn log_failure(user: &str, from: Option<IpAddr>) {
+    tracing::warn!(user, from = from.map(tracing::field::display), "Login failed");
+}
+
 impl Logins {
     pub fn new(config: &Config, world: &World, store: Store) -> Self {
         Self {
@@ -96,6 +102,7 @@ impl Logins {
             workers: world.workers.clone(),
             tokens: Tokens { ttl: config.auth_token_ttl, jwt: world.security.tokens.clone() },
             known: Cache::new(MAX_CACHED_LOGINS),
+            wrong: Cache::new(MAX_CACHED_LOGINS),
             throttle: LoginThrottle::default(),
             key: random::bytes(),
         }
@@ -123,6 +130,14 @@ impl Logins {
             return Ok(begin());
         }
 
+        // A client with an outdated password learns nothing by repeating it, so nobody has to wait behind it.
+        if self.wrong.get(&digest).is_some_and(|compared| compared == hash) {
+            drop(turn);
+            log_failure(name, from);
+            tokio::time::sleep(PAUSE).await;
+            return Err(Unauthorized::AuthenticationFailed.into());
+        }
+
         // The comparison goes on if the caller gives up. Otherwise many clients that connect and
         // leave could have all their passwords compared at the same time.
         let comparing = self.clone().compare(turn, (begin(), digest), (password.to_owned(), hash), from);
@@ -141,6 +156,7 @@ impl Logins {
         (password, hash): (String, String),
         from: Option<IpAddr>,
     ) -> Result<bool> {
+        let compared_hash = hash.clone();
         let job = move || password_matches(&password, &hash);
         let compared = match turn.is_guesser {
             true => self.workers.run_in_background("password", job).await,
@@ -151,7 +167,8 @@ impl Logins {
             self.known.insert(digest, Arc::new(login));
         } else {
             self.throttle.note(&login.name, from, self.clock.now_ms());
-            tracing::warn!(user = &*login.name, from = from.map(tracing::field::display), "Login failed");
+            self.wrong.insert(digest, compared_hash);
+            log_failure(&login.name, from);
             tokio::time::sleep(turn.pause).await;
         }
         Ok(is_match)
@@ -185,6 +202,9 @@ impl Session {
     /// Without a leader, the users that this member knows decide, because operators must get in during an outage. If
     /// the password has been changed since, the token is valid only on members that do not know that yet.
     pub async fn login(&self, name: &str, password: &str, timeout: Duration) -> Result<String> {
+        // Otherwise the reply would be that authentication is off, and etcd's clients would stop logging in.
+        self.wait_for_users().await?;
+
         let logins = &self.node().logins;
         let options =
             ReadOptions { awaits_leader: !self.is_leaderless(), ..ReadOptions::newest(false, timeout) };

@@ -1,9 +1,11 @@
 //! Slows down clients that guess passwords, without locking out any user.
 //!
-//! Passwords are compared one at a time in each of three queues:
+//! A *guess* is a wrong password that this member has not seen before. A client with an outdated password makes only
+//! one, however often it tries. Passwords are compared one at a time in each of four queues:
 //!
-//! - `guessers`: clients from an address that sent a wrong password lately;
-//! - `guessed_users`: other clients, for a user with a wrong password lately;
+//! - `guessers`: for a user whose password this address has guessed several times lately;
+//! - `neighbours`: for other users from such an address, which may be a proxy;
+//! - `guessed_users`: from other addresses, for a user with a wrong password lately;
 //! - `everybody`: all other clients.
 //!
 //! After a wrong password, the response is delayed, and the next client of that queue waits for that
@@ -14,6 +16,7 @@
 //! attempt. Alice logs in from 10.0.0.2 and uses `guessed_users`, so she does not wait behind the
 //! guesses. Bob uses `everybody` and notices nothing.
 
+use std::hash::Hash;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +31,10 @@ use bellwether_base::error::{Error, Result};
 const MAX_GUESSED: usize = 10_000;
 /// How long a wrong password counts against its address and its user, in milliseconds.
 const GUESSING_MS: u64 = 60_000;
+/// Fewer guesses than this may be typing errors or outdated passwords.
+const MIN_GUESSES: u32 = 3;
 /// Delay of the response to a wrong password. The next client in the queue waits for it, too.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const PAUSE: Duration = Duration::from_millis(200);
 /// The delay in the queue for everybody, where innocent clients wait behind the first wrong
 /// password.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -41,12 +46,29 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The latest wrong passwords, and the queues in which clients wait for a comparison.
 pub struct LoginThrottle {
-    /// The time of the last wrong password for each user, and for each address below.
-    users: Cache<String, u64>,
-    addresses: Cache<IpAddr, u64>,
+    users: Cache<String, Guesses>,
+    addresses: Cache<IpAddr, Guesses>,
+    users_by_address: Cache<(String, IpAddr), Guesses>,
     everybody: Queue,
     guessed_users: Queue,
+    neighbours: Queue,
     guessers: Queue,
+}
+
+/// A series of guesses, each within [`GUESSING_MS`] of the one before.
+#[derive(Clone, Copy)]
+struct Guesses {
+    count: u32,
+    last_ms: u64,
+}
+
+fn recent_guesses<K: Eq + Hash>(guesses: &Cache<K, Guesses>, key: &K, now_ms: u64) -> u32 {
+    guesses.get(key).filter(|it| now_ms.abs_diff(it.last_ms) < GUESSING_MS).map_or(0, |it| it.count)
+}
+
+fn count_guess<K: Eq + Hash>(guesses: &Cache<K, Guesses>, key: K, now_ms: u64) {
+    let count = recent_guesses(guesses, &key, now_ms).saturating_add(1);
+    guesses.insert(key, Guesses { count, last_ms: now_ms });
 }
 
 /// A queue that lets one password at a time be compared.
@@ -61,7 +83,7 @@ pub struct Turn {
     _permit: OwnedSemaphorePermit,
     /// Delay of the response if the password is wrong.
     pub pause: Duration,
-    /// Whether the client's address sent a wrong password lately.
+    /// Whether the client's address is guessing this user's password.
     pub is_guesser: bool,
 }
 
@@ -70,6 +92,8 @@ impl Default for LoginThrottle {
         Self {
             users: Cache::new(MAX_GUESSED),
             addresses: Cache::new(MAX_GUESSED),
+            users_by_address: Cache::new(MAX_GUESSED),
+            neighbours: Queue::new(PAUSE, MAX_WAITING),
             everybody: Queue::new(FIRST_PAUSE, MAX_WAITING),
             guessed_users: Queue::new(PAUSE, MAX_WAITING),
             guessers: Queue::new(PAUSE, MAX_WAITING_GUESSERS),
@@ -105,21 +129,23 @@ impl LoginThrottle {
     }
 
     fn queue(&self, name: &str, from: Option<IpAddr>, now_ms: u64) -> &Queue {
-        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < GUESSING_MS;
-        if from.and_then(|from| self.addresses.get(&from)).is_some_and(is_recent) {
-            &self.guessers
-        } else if self.users.get(name).is_some_and(is_recent) {
+        let name = name.to_owned();
+        if let Some(from) = from.filter(|from| recent_guesses(&self.addresses, from, now_ms) >= MIN_GUESSES) {
+            let is_guessed = recent_guesses(&self.users_by_address, &(name, from), now_ms) >= MIN_GUESSES;
+            if is_guessed { &self.guessers } else { &self.neighbours }
+        } else if recent_guesses(&self.users, &name, now_ms) > 0 {
             &self.guessed_users
         } else {
             &self.everybody
         }
     }
 
-    /// Records a wrong password.
+    /// Records a guess.
     pub fn note(&self, name: &str, from: Option<IpAddr>, now_ms: u64) {
-        self.users.insert(name.to_owned(), now_ms);
-        if let Some(from) = from {
-            self.addresses.insert(network_of(from), now_ms);
+        count_guess(&self.users, name.to_owned(), now_ms);
+        if let Some(from) = from.map(network_of) {
+            count_guess(&self.addresses, from, now_ms);
+            count_guess(&self.users_by_address, (name.to_owned(), from), now_ms);
         }
     }
 }
@@ -149,27 +175,29 @@ mod tests {
     fn a_guesser_and_the_targeted_user_wait_in_different_queues() {
         let throttle = LoginThrottle::default();
         let (guesser, other) = (address("2001:db8::1"), address("10.0.0.1"));
-        throttle.note("alice", guesser, 5);
+        throttle.note("alice", guesser, 4);
         let is = |name, from: Option<IpAddr>, now_ms, queue| {
             std::ptr::eq(throttle.queue(name, from.map(network_of), now_ms), queue)
         };
-        assert!(is("alice", guesser, 6, &throttle.guessers) && is("bob", guesser, 6, &throttle.guessers));
-        assert!(is("bob", address("2001:db8::2"), 6, &throttle.guessers), "the same network");
+        assert!(is("bob", guesser, 5, &throttle.everybody), "one wrong password is no attack");
+        (1..MIN_GUESSES).for_each(|_| throttle.note("alice", guesser, 5));
+        assert!(is("alice", guesser, 6, &throttle.guessers) && is("bob", guesser, 6, &throttle.neighbours));
+        assert!(is("alice", address("2001:db8::2"), 6, &throttle.guessers), "the same network");
         assert!(is("alice", other, 6, &throttle.guessed_users) && is("bob", other, 6, &throttle.everybody));
         assert!(is("alice", guesser, 5 + GUESSING_MS, &throttle.everybody), "it is forgotten");
         assert_eq!(address("::ffff:10.0.0.1").map(network_of), other);
     }
 
-    /// Many guesses arrive at once and wait in the queue for everybody. When the first one turns
+    /// Many guesses arrive at once and wait in the queue for everybody. When the first ones turn
     /// out to be wrong, the others must move.
     #[tokio::test]
     async fn a_waiting_guesser_moves_out_of_the_shared_queue() {
         let (throttle, guesser) = (LoginThrottle::default(), address("10.0.0.1"));
         let first = throttle.turn("alice", guesser, &SystemClock).await.expect("a turn");
-        let mut next = pin!(throttle.turn("bob", guesser, &SystemClock));
+        let mut next = pin!(throttle.turn("alice", guesser, &SystemClock));
         let waits = poll_fn(|context| Poll::Ready(next.as_mut().poll(context).is_pending()));
         assert!(waits.await);
-        throttle.note("alice", guesser, SystemClock.now_ms());
+        (0..MIN_GUESSES).for_each(|_| throttle.note("alice", guesser, SystemClock.now_ms()));
         drop(first);
         let next = next.await.expect("a turn");
         assert_eq!((next.pause, next.is_guesser), (PAUSE, true));

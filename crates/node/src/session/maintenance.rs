@@ -58,7 +58,7 @@ impl Session {
     /// Makes the cluster use the newest format, which ends the possibility of a rollback. Works only on the leader.
     pub async fn finish_upgrade(&self, timeout: Duration) -> Result<()> {
         let mut tracked = self.track_long("upgrade-finish", Kind::Write);
-        tracked.authorize(Access::Root)?;
+        tracked.authorize_on_leader(timeout).await?;
         let adopted = async { self.require_running()?.writes.adopt_newest_format(timeout).await }.await;
         self.note(format_args!("the upgrade is finished, and the newest log format is in use"), &adopted);
         tracked.finish_with(adopted)
@@ -111,7 +111,8 @@ impl Session {
     /// Shrinks this node's database file to the size of its contents. The node also does this by
     /// itself after large deletions.
     pub async fn shrink(&self) -> Result<()> {
-        let node = self.authorize("defragment", Access::Root)?;
+        self.authorize("defragment", Access::Root)?;
+        let node = self.node();
         let _running = Pending::new(&node.metrics.counts.defrags_running);
         node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
     }
@@ -163,7 +164,7 @@ impl Session {
     /// that answers. Works only on the leader.
     pub async fn move_leader(&self, to: Option<MemberId>, timeout: Duration) -> Result<MemberName> {
         let mut tracked = self.track_long("leader-move", Kind::Write);
-        tracked.authorize(Access::Root)?;
+        tracked.authorize_on_leader(timeout).await?;
         let moved = async {
             self.require_running()?
                 .leader_transfer
@@ -182,7 +183,8 @@ impl Session {
         let mut tracked = self.track_members(&change);
         tracked.authorize(Access::Root)?;
         let what = format!("members: {change:?}");
-        let changed = async { self.require_running()?.members.change(change, timeout).await }.await;
+        let caller = self.caller().to_log().unwrap_or_default();
+        let changed = async { self.require_running()?.members.change(change, &caller, timeout).await }.await;
         self.note(what, &changed);
         tracked.finish_with(changed)
     }
@@ -196,17 +198,23 @@ impl Session {
     /// Returns a hash over the whole state and the last applied entry. All replicas have the same
     /// hash at the same entry.
     pub async fn state_hash(&self) -> Result<(Option<LogId>, [u8; 32])> {
-        let node = self.authorize("hash", Access::Root)?;
-        let store = node.store.clone();
-        let hashed = node.world.workers.run("state-hash", move || store.state_hash()).await;
+        let store = self.store().clone();
+        let hashed = self
+            .await_authorized("hash", Access::Root, |node| {
+                node.world.workers.run("state-hash", move || store.state_hash())
+            })
+            .await?;
         hashed.and_then(|hashed| hashed).map_err(|error| Error::Failed { why: error.to_string() })
     }
 
     /// Returns a hash over the keys at a revision, which is the same on every replica.
     pub async fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash> {
-        let node = self.authorize("hash", Access::Root)?;
-        let store = node.store.clone();
-        let hashed = node.world.workers.run("keys-hash", move || store.hash_of_keys(at)).await;
+        let store = self.store().clone();
+        let hashed = self
+            .await_authorized("hash", Access::Root, |node| {
+                node.world.workers.run("keys-hash", move || store.hash_of_keys(at))
+            })
+            .await?;
         hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| error.at(at))
     }
 

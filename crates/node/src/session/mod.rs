@@ -12,11 +12,9 @@
 //! - [`observe`]: data for the web page, and `relay`: requests for another member;
 //! - `requests`: the description of each request, for `top`, the slow-request log and the audit log;
 //! - `usage`: what each client holds;
-//! - `login`, `tokens`, `login_throttle`: authentication.
+//! - `login`, `tokens`, `login_throttle`, `known_users`: authentication.
 //!
-//! None of these files has the node itself. Only [`auth`] has it, and gives access after it has
-//! checked the caller's permissions. There is no other way from here to the store, the log or the
-//! controls of the lab.
+//! [`auth`] checks the caller's permissions for all of them.
 //!
 //! Example: user alice puts a key. [`Session::put`] makes a command that names alice as its caller.
 //! [`auth`] checks that alice may write that key, and then the command is replicated.
@@ -25,6 +23,7 @@ mod auth;
 mod backups;
 mod facts;
 mod idempotency;
+mod known_users;
 mod kv;
 pub mod lab;
 mod leases;
@@ -106,8 +105,10 @@ impl Session {
         self.node().leaderless.begins().await;
     }
 
-    /// Returns when this node's store may be read.
+    /// Returns when this node's store may be read. The store may have caught up with a change of users meanwhile, so
+    /// the caller must still have the access with which the request was let in.
     pub async fn readable(&self, options: ReadOptions) -> Result<()> {
-        self.node().reads.wait_until_readable(options).await
+        self.node().reads.wait_until_readable(options).await?;
+        self.authorize_again()
     }
 }

@@ -33,9 +33,11 @@ pub struct Event {
 impl Session {
     /// Returns the node's present state. With authentication on, the caller must have logged in.
     pub fn observe(&self) -> Result<Observation> {
-        self.authorize("events", Access::Login)?;
-        let view = self.running().map(|running| running.consensus.view());
-        Ok(Observation { status: self.status_as_replica(), view, log: self.node().log.tail(LOG_TAIL) })
+        self.read_authorized("events", Access::Login, |node| Observation {
+            view: self.running().map(|running| running.consensus.view()),
+            status: self.status_as_replica(),
+            log: node.log.tail(LOG_TAIL),
+        })
     }
 
     /// Returns the events after the first `seen` ones, and the number of all events so far.

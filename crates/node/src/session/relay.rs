@@ -15,7 +15,8 @@ impl Session {
         name: &str,
         request: Request<Bytes>,
     ) -> Result<Response<RelayedBody>, RelayError> {
-        let node = self.authorize("relay", Access::Login).map_err(RelayError::Refused)?;
+        self.authorize("relay", Access::Login).map_err(RelayError::Refused)?;
+        let node = self.node();
         let consensus = &self.require_running().map_err(RelayError::Refused)?.consensus;
 
         // A node that has lost its disk is two members for a while, and only the new one answers.

@@ -46,12 +46,12 @@ impl<S: Borrow<Session>> Tracked<S> {
         result
     }
 
-    /// Waits as [`Session::readable`] does. That is the first stage of a read.
+    /// Waits until the store may be read. That is the first stage of a read, and its authorization is the second.
     pub async fn readable(&mut self, options: ReadOptions) -> Result<()> {
         // The client chose to wait for a revision, which may not even exist yet.
         self.request.waits = options.min_revision.is_some();
         let session: &Session = self.session.borrow();
-        session.readable(options).await?;
+        session.node().reads.wait_until_readable(options).await?;
         self.request.waited = Some(Instant::now());
         Ok(())
     }
@@ -77,12 +77,12 @@ impl Session {
     /// Returns the busiest clients and key prefixes of this node in the last ten seconds. Only the role `root` may do
     /// this, because they name other users and their keys.
     pub fn busiest(&self) -> Result<Busiest> {
-        Ok(self.authorize("top", Access::Root)?.requests.busiest())
+        self.read_authorized("top", Access::Root, |node| node.requests.busiest())
     }
 
     /// Returns the latest slow requests of this node, the newest first. Like [`Session::busiest`], only for `root`.
     pub fn slow_requests(&self) -> Result<Vec<SlowRequest>> {
-        Ok(self.authorize("top", Access::Root)?.requests.slowest())
+        self.read_authorized("top", Access::Root, |node| node.requests.slowest())
     }
 
     /// Returns the number of audit records that this node has dropped since its start.

@@ -100,8 +100,10 @@ impl Session {
         let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
         let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
         let since = since.unwrap_or(newer.revision());
-        let store = &self.authorize("revert", Access::Read(&range))?.store;
-        let older = store.begin_range(all(Some(target))).map_err(|error| error.at(Some(target)))?;
+        let older = self.read_authorized("revert", Access::Read(&range), |node| {
+            node.store.begin_range(all(Some(target)))
+        })?;
+        let older = older.map_err(|error| error.at(Some(target)))?;
         if target > since {
             return Err(Error::Invalid(format!("since must not be before the revision {target}")));
         }
@@ -157,8 +159,9 @@ impl Session {
         for _ in 0..ATTEMPTS {
             let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
             // A caller who may write only some of the keys is refused before the first part, not halfway.
-            self.authorize("revert", Access::Write(&query.range))?;
-            self.mark_deleted_again(&mut part)?;
+            self.read_authorized("revert", Access::Write(&query.range), |_| {
+                self.mark_deleted_again(&mut part)
+            })??;
             let success: Vec<TxnOp> = part.writes().map(|difference| difference.write()).collect();
             if success.is_empty() {
                 return Ok((part, self.revision()));

@@ -28,8 +28,9 @@ impl Session {
     /// last revision for the state at all later times.
     pub async fn timeline(&self, timeout: Duration) -> Result<Timeline<'_>> {
         let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;
-        let node = self.authorize("revision", Access::Login)?;
-        let (newest, compacted) = node.store.revisions();
+        let node = self.node();
+        let (newest, compacted) =
+            self.read_authorized("revision", Access::Login, |node| node.store.revisions())?;
         Ok(Timeline {
             store: &node.store,
             oldest: compacted.max(1),

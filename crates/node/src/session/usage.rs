@@ -55,7 +55,8 @@ impl Owners {
 impl Session {
     /// The clients that hold the most. Like [`Session::busiest`], only for `root`.
     pub fn client_usage(&self) -> Result<Vec<ClientUsage>> {
-        let node = self.authorize("top", Access::Root)?;
+        self.authorize("top", Access::Root)?;
+        let node = self.node();
         let mut clients = BTreeMap::<IpAddr, ClientUsage>::new();
         for client in node.metrics.clients.snapshots() {
             let usage = ClientUsage {

@@ -32,16 +32,14 @@ impl Session {
     /// Returns all users and roles. Only the role `root` may do this.
     pub async fn users(&self, options: ReadOptions) -> Result<Users> {
         self.readable(options).await?;
-        Ok(self.authorize("user-list", Access::Root)?.store.users())
+        self.read_authorized("user-list", Access::Root, |node| node.store.users())
     }
 
     /// Returns the roles of a user. Users may ask for their own roles, `root` for all.
     pub async fn roles_of(&self, name: &str, options: ReadOptions) -> Result<Vec<String>> {
         self.readable(options).await?;
-        if self.caller().user_name() != Some(name) {
-            self.authorize("user-get", Access::Root)?;
-        }
-        let users = self.authorize("user-get", Access::Login)?.store.users();
+        let access = if self.caller().user_name() == Some(name) { Access::Login } else { Access::Root };
+        let users = self.read_authorized("user-get", access, |node| node.store.users())?;
         Ok(users.user(name).ok_or(Unauthorized::UserNotFound)?.roles.clone())
     }
 
@@ -49,7 +47,7 @@ impl Session {
     /// all.
     pub async fn permissions_of(&self, role: &str, options: ReadOptions) -> Result<Vec<Permission>> {
         self.readable(options).await?;
-        let users = self.authorize("role-get", Access::Login)?.store.users();
+        let users = self.read_authorized("role-get", Access::Login, |node| node.store.users())?;
         let own = self.caller().user_name().and_then(|name| users.user(name));
         if !own.is_some_and(|user| user.roles.iter().any(|own| own == role)) {
             self.authorize("role-get", Access::Root)?;
@@ -68,14 +66,57 @@ impl Session {
 
     pub async fn change_users(&self, change: UserChange, options: WriteOptions) -> Result<Written<Done>> {
         let what = change.to_string();
-        let written = async { self.write(self.hashed(change, options).await?, None, options).await }.await;
+        let writing = async {
+            let before = self.revocation_before(&change).map(Box::new);
+            self.write_after(before, self.hashed(change, options).await?, None, options).await
+        };
+        let written = writing.await;
         self.note(what, &written);
         written
     }
 
+    /// A grant replaces the role's permission for the same keys, which apply finds by bisection. But a role that a
+    /// version up to 0.5.0 has taken over from etcd may be in another order, or have the same keys twice, so they are
+    /// revoked first. Apply itself must not change, because members of all versions must reach the same state.
+    fn revocation_before(&self, change: &UserChange) -> Option<Op> {
+        let UserChange::GrantPermission { role, permission } = change else { return None };
+        // A sorted list stays sorted, so it does not matter if this node is behind.
+        let users = self.store().users();
+        let known = &users.role(role)?.permissions;
+        let is_sorted = known.is_sorted_by(|a, b| (&a.key, &a.range_end) < (&b.key, &b.range_end));
+
+        let revoked = RolePermission { role: role.clone(), permission: Some(permission.clone()) };
+        (!is_sorted).then(|| op(Change::RevokePermission(revoked)))
+    }
+
+    /// Replaces the key that signs tokens, which makes all tokens invalid.
+    ///
+    /// One log entry turns authentication off and on again. Every version can apply that, so it works before an upgrade
+    /// is finished.
+    pub async fn rotate_token_key(&self, options: WriteOptions) -> Result<Written<Done>> {
+        let mut tracked = self.track_long("auth-rotate-key", Kind::Access);
+        let rotating = async {
+            tracked.readable(ReadOptions::newest(false, options.timeout)).await?;
+            tracked.authorize(Access::Root)?;
+            if !self.auth_enabled() {
+                return Err(Error::Invalid("authentication is off, so there are no tokens".to_owned()));
+            }
+            if self.node().world.security.tokens.is_some() {
+                let why =
+                    "this node uses JSON Web Tokens: replace the key files of BELLWETHER_AUTH_TOKEN instead";
+                return Err(Error::Invalid(why.to_owned()));
+            }
+
+            let disable = Box::new(op(Change::Disable(Nothing {})));
+            self.write_after(Some(disable), op(to_log(UserChange::Enable).0), None, options).await
+        };
+        let rotated = rotating.await;
+        self.note("a new key signs tokens", &rotated);
+        tracked.finish_with(rotated)
+    }
+
     /// Makes the operation for the log. Passwords are hashed here, so the log never has them in clear text.
     async fn hashed(&self, change: UserChange, options: WriteOptions) -> Result<Op> {
-        let op = |change| Op::ChangeUsers(ChangeUsers { change: Some(change) });
         let (mut change, password) = to_log(change);
         let Some(password) = password else { return Ok(op(change)) };
 
@@ -95,6 +136,10 @@ impl Session {
         }
         Ok(op(change))
     }
+}
+
+fn op(change: Change) -> Op {
+    Op::ChangeUsers(ChangeUsers { change: Some(change) })
 }
 
 /// The message for the log, and the password whose hash it still lacks.

@@ -73,13 +73,21 @@ pub struct Writes {
 impl Writes {
     /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node has applied the
     /// command by then. Also returns when the command left the queue.
+    ///
+    /// The operation `before` is applied directly before the command, in the same entry and for the same caller. Its
+    /// reply is dropped.
     pub async fn submit(
         &self,
+        before: Option<Box<command::Op>>,
         mut command: Command,
         options: WriteOptions,
     ) -> Result<(Written<Reply>, Option<Instant>)> {
         planted::check_only_on_arrival(&mut command, self);
-        let request = WriteRequest { commands: vec![command], options };
+        let commands = match before {
+            None => vec![command],
+            Some(op) => vec![Command { caller: command.caller.clone(), ..(*op).into() }, command],
+        };
+        let request = WriteRequest { commands, options };
 
         // Checked before this write joins a batch, because the other writes of the batch may fit.
         if request.grows() && !self.health.quota_allows(request.bytes()) {
@@ -96,7 +104,7 @@ impl Writes {
                         .await?
                 }
             };
-        debug_assert!(replies.len() <= 1, "one command got {} replies", replies.len());
+        debug_assert!(replies.len() <= 2, "at most two commands got {} replies", replies.len());
         let (reply, replayed) = match replies.pop() {
             Some(Reply::Replayed(first)) => (Some(*first), true),
             reply => (reply, false),

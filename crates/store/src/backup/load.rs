@@ -21,7 +21,7 @@ use crate::relink::{Relinker, SUBSTITUTE_LEASE};
 use crate::sweep::Sweep;
 use crate::times::TimeSample;
 use crate::types::{AppliedMembership, AppliedState, Lease};
-use crate::users::{ROOT, Users};
+use crate::users::{ROOT, Users, sorted_permissions};
 use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
 use bellwether_base::proto::log;
@@ -246,7 +246,7 @@ impl<R: ReadAt> BackupFile<R> {
         self.reader.for_each(ROLES, &mut |_, value| {
             let role = EtcdRole::decode(value).map_err(invalid)?;
             let name = String::from_utf8(role.name).map_err(invalid)?;
-            all.roles.push(log::Role { name, permissions: role.permissions });
+            all.roles.push(log::Role { name, permissions: sorted_permissions(role.permissions) });
             Ok(())
         })?;
         let there_are_any = !all.users.is_empty() || !all.roles.is_empty();

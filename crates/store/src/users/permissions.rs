@@ -37,6 +37,20 @@ fn range(permission: &Permission) -> KeyRange {
     KeyRange::of_request(&permission.key, &permission.range_end)
 }
 
+/// Brings permissions from etcd into the order that a grant relies on: by their ranges, and each range once.
+pub fn sorted_permissions(mut permissions: Vec<Permission>) -> Vec<Permission> {
+    permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
+    permissions.dedup_by(|later, kept| {
+        let is_same_range = (&later.key, &later.range_end) == (&kept.key, &kept.range_end);
+        // Any two different kinds add up to both.
+        if is_same_range && later.kind != kept.kind {
+            kept.set_kind(Kind::ReadWrite);
+        }
+        is_same_range
+    });
+    permissions
+}
+
 /// Whether a permission covers any keys.
 pub fn is_range(permission: &Permission) -> bool {
     !permission.key.is_empty() && range(permission).has_keys()

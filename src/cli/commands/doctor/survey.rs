@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bellwether_base::env::tls::ConnectFault;
 use bellwether_client::{Client, Error};
-use bellwether_doctor::{Facts, Survey, Unanswered, diagnose};
+use bellwether_doctor::{Facts, Probe, Survey, Unanswered, diagnose};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use http::Method;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::cli::Failure;
@@ -73,6 +74,7 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
         }
     }
 
+    identify_joining_nodes(&mut survey);
     let mut outdated = std::mem::take(&mut survey.outdated);
     outdated.retain(|name| !has_reported(&survey, name));
     outdated.sort();
@@ -84,6 +86,16 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
         return Err(refusal.unwrap_or(Error::Unreachable { why }).into());
     }
     Ok(survey)
+}
+
+/// A node that is joining does not show its member id, but its cluster lists it as a learner that answers.
+fn identify_joining_nodes(survey: &mut Survey) {
+    let members = survey.facts.iter().flat_map(|facts| &facts.members);
+    let learners: Vec<_> = members.filter(|it| !it.voter && !it.silent).cloned().collect();
+    for facts in survey.facts.iter_mut().filter(|facts| facts.member_id.is_none()) {
+        let learner = learners.iter().find(|learner| learner.node_id == facts.node_id);
+        facts.member_id = learner.map(|learner| learner.member_id.clone());
+    }
 }
 
 /// The client's own failure to reach a URL replaces that of a node.
@@ -128,18 +140,51 @@ async fn query_endpoints(client: &Client) -> Vec<(String, FactsResponse)> {
 }
 
 async fn fetch_cluster_facts(client: &Client, url: &str) -> FactsResponse {
-    match get(client, url, "/v1/diagnosis?probe=true").await? {
-        Some(survey) => Ok(with_members(survey)),
-        None => fetch_node_facts(client, url).await,
+    match get(client, url, "/v1/diagnosis?probe=true").await {
+        Ok(Some(survey)) => Ok(with_members(survey)),
+        Ok(None) => fetch_node_facts(client, url).await,
+        Err(error) => public_facts(client, url, error).await,
     }
+}
+
+/// A node that does not know the cluster's users yet refuses its facts, but its status says what it waits for.
+async fn public_facts(client: &Client, url: &str, refusal: Error) -> FactsResponse {
+    if !matches!(refusal, Error::Server { status: 503, .. }) {
+        return Err(refusal);
+    }
+    match get(client, url, "/status").await {
+        Ok(Some(PublicStatus { node_id, version, uptime_seconds, not_ready, members }))
+            if members.is_empty() =>
+        {
+            let not_ready = Some(not_ready);
+            let probe = Some(Probe::default());
+            let facts = Facts { node_id, version, uptime_seconds, not_ready, probe, ..Facts::default() };
+            Ok(with_members(Survey { facts: vec![facts], ..Survey::default() }))
+        }
+        _ => Err(refusal),
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PublicStatus {
+    node_id: String,
+    version: String,
+    uptime_seconds: u64,
+    not_ready: String,
+    members: Vec<IgnoredAny>,
 }
 
 /// Asks a node for its own facts, through the newest route that its version supports.
 async fn fetch_node_facts(client: &Client, url: &str) -> FactsResponse {
     let asking = async {
         for path in ["/v1/facts?probe=true", "/v1/facts"] {
-            if let Some(facts) = get(client, url, path).await? {
-                return Ok(with_members(Survey { facts: vec![facts], ..Survey::default() }));
+            match get(client, url, path).await {
+                Ok(Some(facts)) => {
+                    return Ok(with_members(Survey { facts: vec![facts], ..Survey::default() }));
+                }
+                Ok(None) => {}
+                Err(error) => return public_facts(client, url, error).await,
             }
         }
         let node = client.of([url])?;

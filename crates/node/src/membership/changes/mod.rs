@@ -4,6 +4,7 @@
 //! does not count towards the quorum, so adding one cannot cause quorum loss. The leader promotes the learner once it
 //! has caught up ([`Members::reconcile`]).
 
+mod authorize;
 pub mod join;
 mod steps;
 
@@ -16,12 +17,14 @@ use tokio::time::Instant;
 use crate::health::{Health, not_leader};
 use crate::leader_transfer::TransferInitiator;
 use crate::leader_transfer::{LeaderTransfer, wait_until};
+use crate::reads::Reads;
 use crate::requests::Requests;
 use crate::writes::formats::Versions;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::random;
-use bellwether_base::error::{Error, Result};
+use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::metrics::Metrics;
+use bellwether_base::proto::log::Caller;
 use bellwether_base::proto::peer::change_members_reply::Result as Outcome;
 use bellwether_base::proto::peer::change_members_request::Change;
 use bellwether_base::proto::peer::{self as pb, MemberAddress, NewMember, Unfit};
@@ -31,6 +34,7 @@ use bellwether_raft::network::progress::SnapshotProgress;
 use bellwether_raft::types::{Member, PromotionPlan, decode_membership};
 use bellwether_raft::view::{MemberView, View, first_http};
 use bellwether_raft::{Consensus, ProposeError};
+use bellwether_store::Store;
 
 use crate::membership::changes::steps::{Cause, Step};
 use crate::membership::discovery::hello::LocalNode;
@@ -110,6 +114,8 @@ pub struct Members {
     pub consensus: Consensus,
     pub leader_transfer: Arc<LeaderTransfer>,
     pub health: Arc<Health>,
+    pub reads: Arc<Reads>,
+    pub store: Store,
     pub versions: Arc<Versions>,
     pub metrics: Arc<Metrics>,
     pub requests: Arc<Requests>,
@@ -134,10 +140,15 @@ impl Members {
     }
 
     /// Asks the leader to change the membership, and retries until `timeout` while there is no leader.
-    pub async fn change(self: &Arc<Self>, change: Change, timeout: Duration) -> Result<MembersChanged> {
+    pub async fn change(
+        self: &Arc<Self>,
+        change: Change,
+        caller: &Caller,
+        timeout: Duration,
+    ) -> Result<MembersChanged> {
         let deadline = Instant::now() + timeout;
         loop {
-            let changed = tokio::time::timeout_at(deadline, self.ask_leader(change.clone())).await;
+            let changed = tokio::time::timeout_at(deadline, self.ask_leader(change.clone(), caller)).await;
             match changed.map_err(|_| Error::Unknown { why: format!("no answer within {timeout:?}") })? {
                 // Nothing was changed, so a retry is safe.
                 Err(Error::NotLeader { .. } | Error::NoQuorum { .. })
@@ -150,44 +161,55 @@ impl Members {
         }
     }
 
-    async fn ask_leader(self: &Arc<Self>, change: Change) -> Result<MembersChanged> {
+    async fn ask_leader(self: &Arc<Self>, change: Change, caller: &Caller) -> Result<MembersChanged> {
         let view = self.consensus.view();
         let leader = view.leading_member().ok_or_else(|| not_leader(&self.consensus))?;
         if leader.id != self.consensus.me() {
-            return self.forward_to_leader(leader, change).await;
+            self.authorize(caller).await?;
+            return self.forward_to_leader(leader, change, caller).await;
         }
-        let member = self.change_as_leader(change).await?;
+        let member = self.change_as_leader(change, caller.clone()).await?;
         Ok(MembersChanged { member, members: self.list(&self.consensus.view()) })
     }
 
-    async fn change_as_leader(self: &Arc<Self>, change: Change) -> Result<MemberId> {
+    async fn change_as_leader(self: &Arc<Self>, change: Change, caller: Caller) -> Result<MemberId> {
         // A leader that is being removed first transfers leadership, and the new leader commits the removal. If the
         // transfer fails, this node removes itself.
-        if change == Change::Remove(self.consensus.me().0)
-            && self
-                .leader_transfer
-                .move_leader(None, TransferInitiator::Cluster, self.local.config.request_timeout)
-                .await
-                .is_ok()
-        {
-            return Err(not_leader(&self.consensus));
+        if change == Change::Remove(self.consensus.me().0) {
+            self.authorize(&caller).await?;
+            let timeout = self.local.config.request_timeout;
+            if self.leader_transfer.move_leader(None, TransferInitiator::Cluster, timeout).await.is_ok() {
+                return Err(not_leader(&self.consensus));
+            }
         }
 
         // A separate task completes the change even if the caller is cancelled, so that it is not left half done.
         let members = self.clone();
-        let changed = tokio::spawn(async move { members.change_locally(change).await }).await;
+        let changed = tokio::spawn(async move { members.change_locally(change, &caller).await }).await;
         changed.map_err(|error| Error::Unknown { why: error.to_string() })?
     }
 
-    async fn forward_to_leader(&self, leader: &MemberView, change: Change) -> Result<MembersChanged> {
+    async fn forward_to_leader(
+        &self,
+        leader: &MemberView,
+        change: Change,
+        caller: &Caller,
+    ) -> Result<MembersChanged> {
         let unknown = |why: String| Error::Unknown { why };
         let header = self.consensus.options().header_to(leader.id);
-        let request = pb::ChangeMembersRequest { header: Some(header), change: Some(change) };
+        let request = pb::ChangeMembersRequest {
+            header: Some(header),
+            change: Some(change),
+            caller: Some(caller.clone()),
+        };
         let client = self.local.dial(&leader.url).await;
         let mut client = client.map_err(|_| not_leader(&self.consensus))?;
         let reply = client.change_members(request).await.map_err(|status| unknown(status.to_string()))?;
 
         let reply = reply.into_inner();
+        if reply.denied.is_some() {
+            return Err(reply.denied().into());
+        }
         match reply.result {
             Some(Outcome::Done(member)) => {
                 let membership = decode_membership(&reply.membership.unwrap_or_default());
@@ -209,22 +231,38 @@ impl Members {
     }
 
     /// Handles a change that another member has forwarded.
-    pub async fn handle_forwarded_change(self: &Arc<Self>, change: Option<Change>) -> pb::ChangeMembersReply {
-        let Some(change) = change else { return refused(Unfit::NotLeader, String::new()) };
-        let result = match self.change_as_leader(change).await {
+    pub async fn handle_forwarded_change(
+        self: &Arc<Self>,
+        sender: MemberId,
+        request: pb::ChangeMembersRequest,
+    ) -> pb::ChangeMembersReply {
+        let Some(change) = request.change else { return refused(Unfit::NotLeader, String::new()) };
+        let caller = request.caller.unwrap_or_else(|| self.unnamed_caller(sender));
+        let result = match self.change_as_leader(change, caller).await {
             Ok(member) => Outcome::Done(member.0),
             Err(Error::Unfit(why, text)) => return refused(why, text),
-            Err(Error::NotLeader { .. } | Error::NoQuorum { .. }) => {
+            Err(Error::Refused(Refusal::Unauthorized(why))) => {
+                // Older versions read only the result.
+                let text =
+                    "this node is a learner of an older version: send the request to a voter".to_owned();
+                return pb::ChangeMembersReply {
+                    denied: Some(why.into()),
+                    ..refused(Unfit::NotCaughtUp, text)
+                };
+            }
+            Err(Error::NotLeader { .. } | Error::NoQuorum { .. } | Error::ReadTimeout { .. }) => {
                 return refused(Unfit::NotLeader, String::new());
             }
             Err(error) => Outcome::Unknown(error.to_string()),
         };
         let membership = self.consensus.membership_message();
-        pb::ChangeMembersReply { result: Some(result), membership: Some(membership) }
+        pb::ChangeMembersReply { result: Some(result), membership: Some(membership), denied: None }
     }
 
-    async fn change_locally(&self, change: Change) -> Result<MemberId> {
+    async fn change_locally(&self, change: Change, caller: &Caller) -> Result<MemberId> {
         let _change_guard = self.changing.lock().await;
+        self.authorize(caller).await?;
+
         let consensus = &self.consensus;
         let failed = |error: ProposeError| match error {
             ProposeError::NotLeader => not_leader(consensus),
@@ -380,7 +418,7 @@ impl Members {
 
 fn refused(why: Unfit, text: String) -> pb::ChangeMembersReply {
     let refused = pb::MembersRefused { why: why.into(), text };
-    pb::ChangeMembersReply { result: Some(Outcome::Refused(refused)), membership: None }
+    pb::ChangeMembersReply { result: Some(Outcome::Refused(refused)), membership: None, denied: None }
 }
 
 /// A leader that has removed itself may change nothing more: openraft forbids it.

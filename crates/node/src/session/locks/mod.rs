@@ -215,7 +215,12 @@ impl Session {
         let options =
             ReadOptions { consistency: Consistency::Local, min_revision, timeout, awaits_leader: false };
         self.readable(options).await?;
-        let node = self.authorize("watch", Access::Read(&queue.range()))?;
+        let keys = queue.range();
+        self.await_authorized("watch", Access::Read(&keys), |node| Self::await_head(node, &queue, place))
+            .await?
+    }
+
+    async fn await_head(node: &crate::Shared, queue: &Queue, place: &Place) -> Result<()> {
         while let Some(before) = queue.before(&node.store, place.created).map_err(|error| error.at(None))? {
             // Watch first, then check: otherwise a deletion in between would wake nobody.
             let mut deletions = deletions_of(&node.contenders, [&before.key, &place.key])?;
@@ -239,8 +244,10 @@ impl Session {
     /// Whether the contender's key still exists. The key is deleted when its lease ends.
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
-        let store = &self.authorize("get", Access::ReadKey(&place.key))?.store;
-        key_exists(store, &place.key, place.created).map_err(|error| error.at(None))
+        let exists = self.read_authorized("get", Access::ReadKey(&place.key), |node| {
+            key_exists(&node.store, &place.key, place.created)
+        })?;
+        exists.map_err(|error| error.at(None))
     }
 
     /// Keeps the lease of this place alive, and returns when it is lost. Never returns for a lease that its client
@@ -313,7 +320,8 @@ impl Session {
     pub async fn leader_of(&self, name: &[u8], timeout: Duration) -> Result<RangeResult> {
         self.readable(ReadOptions::newest(is_planted(Bug::ElectionReadLocally), timeout)).await?;
         let queue = Queue::of(name);
-        let head = queue.head(&self.authorize("range", Access::Read(&queue.range()))?.store);
+        let head =
+            self.read_authorized("range", Access::Read(&queue.range()), |node| queue.head(&node.store))?;
         head.map_err(|error| error.at(None))
     }
 
@@ -331,10 +339,11 @@ impl Session {
     /// Waits until the election has a leader.
     pub async fn next_leader(&self, name: &[u8]) -> Result<LeaderSeen> {
         let queue = Queue::of(name);
-        let node = self.authorize("watch", Access::Read(&queue.range()))?;
-        let seen = node.reads.poll_until(|store| queue.leads(store)).await?;
-        self.authorize("watch", Access::Read(&queue.range()))?;
-        seen.map_err(|error| error.at(None))
+        let keys = queue.range();
+        let seen = self.await_authorized("watch", Access::Read(&keys), |node| {
+            node.reads.poll_until(|store| queue.leads(store))
+        });
+        seen.await??.map_err(|error| error.at(None))
     }
 
     /// Waits for the next value that this leader proclaims. `None`: the leader no longer leads, or
@@ -342,10 +351,10 @@ impl Session {
     /// [`Session::next_leader`] finds the present leader and value.
     pub async fn next_value(&self, seen: &mut LeaderSeen) -> Result<Option<KeyValue>> {
         let key = seen.leader.key.clone();
-        let next =
-            self.authorize("watch", Access::ReadKey(&key))?.reads.poll_until(|_| next_value(seen)).await?;
-        self.authorize("watch", Access::ReadKey(&key))?;
-        next.map_err(|error| error.at(None))
+        let next = self.await_authorized("watch", Access::ReadKey(&key), |node| {
+            node.reads.poll_until(|_| next_value(seen))
+        });
+        next.await??.map_err(|error| error.at(None))
     }
 }
 
