@@ -103,6 +103,10 @@ impl ConnectFault {
                 Some(webpki::Error::CaUsedAsEndEntity | webpki::Error::UnsupportedCertVersion) => {
                     Self::WrongKind
                 }
+                Some(
+                    webpki::Error::UnsupportedSignatureAlgorithmContext(_)
+                    | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_),
+                ) => Self::WeakAlgorithm,
                 _ => Self::Untrusted,
             },
             _ => Self::Untrusted,

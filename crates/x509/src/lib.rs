@@ -7,8 +7,12 @@
 //!
 //! Neither is unsafe, so [`Verifier`] checks them itself. A certificate that names no host is unsafe for a server, and
 //! stays refused. [`ConnectFault::advice`] says how to make a better one.
+//!
+//! webpki also accepts chains that Go refuses, such as one below an expired CA. `rules` has those checks.
 
 mod fault;
+mod preflight;
+mod rules;
 mod signature;
 mod verifier;
 
@@ -21,6 +25,8 @@ use rustls::{CertificateError, Error, InconsistentKeys};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 pub use fault::ConnectFault;
+pub use preflight::flaw_of_chain;
+pub use rules::Role;
 pub use signature::{verify_tls12_signature, verify_tls13_signature};
 pub use verifier::Verifier;
 
@@ -35,6 +41,13 @@ pub const DECRYPT_THE_KEY: &str =
 /// Whether a certificate names any host, as that of a server must.
 pub fn names_hosts(certificate: &CertificateDer<'_>) -> bool {
     parse(certificate).is_ok_and(|it| it.subject_alternative_name().is_ok_and(|names| names.is_some()))
+}
+
+/// The common names of a certificate's subject. In etcd, the last one names the user.
+pub fn common_names(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok(parsed) = parse(certificate) else { return Vec::new() };
+    // One that cannot be read must not let an earlier one count.
+    parsed.subject().iter_common_name().map(|name| rules::text_of(name).unwrap_or_default()).collect()
 }
 
 /// The certificate that this side presents. Fails unless the key belongs to the first one of `chain`.

@@ -1,38 +1,46 @@
 //! Checks the certificate of the other end against the trusted CAs.
 
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{once, zip};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    SignatureScheme,
 };
+use webpki::{EndEntityCert, KeyUsage, OwnedCertRevocationList, VerifiedPath};
 use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 use x509_parser::x509::X509Version;
 
+use crate::rules::{self, Flaw, Role};
 use crate::{parse, signature};
 
-#[derive(Clone, Copy)]
-enum Role {
-    Server,
-    Client,
-}
-
-/// Accepts what webpki accepts. As Go does, it also accepts a certificate that is trusted itself, and one that is a CA
-/// or has version 1 if a trusted CA has signed it directly.
+/// Accepts a certificate if it has a chain to a trusted one in which every certificate passes Go's rules.
+///
+/// webpki finds the chains, with two exceptions: a certificate that is trusted itself needs none, and one that is a CA
+/// or has version 1 must be signed directly by a trusted CA.
 #[derive(Debug)]
 pub struct Verifier {
-    servers: Arc<WebPkiServerVerifier>,
-    clients: Arc<dyn ClientCertVerifier>,
     trusted: Vec<CertificateDer<'static>>,
-    /// The certificates in `trusted` that are declared not to be a CA.
-    pinned: Vec<CertificateDer<'static>>,
-    revoked: Vec<CertificateRevocationListDer<'static>>,
+    /// The names and keys of `trusted`, in the same order.
+    anchors: RootCertStore,
+    subjects: Vec<DistinguishedName>,
+    /// The revoked serial numbers of all lists, by their issuer.
+    revoked: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     algorithms: WebPkiSupportedAlgorithms,
+}
+
+pub(crate) enum Refusal {
+    NoChain(webpki::Error),
+    /// The subject of a certificate in the chain, and what is wrong with it.
+    Flawed(String, Flaw),
 }
 
 impl Verifier {
@@ -42,125 +50,172 @@ impl Verifier {
         revoked: Vec<CertificateRevocationListDer<'static>>,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, String> {
-        let mut roots = RootCertStore::empty();
-        for authority in &trusted {
-            roots.add(authority.clone()).map_err(|error| error.to_string())?;
+        if trusted.is_empty() {
+            return Err("no certificate is trusted".to_owned());
         }
-        let roots = Arc::new(roots);
+        let mut anchors = RootCertStore::empty();
+        for authority in &trusted {
+            anchors.add(authority.clone()).map_err(|error| error.to_string())?;
+        }
+        assert_eq!(anchors.len(), trusted.len(), "each anchor has its certificate");
 
-        let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
-            .with_crls(revoked.iter().cloned())
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| error.to_string())?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-            .with_crls(revoked.iter().cloned())
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| error.to_string())?;
-        let pinned = trusted.iter().filter(|it| is_no_ca(it)).cloned().collect();
+        // As in etcd, a list counts because the operator has put it there, whoever has signed it.
+        let mut serials: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for list in &revoked {
+            // This refuses indirect and delta lists, whose entries mean something else.
+            OwnedCertRevocationList::from_der(list)
+                .map_err(|error| format!("invalid revocation list: {error}"))?;
+            let (_, list) = CertificateRevocationList::from_der(list).map_err(|error| error.to_string())?;
+            let listed = list.iter_revoked_certificates().map(|it| it.raw_serial().to_vec());
+            serials.entry(list.issuer().as_raw().to_vec()).or_default().extend(listed);
+        }
+
         let algorithms = provider.signature_verification_algorithms;
-        Ok(Self { servers, clients, trusted, pinned, revoked, algorithms })
+        Ok(Self { trusted, subjects: anchors.subjects(), anchors, revoked: serials, algorithms })
     }
 
-    /// A trusted certificate that is declared to be no CA vouches only for itself. webpki would let it sign others.
-    fn refuse_issued_by_pinned(
+    pub(crate) fn trusted(&self) -> &[CertificateDer<'static>] {
+        &self.trusted
+    }
+
+    pub(crate) fn verify(
         &self,
-        end_entity: &CertificateDer<'_>,
+        shown: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-    ) -> Result<(), Error> {
-        for pinned in &self.pinned {
-            let pinned = parse(pinned)?;
-            let mut others = intermediates.iter().chain([end_entity]).filter(|it| !self.trusted.contains(it));
-            if others.any(|it| parse(it).is_ok_and(|it| self.has_signed(&pinned, &it))) {
-                return Err(CertificateError::UnknownIssuer.into());
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), Refusal> {
+        // etcd refuses a revoked certificate among those that were sent, even if the chain does not need it.
+        if let Some(revoked) = intermediates.iter().flat_map(parse).find(|it| self.is_revoked(it)) {
+            return Err(Refusal::Flawed(revoked.subject().to_string(), Flaw::Revoked));
+        }
+        if self.trusted.contains(shown) {
+            return self.check_chain(&[shown], role, now);
+        }
+
+        match self.find_chain(shown, intermediates, role, now) {
+            Err(Refusal::NoChain(
+                kind @ (webpki::Error::CaUsedAsEndEntity | webpki::Error::UnsupportedCertVersion),
+            )) => {
+                let issuers = self.trusted.iter().filter(|issuer| self.has_signed_directly(issuer, shown));
+                let chains = issuers.map(|issuer| self.check_chain(&[shown, issuer], role, now));
+                chains.reduce(Result::or).unwrap_or(Err(Refusal::NoChain(kind)))
             }
+            result => result,
+        }
+    }
+
+    fn find_chain(
+        &self,
+        shown: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<(), Refusal> {
+        let end_entity = EndEntityCert::try_from(shown).map_err(Refusal::NoChain)?;
+        let usage = match role {
+            Role::Server => KeyUsage::server_auth(),
+            Role::Client => KeyUsage::client_auth(),
+        };
+
+        // After a refusal, webpki tries the next chain, for example through a renewed copy of the same CA.
+        let last_refusal = Cell::new(None);
+        let found = end_entity.verify_for_usage(
+            self.algorithms.all,
+            &self.anchors.roots,
+            intermediates,
+            now,
+            usage,
+            None,
+            Some(&|path| {
+                self.check_path(path, role, now).map_err(|refusal| {
+                    last_refusal.set(Some(refusal));
+                    webpki::Error::UnknownIssuer
+                })
+            }),
+        );
+        found.map(drop).map_err(|error| last_refusal.take().unwrap_or(Refusal::NoChain(error)))
+    }
+
+    fn check_path(&self, path: &VerifiedPath<'_>, role: Role, now: UnixTime) -> Result<(), Refusal> {
+        // A CA and its renewed copy have equal anchors, so only the address tells them apart.
+        let root = zip(&self.anchors.roots, &self.trusted).find(|(it, _)| std::ptr::eq(*it, path.anchor()));
+        let (_, root) = root.expect("webpki has only our anchors");
+        let below: Vec<_> = once(path.end_entity().der())
+            .chain(path.intermediate_certificates().map(|it| it.der()))
+            .collect();
+        self.check_chain(&Vec::from_iter(below.iter().chain([root])), role, now)
+    }
+
+    /// `chain` leads from the certificate that was shown to a trusted one. Its signatures are valid.
+    fn check_chain(&self, chain: &[&CertificateDer<'_>], role: Role, now: UnixTime) -> Result<(), Refusal> {
+        for (depth, certificate) in chain.iter().enumerate() {
+            let parsed = parse(certificate).map_err(|_| Refusal::NoChain(webpki::Error::BadDer))?;
+            let checked = match depth + 1 < chain.len() && rules::requires_policy(&parsed) {
+                true => Err(Flaw::UnsupportedExtension),
+                false => self.check(&parsed, depth, role, now),
+            };
+            checked.map_err(|flaw| Refusal::Flawed(parsed.subject().to_string(), flaw))?;
         }
         Ok(())
     }
 
-    /// Checks a certificate again if webpki has refused it only for its kind. Otherwise returns `refusal`.
-    fn reconsider(
+    pub(crate) fn check(
         &self,
-        refusal: Error,
-        certificate: &CertificateDer<'_>,
+        certificate: &X509Certificate<'_>,
+        depth: usize,
         role: Role,
         now: UnixTime,
-    ) -> Result<(), Error> {
-        let Error::InvalidCertificate(flaw) = &refusal else { return Err(refusal) };
-        let end_entity = parse(certificate)?;
-        // webpki has not checked the extensions of an old version, so the certificate must have none.
-        let is_plain_v1 = end_entity.version() == X509Version::V1 && end_entity.extensions().is_empty();
-        // webpki finds that a certificate is a CA, or has no known issuer, after it has checked the critical
-        // extensions.
-        let is_only_its_kind = match flaw {
-            CertificateError::UnknownIssuer => self.trusted.contains(certificate),
-            CertificateError::Other(cause) => match cause.0.downcast_ref() {
-                Some(webpki::Error::CaUsedAsEndEntity) => true,
-                Some(webpki::Error::UnsupportedCertVersion) => is_plain_v1,
-                _ => false,
-            },
-            _ => false,
-        };
-        if !is_only_its_kind {
-            return Err(refusal);
-        }
-
-        let vouches = |trusted: &CertificateDer<'_>| {
-            // Name constraints are not supported here.
-            let is_unconstrained =
-                |it: &X509Certificate<'_>| it.name_constraints().is_ok_and(|it| it.is_none());
-            trusted == certificate
-                || parse(trusted).is_ok_and(|it| is_unconstrained(&it) && self.has_signed(&it, &end_entity))
-        };
-        if !self.trusted.iter().any(vouches) {
-            return Err(refusal);
-        }
-
-        let now = now.as_secs().cast_signed();
-        let flaw = if now < end_entity.validity().not_before.timestamp() {
-            CertificateError::NotValidYet
-        } else if now > end_entity.validity().not_after.timestamp() {
-            CertificateError::Expired
-        } else if !allows(&end_entity, role) {
-            CertificateError::InvalidPurpose
-        } else if self.revoked.iter().any(|list| has_revoked(list, &end_entity)) {
-            CertificateError::Revoked
+    ) -> Result<(), Flaw> {
+        if self.is_revoked(certificate) {
+            Err(Flaw::Revoked)
         } else {
-            return Ok(());
-        };
-        Err(flaw.into())
+            rules::check(certificate, depth, role, now)
+        }
     }
 
-    /// Whether `authority` has signed the certificate.
-    fn has_signed(&self, authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
-        let key = &authority.public_key().subject_public_key.data;
+    fn is_revoked(&self, certificate: &X509Certificate<'_>) -> bool {
+        let serials = self.revoked.get(certificate.issuer().as_raw());
+        serials.is_some_and(|serials| serials.contains(certificate.raw_serial()))
+    }
+
+    /// Whether `issuer` has signed a certificate for which webpki builds no chain.
+    fn has_signed_directly(&self, issuer: &CertificateDer<'_>, certificate: &CertificateDer<'_>) -> bool {
+        let (Ok(issuer), Ok(certificate)) = (parse(issuer), parse(certificate)) else { return false };
+        let is_plain_v1 = certificate.version() == X509Version::V1 && certificate.extensions().is_empty();
+        // Only webpki can evaluate name constraints.
+        let is_unconstrained = issuer.name_constraints().is_ok_and(|it| it.is_none());
+
+        let key = &issuer.public_key().subject_public_key.data;
         let content: &[u8] = certificate.tbs_certificate.as_ref();
         let signature = &certificate.signature_value.data;
-        authority.subject().as_raw() == certificate.issuer().as_raw()
+        (is_plain_v1 || certificate.version() == X509Version::V3)
+            && is_unconstrained
+            && issuer.subject().as_raw() == certificate.issuer().as_raw()
             && self.algorithms.all.iter().any(|it| it.verify_signature(key, content, signature).is_ok())
     }
 }
 
-fn is_no_ca(certificate: &CertificateDer<'_>) -> bool {
-    let Ok(parsed) = parse(certificate) else { return false };
-    parsed.basic_constraints().is_ok_and(|constraints| constraints.is_some_and(|it| !it.value.ca))
-}
-
-fn allows(certificate: &X509Certificate<'_>, role: Role) -> bool {
-    let Ok(usage) = certificate.extended_key_usage() else { return false };
-    usage.map(|usage| usage.value).is_none_or(|usage| match role {
-        Role::Server => usage.any || usage.server_auth,
-        Role::Client => usage.any || usage.client_auth,
-    })
-}
-
-fn has_revoked(list: &CertificateRevocationListDer<'_>, certificate: &X509Certificate<'_>) -> bool {
-    let serial = certificate.raw_serial();
-    CertificateRevocationList::from_der(list).is_ok_and(|(_, list)| {
-        list.issuer().as_raw() == certificate.issuer().as_raw()
-            && list.iter_revoked_certificates().any(|revoked| revoked.raw_serial() == serial)
-    })
+/// The variant chooses the alert for the other end, and the advice of [`crate::ConnectFault`].
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        use webpki::Error as Why;
+        let why = match refusal {
+            Refusal::Flawed(_, flaw) => return CertificateError::from(flaw).into(),
+            Refusal::NoChain(why) => why,
+        };
+        Self::InvalidCertificate(match why {
+            Why::CertExpired { time, not_after } => CertificateError::ExpiredContext { time, not_after },
+            Why::InvalidCertValidity => CertificateError::Expired,
+            Why::CertNotValidYet { time, not_before } => {
+                CertificateError::NotValidYetContext { time, not_before }
+            }
+            Why::UnknownIssuer => CertificateError::UnknownIssuer,
+            Why::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+            Why::RequiredEkuNotFoundContext(_) => CertificateError::InvalidPurpose,
+            other => CertificateError::Other(OtherError(Arc::new(other))),
+        })
+    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -169,18 +224,15 @@ impl ServerCertVerifier for Verifier {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.refuse_issued_by_pinned(end_entity, intermediates)?;
-        self.servers.verify_server_cert(end_entity, intermediates, name, ocsp, now).or_else(|refusal| {
-            self.reconsider(refusal, end_entity, Role::Server, now)?;
-            // Version 1 has no place for the names of hosts.
-            let parsed =
-                ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
-            verify_server_name(&parsed, name)?;
-            Ok(ServerCertVerified::assertion())
-        })
+        self.verify(end_entity, intermediates, Role::Server, now)?;
+        // Version 1 has no place for the names of hosts.
+        let parsed =
+            ParsedCertificate::try_from(end_entity).map_err(|_| CertificateError::NotValidForName)?;
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -208,7 +260,7 @@ impl ServerCertVerifier for Verifier {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.clients.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
@@ -217,11 +269,8 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.refuse_issued_by_pinned(end_entity, intermediates)?;
-        self.clients.verify_client_cert(end_entity, intermediates, now).or_else(|refusal| {
-            self.reconsider(refusal, end_entity, Role::Client, now)?;
-            Ok(ClientCertVerified::assertion())
-        })
+        self.verify(end_entity, intermediates, Role::Client, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -27,7 +27,7 @@ impl Certificate {
     pub fn new(chain: &[CertificateDer<'_>], is_member: bool) -> io::Result<Self> {
         let own = chain.first().ok_or_else(|| invalid("no certificate was shown"))?;
         let parsed = parse(own).map_err(invalid)?;
-        let common_name = parsed.subject().iter_common_name().find_map(|name| name.as_str().ok());
+        let common_name = bellwether_x509::common_names(own).pop();
         let hosts = parsed.subject_alternative_name().ok().flatten();
         let hosts = hosts.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
             GeneralName::DNSName(host) => Some((*host).to_owned()),

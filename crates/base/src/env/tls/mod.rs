@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::{Acceptor, ClientHello};
+use rustls::{CertificateError, HandshakeKind};
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
 use super::Workers;
@@ -99,6 +100,11 @@ impl Tls {
         let stream = start.into_stream(config.clone()).await?;
         let shown = stream.get_ref().1.peer_certificates();
         let certificate = shown.map(|chain| Certificate::new(chain, is_member)).transpose()?;
+        // rustls verifies nothing when a session is resumed, which a client can do for ever.
+        let is_resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
+        if is_resumed && certificate.as_ref().is_some_and(|certificate| !setup.trusts(certificate)) {
+            return Err(io::Error::other(rustls::Error::from(CertificateError::Expired)));
+        }
         let (stream, binding) = with_binding(stream.into())?;
         Ok(Ok((stream, TlsPeer { binding, certificate: certificate.map(Arc::new), is_member })))
     }
@@ -135,7 +141,7 @@ impl Tls {
         self.setup.reload();
     }
 
-    /// The reasons for which others will refuse this node's certificates.
+    /// The reasons for which certificates in this node's files will be refused.
     pub fn warnings(&self) -> Vec<String> {
         self.setup.now().warnings().to_vec()
     }

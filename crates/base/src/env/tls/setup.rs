@@ -4,7 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_x509::{ConnectFault, DECRYPT_THE_KEY, NAME_THE_HOSTS, Verifier, names_hosts};
+use bellwether_x509::{
+    ConnectFault, DECRYPT_THE_KEY, NAME_THE_HOSTS, Role, Verifier, common_names, flaw_of_chain, names_hosts,
+};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
@@ -66,10 +68,13 @@ impl Setup {
         let mut dates = Dates::default();
         let for_members = SideFiles::read(members, &mut dates)?;
         let mut warnings = Vec::from_iter(for_members.refusal_by_members(&members.cert));
+        warnings.extend(for_members.unusable_issuers(members));
         let clients = match &config.clients {
             Some(files) => {
                 let clients = SideFiles::read(files, &mut dates)?;
                 warnings.extend(clients.lack_of_hosts(&files.cert));
+                warnings.extend(clients.flaw(&files.cert, Role::Server));
+                warnings.extend(clients.unusable_issuers(files));
                 let oldest: &[_] =
                     if config.min_version == TlsVersion::V1_2 { &[&TLS12, &TLS13] } else { &[&TLS13] };
                 Some(clients.accepting(provider(&config.cipher_suites)?, oldest, &CLIENT_PROTOCOLS)?)
@@ -78,6 +83,7 @@ impl Setup {
         };
         dates.ends.dedup();
         dates.next_updates.dedup();
+        warnings.sort();
         warnings.dedup();
         let provider = Arc::new(aws_lc_rs::default_provider());
         Ok(Self {
@@ -161,7 +167,36 @@ impl SideFiles {
             let advice = ConnectFault::of(&why)?.advice()?;
             Some(format!("the other members will refuse {} ({why}): {advice}", file.display()))
         });
-        warning.or_else(|| self.lack_of_hosts(file))
+        warning
+            .or_else(|| self.flaw(file, Role::Client))
+            .or_else(|| self.flaw(file, Role::Server))
+            .or_else(|| self.lack_of_hosts(file))
+            .or_else(|| match &common_names(own)[..] {
+                [_, .., last] => {
+                    Some(format!("{} has several common names, and only {last:?} counts", file.display()))
+                }
+                _ => None,
+            })
+    }
+
+    fn flaw(&self, file: &Path, role: Role) -> Option<String> {
+        let flaw = flaw_of_chain(&self.chain, self.verifier.as_deref(), role, UnixTime::now())?;
+        Some(format!("whoever checks {} will refuse it, because {flaw}", file.display()))
+    }
+
+    fn unusable_issuers(&self, files: &Certificates) -> Vec<String> {
+        let Some((verifier, file)) = self.verifier.as_ref().zip(files.trusted_ca.as_ref()) else {
+            return Vec::new();
+        };
+        let flaws = verifier.unusable_issuers(UnixTime::now()).into_iter();
+        flaws
+            .map(|flaw| {
+                format!(
+                    "{}: {flaw}, so this node will refuse the certificates that it has signed",
+                    file.display()
+                )
+            })
+            .collect()
     }
 
     fn accepting(
