@@ -20,6 +20,7 @@ use tokio::time::{Instant, Sleep};
 use super::Application;
 use super::activity::Activity;
 use super::connection::Requests;
+use super::leftover::{Leftover, MAX_HTTP2_BYTES, discard, is_grpc, make_drainable};
 use super::preface::MonitoredStream;
 use super::reply::TrackedBody;
 use bellwether_api::limits::{self, Limits};
@@ -88,8 +89,9 @@ fn poll_accepted<A: Application>(
     cx: &mut Context<'_>,
 ) -> Poll<()> {
     while let Some(Ok((request, reply))) = ready!(connection.poll_accept(cx)) {
-        let answer = requests.handle(request.map(Http2Body));
-        begun.push(Box::pin(async move { drop(respond(answer, reply).await) }));
+        let (request, leftover) = make_drainable(request.map(Http2Body));
+        let answer = requests.handle(request);
+        begun.push(Box::pin(async move { drop(respond(answer, leftover, reply).await) }));
     }
     Poll::Ready(())
 }
@@ -107,11 +109,14 @@ fn begin(works: &mut Vec<Work>) {
 /// Sends the response, unless the client resets the stream first.
 async fn respond(
     answer: impl Future<Output = Response<TrackedBody>>,
+    leftover: Leftover<Http2Body>,
     mut reply: SendResponse<Bytes>,
 ) -> Result<(), h2::Error> {
     let mut answer = pin!(answer);
     let response = unless_reset(|cx| answer.as_mut().poll(cx), |cx| reply.poll_reset(cx));
     let (mut head, body) = response.await?.into_parts();
+    let unread = leftover.drain(MAX_HTTP2_BYTES).await;
+
     // HTTP/2 does not have this header.
     head.headers.remove(header::CONNECTION);
     add_date(&mut head.headers);
@@ -121,14 +126,21 @@ async fn respond(
     }
     let sent = reply.send_response(Response::from_parts(head, ()), is_whole);
     let stream = sent.inspect_err(|_| reply.send_reset(Reason::INTERNAL_ERROR))?;
-    if is_whole { Ok(()) } else { send(body, stream).await }
+    if !is_whole {
+        send(body, stream).await?;
+    }
+
+    // A client that is still sending gets time to read the response before its stream is reset.
+    if let Some(mut unread) = unread {
+        Box::pin(discard(&mut unread, MAX_HTTP2_BYTES)).await;
+    }
+    Ok(())
 }
 
 /// Adds the time to a reply over plain HTTP, as hyper does for HTTP/1.1. Replies to gRPC calls have none, as
 /// in etcd.
 fn add_date(headers: &mut HeaderMap) {
-    let is_grpc = |kind: &HeaderValue| kind.as_bytes().starts_with(b"application/grpc");
-    if !headers.get(header::CONTENT_TYPE).is_some_and(is_grpc)
+    if !is_grpc(headers)
         && let Ok(date) = HeaderValue::try_from(http_date())
     {
         headers.insert(header::DATE, never_indexed(date));

@@ -3,56 +3,81 @@
 //! A request may be refused before its body has arrived, which is usual over TLS. hyper then closes the
 //! connection without announcing it, and the client's next request is lost. So the server reads the rest
 //! first, or the reply says that the connection ends.
+//!
+//! In HTTP/2, the unread body resets its stream. The standard allows that, but curl 7.88 then drops the response.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::Request;
-use http::header::EXPECT;
-use http_body_util::{BodyExt, Limited};
-use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use http::header::{CONTENT_TYPE, EXPECT};
+use http::{HeaderMap, Request, Version};
+use http_body_util::BodyExt;
+use hyper::body::{Body, Bytes, Frame, SizeHint};
 use parking_lot::Mutex;
 
-/// Draining more than this costs more than a new connection.
-const MAX_BYTES: usize = 64 * 1024;
+/// In HTTP/1.1, draining more than this costs more than a new connection.
+pub const MAX_HTTP1_BYTES: usize = 64 * 1024;
+/// In HTTP/2, the response is at stake, also the one that says that a body is too large.
+pub const MAX_HTTP2_BYTES: usize = 2 * bellwether_api::limits::MAX_BODY_BYTES;
 /// The time for the rest of the body. A slower client gets a reply that ends the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request's body that returns to the connection if the handler does not read it to its end.
-pub struct DrainableBody {
+pub struct DrainableBody<B: Body> {
     /// `None` only while the body is being returned.
-    body: Option<Incoming>,
-    back: Option<Arc<Mutex<Option<Incoming>>>>,
+    body: Option<B>,
+    back: Option<Arc<Mutex<Option<B>>>>,
 }
 
-pub struct Leftover {
+pub struct Leftover<B> {
     /// Receives the unread body from the handler; `None` for a request without a body.
-    back: Option<Arc<Mutex<Option<Incoming>>>>,
+    back: Option<Arc<Mutex<Option<B>>>>,
     /// True if the client waits for `100 Continue` before it sends its body (RFC 9110, section 10.1.1).
     expects_continue: bool,
 }
 
-pub fn make_drainable(request: Request<Incoming>) -> (Request<DrainableBody>, Leftover) {
-    let back = (!request.body().is_end_stream()).then(Arc::default);
-    let leftover = Leftover { back: back.clone(), expects_continue: request.headers().contains_key(EXPECT) };
+/// gRPC calls are left alone: their clients cope with a reset, and a stream of requests has no end to wait for.
+pub fn make_drainable<B: Body>(request: Request<B>) -> (Request<DrainableBody<B>>, Leftover<B>) {
+    let is_call = request.version() == Version::HTTP_2 && is_grpc(request.headers());
+    let back = (!is_call && !request.body().is_end_stream()).then(Arc::default);
+    let expects_continue = back.is_some() && request.headers().contains_key(EXPECT);
+    let leftover = Leftover { back: back.clone(), expects_continue };
     (request.map(|body| DrainableBody { body: Some(body), back }), leftover)
 }
 
-impl Leftover {
-    /// Reads the rest of the body when the reply is ready. Returns false if the connection cannot continue.
-    pub async fn drain(self) -> bool {
-        let Some(rest) = self.back.and_then(|back| back.lock().take()) else { return true };
-        if self.expects_continue {
-            return false;
-        }
-        let rest = Limited::new(rest, MAX_BYTES).collect();
-        matches!(tokio::time::timeout(DRAIN_TIMEOUT, rest).await, Ok(Ok(_)))
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Leftover<B> {
+    /// Reads the rest of the body when the reply is ready. Returns the body if it has not ended.
+    pub async fn drain(self, max_bytes: usize) -> Option<B> {
+        let mut rest = self.back?.lock().take()?;
+        // Boxed, because otherwise the future of every request would carry a timer.
+        let has_ended = !self.expects_continue && Box::pin(discard(&mut rest, max_bytes)).await;
+        (!has_ended).then_some(rest)
     }
 }
 
-impl Drop for DrainableBody {
+/// Returns whether the body has ended within these bytes and [`DRAIN_TIMEOUT`].
+pub async fn discard(body: &mut (impl Body<Data = Bytes> + Unpin), max_bytes: usize) -> bool {
+    let reading = async {
+        let mut bytes = 0;
+        while bytes <= max_bytes {
+            match body.frame().await {
+                Some(Ok(frame)) => bytes += frame.data_ref().map_or(0, Bytes::len),
+                Some(Err(_)) => return false,
+                None => return true,
+            }
+        }
+        false
+    };
+    tokio::time::timeout(DRAIN_TIMEOUT, reading).await.unwrap_or(false)
+}
+
+impl<B: Body> Drop for DrainableBody<B> {
     fn drop(&mut self) {
         if let (Some(back), Some(body)) = (&self.back, self.body.take())
             && !body.is_end_stream()
@@ -62,14 +87,14 @@ impl Drop for DrainableBody {
     }
 }
 
-impl Body for DrainableBody {
+impl<B: Body<Data = Bytes> + Unpin> Body for DrainableBody<B> {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = B::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         match &mut self.body {
             Some(body) => Pin::new(body).poll_frame(cx),
             None => Poll::Ready(None),
@@ -77,10 +102,10 @@ impl Body for DrainableBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(Incoming::is_end_stream)
+        self.body.as_ref().is_none_or(B::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or_else(SizeHint::default, Incoming::size_hint)
+        self.body.as_ref().map_or_else(SizeHint::default, B::size_hint)
     }
 }
