@@ -54,6 +54,12 @@ pub const KNOWN: &[Known] = &[
         rewrites: &[],
     },
     Known {
+        what: "A role's permissions that begin at the same key are listed by the end of their range, and a grant \
+               always replaces the one with the same range.",
+        why: "etcd lists them in the order of their grants, and may keep the old one beside the new.",
+        rewrites: &[],
+    },
+    Known {
         what: "A watch ends with `permission denied` when its user may no longer read its keys.",
         why: "etcd checks the permission only when the watch is created.",
         rewrites: &[],
@@ -159,14 +165,17 @@ pub const KNOWN: &[Known] = &[
 ];
 
 /// Whether Bellwether refused a client without a login, where etcd checked the request first.
-pub fn asks_earlier(bellwether: &str, etcd: &str) -> bool {
+pub fn asks_earlier(bellwether: &str, etcd: &str, is_user_get_of_nobody: bool) -> bool {
     let refusals = [
         "InvalidArgument: etcdserver: user name is empty",
         "Unauthenticated: etcdserver: invalid auth token",
     ];
-    let is_answer_to_nothing = etcd.starts_with("Txn(") && !etcd.contains("responses");
+    let is_answer_to_nothing = etcd.starts_with("Txn(") && etcd.contains("\n        responses: [],");
+    // etcd lets users ask for themselves, and takes a client without a login for the user with the empty name.
+    let is_nameless_user =
+        is_user_get_of_nobody && etcd == "FailedPrecondition: etcdserver: user name not found";
     refusals.iter().any(|refusal| bellwether.starts_with(refusal))
-        && (etcd.starts_with("InvalidArgument: ") || is_answer_to_nothing)
+        && (etcd.starts_with("InvalidArgument: ") || is_answer_to_nothing || is_nameless_user)
 }
 
 /// Rewrites known differences, so that the outputs become equal.
@@ -199,6 +208,20 @@ mod tests {
         let rows = PAGE.split("## Differences from etcd").nth(1).and_then(|rest| rest.split("\n## ").next());
         let rows = rows.unwrap_or_default().lines().filter(|line| line.starts_with("| ")).count();
         assert_eq!(rows, KNOWN.len() + 1, "a row for each, and the head");
+    }
+
+    #[test]
+    fn only_a_transaction_without_operations_may_pass_without_a_login() {
+        use bellwether_etcd_api::etcdserverpb::{ResponseOp, TxnResponse, response_op::Response};
+
+        let empty = TxnResponse::default();
+        let nested = ResponseOp { response: Some(Response::ResponseTxn(empty.clone())) };
+        let full = TxnResponse { responses: vec![nested], ..TxnResponse::default() };
+        for (reply, is_known) in [(empty, true), (full, false)] {
+            let shown = format!("{:#?}", Some(reply)).replacen("Some", "Txn", 1);
+            let refusal = "InvalidArgument: etcdserver: user name is empty";
+            assert_eq!(asks_earlier(refusal, &shown, false), is_known, "{shown}");
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 use super::op::{EtcdRequest, Reply};
 use super::proto::*;
+use super::users::UsersReply;
 
 /// A lease counts as fresh if it was granted or renewed at most this long ago.
 const FRESH_SECONDS: i64 = 20;
@@ -22,6 +23,12 @@ pub fn normal(action: &EtcdRequest, mut reply: Reply) -> Reply {
             }
         }
         (_, Reply::Leases(reply)) => reply.leases.sort_by_key(|lease| lease.id),
+        // The order among those with the same first key is a known difference.
+        (_, Reply::Users(UsersReply::RoleGet(role))) => {
+            for same_key in role.perm.chunk_by_mut(|a, b| a.key == b.key) {
+                same_key.sort_by_key(|permission| permission.range_end.clone());
+            }
+        }
         _ => {}
     }
     reply

@@ -11,6 +11,7 @@ use super::op::{EtcdRequest, Op, Outcome, Sequence, shorten};
 use super::proto::*;
 use super::side::Side;
 use super::speaker::ROOT;
+use super::users::UsersRequest;
 use crate::known;
 
 /// The cluster under test and the reference.
@@ -86,7 +87,9 @@ impl Pair {
             known::rewrite(op.action.kind(), &shown)
         };
         let (tested, reference) = (show(tested), show(reference));
-        if tested == reference || known::asks_earlier(&tested, &reference) {
+        let is_user_get_of_nobody =
+            matches!(&op.action, EtcdRequest::Users(UsersRequest::UserGet(user)) if user.name.is_empty());
+        if tested == reference || known::asks_earlier(&tested, &reference, is_user_get_of_nobody) {
             return Verdict::Same;
         }
         Verdict::Differs(Box::new(Difference { place, op: op.clone(), tested, reference }))
