@@ -93,7 +93,8 @@ async fn opens_whole(commit: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_released_versions_opens_whole() {
-    for commit in COMMITS {
+    // The last one has log format 6 and table format 3.
+    for commit in COMMITS.into_iter().chain(["a2804260"]) {
         opens_whole(commit).await;
     }
 }
