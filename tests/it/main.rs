@@ -4,6 +4,7 @@
 //! clients. Each test has its own cluster, directory and ports, so tests can run in parallel.
 //! `docs/internals/testing.md` explains how to run and reproduce them.
 
+mod access_control;
 mod address_changes;
 mod alarms;
 mod audit;
@@ -14,6 +15,7 @@ mod backups_with_users;
 mod bench;
 mod bootstrap;
 mod campaigns;
+mod certificate_chains;
 mod ci_scripts;
 mod client_path;
 mod cluster_restart;
@@ -29,6 +31,7 @@ mod disk_rollback;
 mod docs;
 mod doctor;
 mod dry_runs;
+mod early_responses;
 mod election_policies;
 mod etcd_flags;
 mod etcd_gateway;

@@ -11,10 +11,8 @@ mod measure;
 pub mod metrics;
 mod observer;
 mod program;
-mod proxy;
 mod raw;
 pub mod repository;
-mod small_disk;
 mod up;
 mod watch;
 
@@ -25,8 +23,8 @@ use serde_json::Value;
 
 pub use baseline::Baseline;
 pub use bellwether_testkit::{
-    Certs, Cluster, Events, Failure, Process, Reply, Request, Rng, Session, Settings, WAIT_TIMEOUT, Workload,
-    eventually, free_ports, skip, wait_count,
+    Certs, Cluster, Events, Failure, Process, ProxiedCluster, Proxy, Reply, Request, Rng, Route, Session,
+    Settings, SmallDisk, WAIT_TIMEOUT, Workload, eventually, free_ports, skip, wait_count,
 };
 pub use etcd::Etcd;
 pub use files::{FileFault, Files, Loss, copy_dir, unpack, unpack_into};
@@ -34,9 +32,7 @@ pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_fault_hit};
 pub use measure::{Peak, open_files, raise_open_files_limit, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_per_term};
 pub use program::{bare_command, bellwether, client, output_text, run_ok, search_path};
-pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use raw::Raw;
-pub use small_disk::SmallDisk;
 pub use up::Up;
 pub use watch::Watch;
 

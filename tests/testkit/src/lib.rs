@@ -21,6 +21,7 @@
 //!   have received it, because the checker must know whether a write may have taken effect.
 //! - The [`workload`] module has the clients for real processes, and the parts that the simulation's clients
 //!   have in common with them. [`Coordinators`] use leases, locks, elections, repeated writes and transactions.
+//! - [`states`] holds a node in each state in which a promise must hold, such as joining or out of space.
 //!
 //! Tests run on busy machines, so they never wait for a fixed time: [`eventually`] repeats a check until a
 //! generous deadline.
@@ -32,9 +33,12 @@ mod coordinators;
 mod http;
 mod ports;
 mod process;
+mod proxy;
 mod rng;
 mod skip;
+mod small_disk;
 mod sse;
+pub mod states;
 pub mod workload;
 
 use std::path::{Path, PathBuf};
@@ -49,8 +53,10 @@ pub use cluster::{Cluster, NODES, etcd_version};
 pub use coordinators::Coordinators;
 pub use ports::free_ports;
 pub use process::Process;
+pub use proxy::{ProxiedCluster, Proxy, Route};
 pub use rng::Rng;
 pub use skip::skip;
+pub use small_disk::SmallDisk;
 pub use sse::Events;
 pub use workload::{Settings, Workload};
 

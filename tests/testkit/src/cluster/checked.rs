@@ -48,7 +48,11 @@ impl Cluster {
 
     /// Starts a node with the program of another version.
     pub async fn start_version(&self, i: usize, program: &Path) {
-        self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
+        self.start_version_with(i, program, &self.env_of(i)).await;
+    }
+
+    pub async fn start_version_with(&self, i: usize, program: &Path, env: &[(String, String)]) {
+        self.launch_by(i, self.command(program, env)).expect("the other version starts");
         self.wait_responding(i).await;
     }
 

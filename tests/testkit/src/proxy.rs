@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Cluster, free_ports};
+use crate::{Cluster, free_ports};
 
 /// The link to one node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,6 +19,8 @@ pub struct Route {
     pub round_trip: Duration,
     /// The rate at which bytes reach the node, over all its connections.
     pub bytes_per_second: Option<f64>,
+    /// Whether the node's replies share that rate.
+    pub limits_replies: bool,
     /// A larger burst never reaches the node, and neither does anything after it on the same connection.
     pub largest_packet_bytes: Option<usize>,
 }
@@ -48,7 +50,7 @@ impl Link {
                 if is_inbound && route.largest_packet_bytes.is_some_and(|largest| bytes > largest) {
                     std::future::pending::<()>().await;
                 }
-                if let Some(rate) = route.bytes_per_second.filter(|_| is_inbound) {
+                if let Some(rate) = route.bytes_per_second.filter(|_| is_inbound || route.limits_replies) {
                     let carried_at = {
                         let mut free_at = self.free_at.lock();
                         *free_at = free_at.max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate);
@@ -94,20 +96,30 @@ pub struct ProxiedCluster {
 
 impl ProxiedCluster {
     pub async fn start(cluster: Cluster, route: Route, election_timeout_ms: Option<u64>) -> Self {
-        let mut proxies = Vec::new();
-        for port in cluster.ports() {
-            let proxy = Proxy::to(port).await;
-            proxy.set(route);
-            proxies.push(proxy);
-        }
-        let proxied = Self { cluster, proxies, election_timeout_ms };
+        let proxied = Self::new(cluster, route, election_timeout_ms).await;
         for i in 0..proxied.cluster.len() {
             proxied.start_node(i).await;
         }
         proxied
     }
 
+    /// Starts only the proxies.
+    pub async fn new(cluster: Cluster, route: Route, election_timeout_ms: Option<u64>) -> Self {
+        let mut proxies = Vec::new();
+        for port in cluster.ports() {
+            let proxy = Proxy::to(port).await;
+            proxy.set(route);
+            proxies.push(proxy);
+        }
+        Self { cluster, proxies, election_timeout_ms }
+    }
+
     pub async fn start_node(&self, i: usize) {
+        self.cluster.start_with(i, &self.env_of(i)).await;
+    }
+
+    /// The environment of a node, with the addresses of the proxies.
+    pub fn env_of(&self, i: usize) -> Vec<(String, String)> {
         let url = |j: usize| {
             self.cluster
                 .url(j)
@@ -118,7 +130,7 @@ impl ProxiedCluster {
         env.retain(|(name, _)| name != "PEERS" && name != "ELECTION_TIMEOUT_MS");
         env.extend([("PEERS".to_owned(), peers.join(",")), ("ADVERTISE_URL".to_owned(), url(i))]);
         env.extend(self.election_timeout_ms.map(|ms| ("ELECTION_TIMEOUT_MS".to_owned(), ms.to_string())));
-        self.cluster.start_with(i, &env).await;
+        env
     }
 }
 
