@@ -204,3 +204,40 @@ async fn a_resumed_session_does_not_outlive_its_certificate() {
     node.wait_for(&client, Some(200)).await;
     node.wait_for(&client, None).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_and_extensions_are_read_as_go_reads_them() {
+    fn extend(params: &mut CertificateParams, last: u64, content: &[u8]) {
+        params.custom_extensions.push(CustomExtension::from_oid_content(&[2, 5, 29, last], content.to_vec()));
+    }
+    const POLICY: Edit = |it| extend(it, 32, &[0x30, 6, 0x30, 4, 6, 2, 42, 3]);
+    const REQUIRES_POLICY: Edit = |it| extend(it, 36, &[0x30, 3, 0x80, 1, 0]);
+
+    let ca = Issued::new("ca", None, &[CA]);
+    let revoked = Issued::new("revoked", Some(&ca), &[]);
+    let in_another_encoding = Issued::new(
+        "ca",
+        None,
+        &[CA, |it| {
+            let name = rcgen::DnValue::PrintableString("ca".try_into().expect("printable"));
+            it.distinguished_name.push(DnType::CommonName, name);
+        }],
+    );
+    let node = Node::start(ca, "", &in_another_encoding.revoke(&revoked)).await;
+    assert!(!node.accepts(&[&revoked]).await);
+
+    let bad_uri = Issued::new(
+        "a",
+        Some(&node.ca),
+        &[|it| {
+            it.subject_alt_names.push(rcgen::SanType::URI("spiffe://a..b/x".try_into().expect("ASCII")));
+        }],
+    );
+    let bad_issuer_alt_name = Issued::new("b", Some(&node.ca), &[|it| extend(it, 18, &[5, 0])]);
+    assert!(!node.accepts(&[&bad_uri]).await && node.accepts(&[&bad_issuer_alt_name]).await);
+    assert!(!node.accepts(&[&bad_issuer_alt_name, &bad_uri]).await, "an unused certificate is read, too");
+
+    let strict = Issued::new("strict", Some(&node.ca), &[CA, POLICY, REQUIRES_POLICY]);
+    assert!(node.accepts(&[&Issued::new("c", Some(&strict), &[POLICY]), &strict]).await);
+    assert!(!node.accepts(&[&Issued::new("d", Some(&strict), &[]), &strict]).await);
+}

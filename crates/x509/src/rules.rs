@@ -9,8 +9,11 @@ use std::fmt::{self, Display, Formatter};
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::Tag;
+use x509_parser::oid_registry::{OID_PKIX_AUTHORITY_INFO_ACCESS, OID_X509_EXT_EXTENDED_KEY_USAGE};
 use x509_parser::prelude::{GeneralName, ParsedExtension, X509Certificate, X509Extension};
-use x509_parser::x509::{AttributeTypeAndValue, X509Version};
+use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
+
+const EMPTY_SEQUENCE: [u8; 2] = [0x30, 0];
 
 /// The end of a connection that shows a certificate.
 #[derive(Clone, Copy)]
@@ -83,6 +86,11 @@ pub fn check(certificate: &X509Certificate<'_>, depth: usize, role: Role, now: U
     if depth > 0 {
         check_issuer(certificate, depth - 1)?;
     }
+
+    let mut extensions = certificate.extensions().iter();
+    if extensions.any(|it| it.oid == OID_X509_EXT_EXTENDED_KEY_USAGE && it.value == EMPTY_SEQUENCE) {
+        return Ok(());
+    }
     let usage = certificate.extended_key_usage().map_err(|_| Flaw::Malformed)?;
     let is_allowed = usage.map(|usage| usage.value).is_none_or(|usage| match role {
         Role::Server => usage.any || usage.server_auth,
@@ -106,13 +114,48 @@ fn check_issuer(certificate: &X509Certificate<'_>, cas_below: usize) -> Result<(
     if may_sign { Ok(()) } else { Err(Flaw::NoCertSign) }
 }
 
-/// Go would evaluate the policies of the chain, which webpki cannot. RFC 5280 makes this extension critical.
-pub fn requires_policy(certificate: &X509Certificate<'_>) -> bool {
+/// Checks the certificate at this `depth` against the others of its chain, which ends with the trusted one.
+pub fn check_in_chain(chain: &[X509Certificate<'_>], depth: usize) -> Result<(), Flaw> {
+    let untrusted = &chain[..chain.len() - 1];
+    if untrusted.get(depth).is_some_and(requires_policy) && !share_a_policy(untrusted) {
+        return Err(Flaw::UnsupportedExtension);
+    }
+
+    // Below any name constraint, Go must be able to find the domain of each name.
+    let is_constrained = chain[depth + 1..].iter().any(|it| matches!(it.name_constraints(), Ok(Some(_))));
+    let names = chain[depth].subject_alternative_name().map_err(|_| Flaw::Malformed)?;
+    let have_domains = names.iter().flat_map(|it| &it.value.general_names).all(|name| match name {
+        GeneralName::URI(uri) => host_of(uri).is_some(),
+        GeneralName::RFC822Name(address) => {
+            address.rsplit_once('@').is_some_and(|(user, domain)| !user.is_empty() && is_domain(domain))
+        }
+        _ => true,
+    });
+    if is_constrained && !have_domains { Err(Flaw::Malformed) } else { Ok(()) }
+}
+
+/// This is stricter than Go, which also follows mappings and `anyPolicy`.
+fn share_a_policy(chain: &[X509Certificate<'_>]) -> bool {
+    const ANY_POLICY: &str = "2.5.29.32.0";
+    let is_mapped = chain.iter().any(|it| !matches!(it.policy_mappings(), Ok(None)));
+    let policies = chain.iter().map(|it| BTreeSet::from_iter(it.extensions().iter().flat_map(policies_in)));
+    let shared = policies.reduce(|shared, next| &shared & &next).unwrap_or_default();
+    !is_mapped && shared.iter().any(|policy| policy != ANY_POLICY)
+}
+
+fn policies_in(extension: &X509Extension<'_>) -> BTreeSet<String> {
+    let ParsedExtension::CertificatePolicies(all) = extension.parsed_extension() else {
+        return BTreeSet::new();
+    };
+    all.iter().map(|it| it.policy_id.to_id_string()).collect()
+}
+
+fn requires_policy(certificate: &X509Certificate<'_>) -> bool {
     let constraints = certificate.policy_constraints();
     !constraints.is_ok_and(|it| it.is_none_or(|it| it.value.require_explicit_policy.is_none()))
 }
 
-fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
+pub fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
     let is_negative = certificate.raw_serial().first().is_some_and(|first| first & 0x80 != 0);
     let mut names = certificate.subject().iter_attributes().chain(certificate.issuer().iter_attributes());
     let mut seen = BTreeSet::new();
@@ -124,17 +167,38 @@ fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
 fn is_readable(extension: &X509Extension<'_>) -> bool {
     match extension.parsed_extension() {
         ParsedExtension::SubjectAlternativeName(names) => names.general_names.iter().all(|name| match name {
-            GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
-                name.is_ascii()
-            }
+            GeneralName::DNSName(name) | GeneralName::RFC822Name(name) => name.is_ascii(),
+            GeneralName::URI(uri) => is_uri(uri),
             GeneralName::IPAddress(address) => matches!(address.len(), 4 | 16),
-            GeneralName::Invalid(..) => false,
+            // These are the tags of the four kinds above.
+            GeneralName::Invalid(tag, _) => !matches!(tag.0, 1 | 2 | 6 | 7),
             _ => true,
         }),
-        // These are the standard extensions, 2.5.29.*. Go skips those of vendors.
-        ParsedExtension::ParseError { .. } => !extension.oid.as_bytes().starts_with(&[0x55, 0x1d]),
+        ParsedExtension::CertificatePolicies(all) => all.len() == policies_in(extension).len(),
+        ParsedExtension::NameConstraints(_) => extension.value != EMPTY_SEQUENCE,
+        // Go parses only these: most of 2.5.29.*, and one more.
+        ParsedExtension::ParseError { .. } => {
+            !matches!(extension.oid.as_bytes(), [0x55, 0x1d, 14 | 15 | 17 | 19 | 30..=33 | 35..=37 | 54])
+                && extension.oid != OID_PKIX_AUTHORITY_INFO_ACCESS
+        }
         _ => true,
     }
+}
+
+fn is_uri(uri: &str) -> bool {
+    let mut escapes = uri.split('?').take(1).flat_map(|before_query| before_query.split('%').skip(1));
+    uri.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+        && escapes.all(|rest| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2)
+        && host_of(uri).is_none_or(is_domain)
+}
+
+fn host_of(uri: &str) -> Option<&str> {
+    let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
+    authority.rsplit('@').next().filter(|host| !host.is_empty())
+}
+
+fn is_domain(name: &str) -> bool {
+    name.split('.').all(|label| !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_graphic()))
 }
 
 /// Whether Go understands all of this extension.
@@ -160,6 +224,11 @@ fn may_be_critical(extension: &X509Extension<'_>) -> bool {
 fn is_known_name(name: &GeneralName<'_>) -> bool {
     use GeneralName::{DNSName, IPAddress, RFC822Name, URI};
     matches!(name, DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_))
+}
+
+/// A name in a form that is equal for all its encodings, because a CA may sign its lists with another tool.
+pub fn parts_of(name: &X509Name<'_>) -> BTreeSet<String> {
+    name.iter_attributes().filter_map(text_of).map(|part| part.trim().to_lowercase()).collect()
 }
 
 /// The value of one part of a name. `None` if Go cannot read it.

@@ -33,7 +33,7 @@ pub struct Verifier {
     anchors: RootCertStore,
     subjects: Vec<DistinguishedName>,
     /// The revoked serial numbers of all lists, by their issuer.
-    revoked: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    revoked: BTreeMap<BTreeSet<String>, BTreeSet<Vec<u8>>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -67,7 +67,7 @@ impl Verifier {
                 .map_err(|error| format!("invalid revocation list: {error}"))?;
             let (_, list) = CertificateRevocationList::from_der(list).map_err(|error| error.to_string())?;
             let listed = list.iter_revoked_certificates().map(|it| it.raw_serial().to_vec());
-            serials.entry(list.issuer().as_raw().to_vec()).or_default().extend(listed);
+            serials.entry(rules::parts_of(list.issuer())).or_default().extend(listed);
         }
 
         let algorithms = provider.signature_verification_algorithms;
@@ -85,9 +85,15 @@ impl Verifier {
         role: Role,
         now: UnixTime,
     ) -> Result<(), Refusal> {
-        // etcd refuses a revoked certificate among those that were sent, even if the chain does not need it.
-        if let Some(revoked) = intermediates.iter().flat_map(parse).find(|it| self.is_revoked(it)) {
-            return Err(Refusal::Flawed(revoked.subject().to_string(), Flaw::Revoked));
+        // etcd reads all certificates that were sent, even those that the chain does not need.
+        for sent in intermediates {
+            let sent = parse(sent).map_err(|_| Refusal::NoChain(webpki::Error::BadDer))?;
+            if self.is_revoked(&sent) {
+                return Err(Refusal::Flawed(sent.subject().to_string(), Flaw::Revoked));
+            }
+            if !rules::is_well_formed(&sent) {
+                return Err(Refusal::Flawed(sent.subject().to_string(), Flaw::Malformed));
+            }
         }
         if self.trusted.contains(shown) {
             return self.check_chain(&[shown], role, now);
@@ -149,13 +155,11 @@ impl Verifier {
 
     /// `chain` leads from the certificate that was shown to a trusted one. Its signatures are valid.
     fn check_chain(&self, chain: &[&CertificateDer<'_>], role: Role, now: UnixTime) -> Result<(), Refusal> {
+        let chain: Result<Vec<_>, _> = chain.iter().map(|it| parse(it)).collect();
+        let chain = chain.map_err(|_| Refusal::NoChain(webpki::Error::BadDer))?;
         for (depth, certificate) in chain.iter().enumerate() {
-            let parsed = parse(certificate).map_err(|_| Refusal::NoChain(webpki::Error::BadDer))?;
-            let checked = match depth + 1 < chain.len() && rules::requires_policy(&parsed) {
-                true => Err(Flaw::UnsupportedExtension),
-                false => self.check(&parsed, depth, role, now),
-            };
-            checked.map_err(|flaw| Refusal::Flawed(parsed.subject().to_string(), flaw))?;
+            let checked = self.check(certificate, depth, role, now).and(rules::check_in_chain(&chain, depth));
+            checked.map_err(|flaw| Refusal::Flawed(certificate.subject().to_string(), flaw))?;
         }
         Ok(())
     }
@@ -175,7 +179,7 @@ impl Verifier {
     }
 
     fn is_revoked(&self, certificate: &X509Certificate<'_>) -> bool {
-        let serials = self.revoked.get(certificate.issuer().as_raw());
+        let serials = self.revoked.get(&rules::parts_of(certificate.issuer()));
         serials.is_some_and(|serials| serials.contains(certificate.raw_serial()))
     }
 

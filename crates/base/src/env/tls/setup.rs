@@ -167,8 +167,11 @@ impl SideFiles {
             let advice = ConnectFault::of(&why)?.advice()?;
             Some(format!("the other members will refuse {} ({why}): {advice}", file.display()))
         });
+        // The advice is about the node's own certificate, so it must not hide a flaw of a CA.
+        let flaw = self.flaw(file, Role::Client);
         warning
-            .or_else(|| self.flaw(file, Role::Client))
+            .map(|warning| flaw.iter().fold(warning, |warning, flaw| format!("{flaw}; {warning}")))
+            .or(flaw)
             .or_else(|| self.flaw(file, Role::Server))
             .or_else(|| self.lack_of_hosts(file))
             .or_else(|| match &common_names(own)[..] {
