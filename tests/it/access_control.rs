@@ -242,3 +242,28 @@ async fn a_joining_node_hides_the_keys_from_before_authentication_was_on() {
     assert!(status["revision"].as_u64() < Some(21) && status["keys"] == json!([]), "{status}");
     cluster.get(NODE, "/key/a?consistency=stale").await.expect(503);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_crashes_while_it_is_fenced_keeps_its_users() {
+    let cluster = Cluster::started(3, &[]).await;
+    enable_auth(&cluster, &[]).await;
+    cluster.ask_until(NODE, Request::get("/key/a"), 401).await;
+    cluster.kill9(NODE);
+    let copy = cluster.data_dir(NODE).with_file_name("copy");
+    let copied = std::process::Command::new("cp").arg("-a").args([&cluster.data_dir(NODE), &copy]).status();
+    assert!(copied.expect("cp runs").success());
+    cluster.start(NODE).await;
+    cluster.ask_until(NODE, Request::get("/readyz"), 200).await;
+
+    [1, NODE].into_iter().for_each(|i| cluster.kill9(i));
+    cluster.wait_status(0, |status| status["leaderId"].is_null()).await;
+    cluster.wipe(NODE);
+    std::fs::rename(copy, cluster.data_dir(NODE)).expect("put back");
+    cluster.spawn(NODE);
+    cluster.wait_logged(NODE, "takes no part in consensus").await;
+    cluster.kill9(NODE);
+
+    cluster.start(NODE).await;
+    cluster.wait_text(NODE, "/readyz", "rolled back").await;
+    cluster.get(NODE, "/key/a?consistency=stale").await.expect(401);
+}

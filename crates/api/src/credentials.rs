@@ -90,7 +90,9 @@ pub async fn identify(
         if right == AccessLevel::None {
             return Ok(session);
         }
-        Box::pin(session.wait_for_users()).await?;
+        const READS: [&str; 4] = ["/key/", "/v1/keys", "/v1/watch", "etcdserverpb.KV/Range"];
+        let reads_keys = right == AccessLevel::Read && READS.iter().any(|read| path.starts_with(read));
+        Box::pin(session.wait_for_users(reads_keys)).await?;
     }
     if !session.auth_enabled() {
         return Ok(admit(session));

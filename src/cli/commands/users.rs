@@ -217,7 +217,9 @@ impl Auth {
             AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
             AuthAction::RotateKey => {
                 endpoints::request(Call::Write, client.call("/v1/token/rotate-key", String::new()))?;
-                output::done("A new key signs tokens. All earlier tokens are invalid, including saved logins")
+                output::done(
+                    "A new key signs tokens. Earlier tokens and saved logins are invalid for new requests, but open watches continue",
+                )
             }
             AuthAction::Status => {
                 let status = call(client, "status", &json!({}))?;

@@ -59,11 +59,12 @@ impl Session {
     }
 
     /// Gives a node that has just started or joined a moment to learn the users. Later it fails at once, so that
-    /// clients move on to another node.
+    /// clients move on to another node. A request that `reads_keys` always waits that long for a node to find its cluster.
     #[doc(hidden)]
-    pub async fn wait_for_users(&self) -> Result<()> {
+    pub async fn wait_for_users(&self, reads_keys: bool) -> Result<()> {
         let node = self.node();
-        while !node.knows_users() && Instant::now() < node.reads.recovery_deadline(node.started) {
+        let since = if reads_keys { Instant::now() } else { node.started };
+        while !node.knows_users() && Instant::now() < node.reads.recovery_deadline(since) {
             sleep(POLL_INTERVAL).await;
         }
         self.require_known_users()

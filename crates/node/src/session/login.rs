@@ -203,7 +203,7 @@ impl Session {
     /// the password has been changed since, the token is valid only on members that do not know that yet.
     pub async fn login(&self, name: &str, password: &str, timeout: Duration) -> Result<String> {
         // Otherwise the reply would be that authentication is off, and etcd's clients would stop logging in.
-        self.wait_for_users().await?;
+        self.wait_for_users(false).await?;
 
         let logins = &self.node().logins;
         let options =

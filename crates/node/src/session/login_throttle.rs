@@ -3,7 +3,8 @@
 //! A *guess* is a wrong password that this member has not seen before. A client with an outdated password makes only
 //! one, however often it tries. Passwords are compared one at a time in each of four queues:
 //!
-//! - `guessers`: for a user whose password this address has guessed several times lately;
+//! - `guessers`: for a user whose password this address has guessed several times lately, or from an address that
+//!   guesses for many users;
 //! - `neighbours`: for other users from such an address, which may be a proxy;
 //! - `guessed_users`: from other addresses, for a user with a wrong password lately;
 //! - `everybody`: all other clients.
@@ -33,6 +34,8 @@ const MAX_GUESSED: usize = 10_000;
 const GUESSING_MS: u64 = 60_000;
 /// Fewer guesses than this may be typing errors or outdated passwords.
 const MIN_GUESSES: u32 = 3;
+/// An address that guesses for this many users is trying out names.
+const MANY_USERS: u32 = 10;
 /// Delay of the response to a wrong password. The next client in the queue waits for it, too.
 pub const PAUSE: Duration = Duration::from_millis(200);
 /// The delay in the queue for everybody, where innocent clients wait behind the first wrong
@@ -49,6 +52,8 @@ pub struct LoginThrottle {
     users: Cache<String, Guesses>,
     addresses: Cache<IpAddr, Guesses>,
     users_by_address: Cache<(String, IpAddr), Guesses>,
+    /// Counts only the first guess for each user.
+    first_guesses: Cache<IpAddr, Guesses>,
     everybody: Queue,
     guessed_users: Queue,
     neighbours: Queue,
@@ -93,6 +98,7 @@ impl Default for LoginThrottle {
             users: Cache::new(MAX_GUESSED),
             addresses: Cache::new(MAX_GUESSED),
             users_by_address: Cache::new(MAX_GUESSED),
+            first_guesses: Cache::new(MAX_GUESSED),
             neighbours: Queue::new(PAUSE, MAX_WAITING),
             everybody: Queue::new(FIRST_PAUSE, MAX_WAITING),
             guessed_users: Queue::new(PAUSE, MAX_WAITING),
@@ -131,7 +137,8 @@ impl LoginThrottle {
     fn queue(&self, name: &str, from: Option<IpAddr>, now_ms: u64) -> &Queue {
         let name = name.to_owned();
         if let Some(from) = from.filter(|from| recent_guesses(&self.addresses, from, now_ms) >= MIN_GUESSES) {
-            let is_guessed = recent_guesses(&self.users_by_address, &(name, from), now_ms) >= MIN_GUESSES;
+            let is_guessed = recent_guesses(&self.users_by_address, &(name, from), now_ms) >= MIN_GUESSES
+                || recent_guesses(&self.first_guesses, &from, now_ms) >= MANY_USERS;
             if is_guessed { &self.guessers } else { &self.neighbours }
         } else if recent_guesses(&self.users, &name, now_ms) > 0 {
             &self.guessed_users
@@ -145,7 +152,11 @@ impl LoginThrottle {
         count_guess(&self.users, name.to_owned(), now_ms);
         if let Some(from) = from.map(network_of) {
             count_guess(&self.addresses, from, now_ms);
-            count_guess(&self.users_by_address, (name.to_owned(), from), now_ms);
+            let user = (name.to_owned(), from);
+            if recent_guesses(&self.users_by_address, &user, now_ms) == 0 {
+                count_guess(&self.first_guesses, from, now_ms);
+            }
+            count_guess(&self.users_by_address, user, now_ms);
         }
     }
 }
@@ -186,6 +197,9 @@ mod tests {
         assert!(is("alice", other, 6, &throttle.guessed_users) && is("bob", other, 6, &throttle.everybody));
         assert!(is("alice", guesser, 5 + GUESSING_MS, &throttle.everybody), "it is forgotten");
         assert_eq!(address("::ffff:10.0.0.1").map(network_of), other);
+
+        (1..MANY_USERS).for_each(|user| throttle.note(&user.to_string(), guesser, 5));
+        assert!(is("bob", guesser, 6, &throttle.guessers), "changing names gives a guesser no more room");
     }
 
     /// Many guesses arrive at once and wait in the queue for everybody. When the first ones turn

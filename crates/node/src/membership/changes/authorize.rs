@@ -1,8 +1,7 @@
 //! Checks who asks for a membership change.
 //!
 //! A membership entry names no caller, so apply cannot refuse it as it refuses a write. Instead, the leader checks the
-//! caller against the newest users. So does the member that forwards the change, because its leader may be older than
-//! this check.
+//! caller against the newest users.
 
 use tokio::time::Instant;
 

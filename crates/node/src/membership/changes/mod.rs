@@ -165,7 +165,6 @@ impl Members {
         let view = self.consensus.view();
         let leader = view.leading_member().ok_or_else(|| not_leader(&self.consensus))?;
         if leader.id != self.consensus.me() {
-            self.authorize(caller).await?;
             return self.forward_to_leader(leader, change, caller).await;
         }
         let member = self.change_as_leader(change, caller.clone()).await?;

@@ -318,6 +318,10 @@ impl Guard {
                 Some(gate) => self.health.set_gate(gate.clone()),
                 None => {}
             }
+            // A fenced boot never replays its log, so the database must have the newest users.
+            if let Some(consensus) = consensus.filter(|_| action == Action::Fence) {
+                consensus.flush().await.map_err(Exit::failed)?;
+            }
             let record = arbiter.record().clone();
             let saved = self.save(move |identity| identity.record = record).await;
             for witness in arbiter.record().fence.iter().flat_map(|fence| &fence.witnesses) {
