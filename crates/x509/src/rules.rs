@@ -117,7 +117,7 @@ fn check_issuer(certificate: &X509Certificate<'_>, cas_below: usize) -> Result<(
 /// Checks the certificate at this `depth` against the others of its chain, which ends with the trusted one.
 pub fn check_in_chain(chain: &[X509Certificate<'_>], depth: usize) -> Result<(), Flaw> {
     let untrusted = &chain[..chain.len() - 1];
-    if untrusted.get(depth).is_some_and(requires_policy) && !share_a_policy(untrusted) {
+    if untrusted.get(depth).is_some_and(|it| requires_policy(it, depth)) && !share_a_policy(untrusted) {
         return Err(Flaw::UnsupportedExtension);
     }
 
@@ -150,9 +150,12 @@ fn policies_in(extension: &X509Extension<'_>) -> BTreeSet<String> {
     all.iter().map(|it| it.policy_id.to_id_string()).collect()
 }
 
-fn requires_policy(certificate: &X509Certificate<'_>) -> bool {
+/// The constraint begins to apply a given number of certificates further down.
+fn requires_policy(certificate: &X509Certificate<'_>, depth: usize) -> bool {
     let constraints = certificate.policy_constraints();
-    !constraints.is_ok_and(|it| it.is_none_or(|it| it.value.require_explicit_policy.is_none()))
+    !constraints.is_ok_and(|it| {
+        it.is_none_or(|it| it.value.require_explicit_policy.is_none_or(|skip| skip as usize > depth))
+    })
 }
 
 pub fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
