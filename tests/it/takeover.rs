@@ -103,6 +103,25 @@ async fn an_etcd_that_has_run_since_is_noticed() {
     answers_like_etcd(&cluster, "etcd-3.7").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_etcd_that_appears_later_is_named_with_the_flags_of_etcd() {
+    let cluster = Cluster::new(1, &[]);
+    start(&cluster, 0).await;
+    cluster.wait_leader().await;
+    cluster.kill9(0);
+    unpack("etcd-3.7", &cluster);
+
+    let dir = cluster.data_dir(0).display().to_string();
+    for (name, advice) in
+        [("node-1", format!("move {dir}/bellwether aside")), ("other", "set --name=node-1".to_owned())]
+    {
+        let output = output_text(&bellwether(&["etcd", "--dry-run", "--name", name, "--data-dir", &dir]));
+        assert!(output.contains(&advice) && !output.contains("DATA_DIR"), "{output}");
+    }
+    start(&cluster, 0).await;
+    cluster.wait_logged(0, "ignores that of etcd").await;
+}
+
 /// Gives the members other peer URLs, with ports of the same length. etcd's database has no checksum of them.
 fn move_members(cluster: &Cluster, ports: &[u16]) {
     for i in 0..cluster.len() {

@@ -4,6 +4,8 @@
 //! advice is kept here, where one test checks it: none destroys a directory, and advice that takes a directory out of
 //! service says where else the data is. Messages elsewhere state the cause, and end with one of these strings.
 
+use std::sync::OnceLock;
+
 /// Defines the constants, and lists them for the test.
 macro_rules! advice {
     ($($(#[$about:meta])+ $name:ident = $text:literal;)+) => {
@@ -90,6 +92,11 @@ advice! {
         newer data, stop all nodes, and move DATA_DIR aside on each. Keep what you move: etcd's has the writes that \
         it got since the takeover, and DATA_DIR has those of this cluster";
 
+    /// For a node that has data of its own beside that of etcd, which may be a restore.
+    ETCD_DATA_IGNORED = "If you have restored a backup there, stop all nodes, move DATA_DIR aside on each, and start \
+        them again. Keep what you move, because it has the later writes. Otherwise move `member` elsewhere, which \
+        ends this warning";
+
     /// For a node whose etcd has writes that the cluster did not take over.
     ETCD_HAS_MORE = "To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give \
         them up, move etcd's directory `member` aside, and start this node with --join. Keep what you move, because \
@@ -100,9 +107,58 @@ advice! {
         own files, from which the node takes the data";
 }
 
+/// The data directory of a process that was started with the flags of etcd.
+pub static ETCD_FLAGS_DATA_DIR: OnceLock<String> = OnceLock::new();
+
+/// Rewrites the settings in a message of a node as the flags that its command takes.
+pub fn for_this_command(message: String) -> String {
+    ETCD_FLAGS_DATA_DIR.get().map(|dir| with_etcd_flags(&message, dir)).unwrap_or(message)
+}
+
+fn with_etcd_flags(message: &str, data_dir: &str) -> String {
+    // The first match counts.
+    let phrases = [
+        ("another DATA_DIR", "another --data-dir"),
+        ("own DATA_DIR", "own --data-dir"),
+        ("DATA_DIR", data_dir),
+        ("NODE_ID", "--name"),
+        ("ADVERTISE_URL", "--initial-advertise-peer-urls"),
+        ("--join http", "--initial-cluster-state=existing and an --initial-cluster that has http"),
+        ("--join", "--initial-cluster-state=existing"),
+        ("instead of PEERS", "among its members"),
+        ("list only the other nodes in PEERS", "check --name and --initial-cluster"),
+        ("PEERS or BELLWETHER_JOIN", "--initial-cluster"),
+        ("PEERS", "--initial-cluster"),
+    ];
+
+    let (mut rewritten, mut rest) = (String::new(), message);
+    while let Some(next) = rest.chars().next() {
+        // A path or a quotation may contain the same letters.
+        let begins_word = rewritten.is_empty() || rewritten.ends_with([' ', '(']);
+        let phrase = phrases.into_iter().find(|(ours, _)| begins_word && rest.starts_with(ours));
+        let unchanged = &rest[..next.len_utf8()];
+        let (ours, theirs) = phrase.unwrap_or((unchanged, unchanged));
+        rewritten.push_str(theirs);
+        rest = &rest[ours.len()..];
+    }
+    rewritten
+}
+
 #[cfg(test)]
 mod tests {
-    use super::ALL;
+    use super::{ALL, with_etcd_flags};
+
+    #[test]
+    fn advice_for_etcd_names_only_its_flags() {
+        for advice in ALL.iter().map(|advice| with_etcd_flags(advice, "a.etcd/bellwether")) {
+            assert!(
+                !["DATA_DIR", "NODE_ID", "PEERS", "--join"].iter().any(|it| advice.contains(it)),
+                "{advice}"
+            );
+        }
+        let rewritten = with_etcd_flags("ETCD_DATA_DIR: set NODE_ID=ä (DATA_DIR/log)", "x PEERS");
+        assert_eq!(rewritten, "ETCD_DATA_DIR: set --name=ä (x PEERS/log)");
+    }
 
     #[test]
     fn no_advice_destroys_the_last_copy() {

@@ -9,6 +9,7 @@ use crate::cli::formats::{self, FileFormat};
 use crate::cli::local::dry_run;
 use crate::cli::local::start::Start;
 use crate::cli::ui::output;
+use bellwether_base::advice::ETCD_FLAGS_DATA_DIR;
 use bellwether_etcd::flags::parsed::ParsedFlags;
 use bellwether_etcd::flags::{settings, table};
 use bellwether_etcd_api::ETCD_VERSION;
@@ -45,6 +46,7 @@ impl Etcd {
         }
         let mut settings = WrittenSettings::default();
         let remarks = settings::translate(&parsed, &mut settings);
+        ETCD_FLAGS_DATA_DIR.get_or_init(|| settings::data_dir(&parsed).display().to_string());
         if parsed.is_on("dry-run") {
             describe(settings, &remarks)
         } else {

@@ -34,6 +34,9 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
         Err(error) => return Err(cannot("read", &config.data_dir)(error)),
     };
     notes.iter().filter(|_| !is_running).for_each(output::note);
+    if is_member && !is_running {
+        check_ignored_etcd(config).map_err(Failure::error)?;
+    }
     if is_member {
         return output::line(format_args!("{name} would continue with its data in {dir}"));
     }
@@ -54,4 +57,15 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
         (false, others) => format!("found a cluster with {}", others.join(", ")),
     };
     output::line(format_args!("{name} would {start}, with its data in {dir}"))
+}
+
+fn check_ignored_etcd(config: &Config) -> std::io::Result<()> {
+    let Some(dir) = etcd_around(&config.data_dir)? else { return Ok(()) };
+    let own = OverlayDisk::open(&config.data_dir, &std::env::temp_dir())?;
+    let etcd = OverlayDisk::of_etcd(&dir, &std::env::temp_dir())?;
+    if let Some(warning) = bellwether_etcd::takeover::check_ignored(&own, &etcd, &dir.display().to_string())?
+    {
+        output::note(format_args!("warning: {}", bellwether_base::advice::for_this_command(warning)));
+    }
+    Ok(())
 }

@@ -101,6 +101,13 @@ where
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let (level, target) = (*event.metadata().level(), targets::of(event.metadata().target()));
         let mut line = LogLine::of(event);
+        // Only these modules give advice. The lines of others may have a user's text.
+        if ["::membership", "::maintenance", "::takeover"]
+            .iter()
+            .any(|it| event.metadata().target().contains(it))
+        {
+            line.message = bellwether_base::advice::for_this_command(line.message);
+        }
         // The slow-request log has its own limit, and its count would be wrong if a line were left out here.
         if level <= Level::WARN && target != SLOW_LOG_TARGET {
             // Without any output, nothing is written.

@@ -101,7 +101,7 @@ impl Failure {
         if let Some(code) = self.passed {
             return ExitCode::from(code);
         }
-        output::error(&self.message);
+        output::error(&bellwether_base::advice::for_this_command(self.message.clone()));
         if let Some(hint) = &self.hint {
             output::note(format_args!("hint: {hint}"));
         }

@@ -32,7 +32,7 @@ pub fn translate(parsed: &ParsedFlags, settings: &mut WrittenSettings) -> Vec<St
     if !parsed.unknown.is_empty() {
         warnings.push(format!("etcd has no such flags: {}", parsed.unknown.join(", ")));
     }
-    let own_dir = etcd_dir(parsed).join(DATA_DIR);
+    let own_dir = data_dir(parsed);
     let is_new = !has_node(&own_dir) && etcd_around(&own_dir).is_ok_and(|etcd| etcd.is_none());
     if is_new {
         check_new(parsed, settings);
@@ -145,7 +145,7 @@ fn check_new(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
 
 fn set_files(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
     settings.set("node-id", parsed.text("name"), &parsed.form("name"));
-    settings.set("data-dir", etcd_dir(parsed).join(DATA_DIR), &parsed.form("data-dir"));
+    settings.set("data-dir", data_dir(parsed), &parsed.form("data-dir"));
     let auto = ["auto-tls", "peer-auto-tls"].into_iter().find(|name| parsed.is_on(name));
     if let Some(name) = auto.filter(|_| parsed.get("cert-file").is_none()) {
         settings.set("auto-tls", "true", &parsed.form(name));
@@ -167,6 +167,11 @@ fn set_members(parsed: &ParsedFlags, settings: &mut WrittenSettings) {
     // The last comma keeps JOIN from being empty: a node without data then waits, instead of bootstrapping a cluster.
     settings.set(setting, others.join(",") + ",", &form);
     settings.set(other, "", &form);
+}
+
+/// The node's own directory.
+pub fn data_dir(parsed: &ParsedFlags) -> PathBuf {
+    etcd_dir(parsed).join(DATA_DIR)
 }
 
 /// In Go, and so in etcd, `0.0.0.0` listens on IPv6, too. Here that is `[::]`.

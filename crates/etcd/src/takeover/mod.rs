@@ -27,7 +27,7 @@ mod v2;
 use std::io;
 use std::sync::Arc;
 
-use bellwether_base::advice::ETCD_RAN_AGAIN;
+use bellwether_base::advice::{ETCD_DATA_IGNORED, ETCD_RAN_AGAIN};
 use bellwether_base::env::{Disk, World};
 use bellwether_base::error::invalid;
 use bellwether_base::proto::log::EtcdData;
@@ -44,8 +44,11 @@ pub async fn take_over(config: &Config, world: &World) -> io::Result<()> {
     let etcd_dir = config.data_dir.parent().unwrap_or(&config.data_dir).display().to_string();
     match Stage::of(world.disk.as_ref()) {
         Stage::Open(noted) => begin(config, world, etcd, noted, &etcd_dir).await,
-        Stage::Done(taken) => check_unchanged(etcd.as_ref(), &taken, &etcd_dir),
-        Stage::Unconcerned => Ok(()),
+        _ => {
+            let warning = check_ignored(world.disk.as_ref(), etcd.as_ref(), &etcd_dir)?;
+            warning.inspect(|warning| tracing::warn!("{warning}"));
+            Ok(())
+        }
     }
 }
 
@@ -84,20 +87,30 @@ fn reconcile(known: Option<EtcdData>, now: EtcdData, etcd_dir: &str) -> io::Resu
     }
 }
 
-/// Fails if etcd has written to its log since its data was taken over: there are two histories then.
-fn check_unchanged(etcd: &dyn Disk, taken: &EtcdData, etcd_dir: &str) -> io::Result<()> {
-    match last_entry(etcd, taken.index) {
-        Ok(last) if (last.term, last.index) != (taken.term, taken.index) => Err(has_run_since(etcd_dir)),
-        Ok(_) => Ok(()),
-        Err(error) => {
-            tracing::warn!(
-                "cannot see whether etcd has run in {etcd_dir} since its data was taken over: {error}"
-            );
-            Ok(())
+/// For a node that has a cluster already. Fails if etcd's log has changed since the takeover, because there are two
+/// histories then. Returns a warning unless etcd's files are provably those that were taken over.
+pub fn check_ignored(disk: &dyn Disk, etcd: &dyn Disk, etcd_dir: &str) -> io::Result<Option<String>> {
+    /// All restores have the same log, with this term, until etcd holds an election.
+    const RESTORE_TERM: u64 = 1;
+
+    let mut warning = format!("This node has data of its own, and ignores that of etcd in {etcd_dir}/member");
+    if let Stage::Done(taken) = Stage::of(disk) {
+        match last_entry(etcd, taken.index) {
+            Ok(last) if (last.term, last.index) != (taken.term, taken.index) => {
+                return Err(has_run_since(etcd_dir));
+            }
+            Ok(last) if last.term > RESTORE_TERM => return Ok(None),
+            Ok(_) => {}
+            Err(error) => {
+                warning += &format!(". It cannot see whether etcd has run since the takeover: {error}")
+            }
         }
     }
+    Ok(Some(format!("{warning}. {ETCD_DATA_IGNORED}")))
 }
 
 fn has_run_since(etcd_dir: &str) -> io::Error {
-    invalid(format!("etcd has run in {etcd_dir} since this node took over its data. {ETCD_RAN_AGAIN}"))
+    invalid(format!(
+        "etcd has run in {etcd_dir} since this node took over its data, or a backup was restored there. {ETCD_RAN_AGAIN}"
+    ))
 }

@@ -84,7 +84,7 @@ impl Health {
     }
 
     pub fn wait_for(&self, what: String) {
-        *self.waits_for.lock() = what;
+        *self.waits_for.lock() = bellwether_base::advice::for_this_command(what);
     }
 
     /// The event that this node waits for, or waited for before it had a cluster.
