@@ -87,9 +87,7 @@ impl Registration {
 
     /// Builds the refusal for a copy. The copy gets it on every retry, but the log line is rate-limited.
     fn copied(&self, member: MemberId, run: pb::Run, known: pb::Run) -> Status {
-        if self.boots.may_raise_alarm() {
-            tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
-        }
+        tracing::error!(%member, starts = run.starts, known_starts = known.starts, "refused a node that runs on a copy of another node's data directory");
         let why = format!(
             "another process runs, or ran later, with this data directory (member {member}, start {}; known start {}): this directory is a copy, or was put back to an older one. If the other process is still running, stop this one. {MOVE_ASIDE}",
             run.starts, known.starts
@@ -103,9 +101,7 @@ impl Registration {
             "the log of member {member} {end}, but it acknowledged entry {acknowledged} to {}: its DATA_DIR was replaced by an older copy, or its disk lost synced data. {MOVE_ASIDE}",
             self.local.config.name
         );
-        if self.boots.may_raise_alarm() {
-            tracing::error!("refused a member: {why}");
-        }
+        tracing::error!("refused a member: {why}");
         refusal(RefusalKind::CopiedDirectory, why)
     }
 

@@ -29,10 +29,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::data_dir;
 use bellwether_base::env::Disk;
@@ -42,9 +40,6 @@ use bellwether_base::proto::peer::{Header, MemberRun, Run};
 use bellwether_base::types::{LogIndex, MemberId, Term};
 
 use crate::membership::directory::identity::MAX_BOOTS_KEPT;
-
-/// Rate-limits the log line, because a rejected copy retries several times a second.
-const ALARM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A member's last boot, and what the member reported about itself during it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,18 +131,30 @@ impl BootRecord {
 
 pub struct PeerBoots {
     disk: Arc<dyn Disk>,
-    /// Not held during a change, because every member's message reads it, and a sync may hang. Changes are jobs of
+    /// Not held during a sync, because every member's message reads it, and a sync may hang. Changes are jobs of
     /// `SmallFiles`, so they run one at a time.
-    known: Mutex<BTreeMap<MemberId, BootRecord>>,
-    /// The applied index of each member in its current boot. It changes with every message, so it is persisted only
-    /// together with another change.
-    applied: Mutex<BTreeMap<MemberId, (Run, Arc<AtomicU64>)>>,
-    /// For each member, the boot that this process last recorded, and the record that it replaced.
-    replaced: Mutex<BTreeMap<MemberId, (Run, Option<BootRecord>)>>,
-    /// Each member's last boot that was withdrawn. A late message, or another member, may still name it.
-    withdrawn: Mutex<BTreeMap<MemberId, Run>>,
-    /// The time at which a copy was last logged.
-    alarmed: Mutex<Option<Instant>>,
+    members: Mutex<BTreeMap<MemberId, MemberBoots>>,
+}
+
+#[derive(Default)]
+struct MemberBoots {
+    /// The last boot, as it is on disk.
+    saved: Option<BootRecord>,
+    /// The applied index in its current boot. It changes with every message, so it is persisted only together with
+    /// another change.
+    applied: (Run, Arc<AtomicU64>),
+    /// The boot that this process last recorded, and the record that it replaced.
+    replaced: Option<(Run, Option<BootRecord>)>,
+    /// The last boot that was withdrawn. A late message, or another member, may still name it.
+    withdrawn: Option<Run>,
+}
+
+impl MemberBoots {
+    fn last(&self) -> Option<BootRecord> {
+        let (saved, (run, index)) = (self.saved.clone()?, &self.applied);
+        let live = if *run == saved.run { index.load(Ordering::Relaxed) } else { 0 };
+        Some(BootRecord { applied: saved.applied.max(live), ..saved })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,20 +172,11 @@ pub enum Verdict {
 impl PeerBoots {
     pub fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let stored = data_dir::load_peers(disk.as_ref())?.unwrap_or_default();
-        let known = stored.runs.into_iter().map(decode).collect();
-        Ok(Self {
-            disk,
-            known: Mutex::new(known),
-            applied: Mutex::default(),
-            replaced: Mutex::default(),
-            withdrawn: Mutex::default(),
-            alarmed: Mutex::default(),
-        })
+        Ok(Self { disk, members: Mutex::new(stored.runs.into_iter().map(decode).collect()) })
     }
 
     pub fn classify(&self, member: MemberId, last: &BootRecord) -> Verdict {
-        let known = self.known.lock().get(&member).cloned();
-        match known.map(|known| self.with_applied(member, known)) {
+        match self.members.lock().get(&member).and_then(MemberBoots::last) {
             None => Verdict::Newer,
             Some(known) if last.supersedes(&known) => Verdict::Newer,
             Some(known) if known.run == last.run => Verdict::Known,
@@ -189,89 +187,69 @@ impl PeerBoots {
 
     /// The counter for the last index that a member applies during an accepted boot. The caller only raises it.
     pub fn applied_by(&self, member: MemberId, run: Run) -> Arc<AtomicU64> {
-        let mut applied = self.applied.lock();
-        let entry = applied.entry(member).or_default();
+        let mut members = self.members.lock();
+        let entry = &mut members.entry(member).or_default().applied;
         if entry.0 != run {
             *entry = (run, Arc::default());
         }
         entry.1.clone()
     }
 
-    fn with_applied(&self, member: MemberId, record: BootRecord) -> BootRecord {
-        let applied = self.applied.lock();
-        let live = applied.get(&member).filter(|(run, _)| *run == record.run);
-        let live = live.map_or(0, |(_, index)| index.load(Ordering::Relaxed));
-        BootRecord { applied: record.applied.max(live), ..record }
-    }
-
     /// Whether a member has applied more than is recorded.
     pub fn has_unsaved(&self, member: MemberId) -> bool {
-        let known = self.known.lock().get(&member).cloned();
-        known.is_some_and(|known| known.applied < self.with_applied(member, known.clone()).applied)
+        self.members.lock().get(&member).is_some_and(|boots| boots.saved != boots.last())
     }
 
     /// Persists the applied index of each member.
     pub fn save(&self) -> io::Result<()> {
-        self.change(|_| {})
-    }
-
-    /// Returns true at most once per interval.
-    pub fn may_raise_alarm(&self) -> bool {
-        let mut alarmed = self.alarmed.lock();
-        let due = alarmed.is_none_or(|last| last.elapsed() >= ALARM_INTERVAL);
-        if due {
-            *alarmed = Some(Instant::now());
-        }
-        due
+        self.store(self.all())
     }
 
     /// Every member's last boot that this node knows of.
     pub fn all(&self) -> BTreeMap<MemberId, BootRecord> {
-        let known = self.known.lock().clone();
-        known.into_iter().map(|(member, record)| (member, self.with_applied(member, record))).collect()
+        self.members.lock().iter().filter_map(|(member, boots)| Some((*member, boots.last()?))).collect()
     }
 
     /// Every member's addresses for clients, as far as this node knows them.
     pub fn client_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
-        self.known.lock().iter().map(|(member, last)| (*member, last.client_urls.clone())).collect()
+        self.all().into_iter().map(|(member, last)| (member, last.client_urls)).collect()
     }
 
     /// Durably records those boots that descend from the known ones.
     pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, BootRecord)>) -> io::Result<()> {
-        self.change(|known| {
-            for (member, last) in runs {
-                let is_withdrawn = self.withdrawn.lock().get(&member) == Some(&last.run);
-                if is_withdrawn || known.get(&member).is_some_and(|old| !last.supersedes(old)) {
-                    continue;
-                }
-
-                let run = last.run;
-                let before = known.insert(member, last);
-                if before.as_ref().is_none_or(|before| before.run != run) {
-                    self.replaced.lock().insert(member, (run, before));
-                }
+        let mut next = self.all();
+        for (member, last) in runs {
+            let mut members = self.members.lock();
+            let (boots, run) = (members.entry(member).or_default(), last.run);
+            if boots.withdrawn == Some(run) || next.get(&member).is_some_and(|old| !last.supersedes(old)) {
+                continue;
             }
-        })
+
+            let before = next.insert(member, last);
+            assert!(before.as_ref().is_none_or(|it| it.run.starts <= run.starts), "a record never goes back");
+            if before.as_ref().is_none_or(|before| before.run != run) {
+                boots.replaced = Some((run, before));
+            }
+        }
+        self.store(next)
     }
 
     /// Durably reverts to the record from before this boot.
     pub fn withdraw(&self, member: MemberId, run: Run) -> io::Result<()> {
-        self.change(|known| {
-            self.withdrawn.lock().insert(member, run);
-            let replaced = self.replaced.lock().get(&member).filter(|(by, _)| *by == run).cloned();
-            match replaced.filter(|_| known.get(&member).is_some_and(|last| last.run == run)) {
-                Some((_, Some(before))) => drop(known.insert(member, before)),
-                Some((_, None)) => drop(known.remove(&member)),
-                None => {}
-            }
-        })
+        let mut next = self.all();
+        self.members.lock().entry(member).or_default().withdrawn = Some(run);
+        let replaced = self.members.lock()[&member].replaced.clone().filter(|(by, _)| *by == run);
+        match replaced.filter(|_| next.get(&member).is_some_and(|last| last.run == run)) {
+            Some((_, Some(before))) => drop(next.insert(member, before)),
+            Some((_, None)) => drop(next.remove(&member)),
+            None => {}
+        }
+        self.store(next)
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<MemberId, BootRecord>)) -> io::Result<()> {
-        // The change is published only once it is on disk, because a restart would otherwise forget it.
-        let mut next = self.all();
-        change(&mut next);
-        if next == *self.known.lock() {
+    /// A change is published only once it is on disk, because a restart would otherwise forget it.
+    fn store(&self, mut next: BTreeMap<MemberId, BootRecord>) -> io::Result<()> {
+        if self.members.lock().iter().all(|(member, boots)| boots.saved.as_ref() == next.get(member)) {
             return Ok(());
         }
 
@@ -287,15 +265,17 @@ impl PeerBoots {
         };
         let message = pb::Peers { format: data_dir::FORMAT, runs: next.iter().map(entry).collect() };
         data_dir::store_peers(self.disk.as_ref(), &message)?;
-        *self.known.lock() = next;
+        self.members.lock().iter_mut().for_each(|(member, boots)| boots.saved = next.remove(member));
+        assert!(next.is_empty(), "each record on disk is known");
         Ok(())
     }
 }
 
-fn decode(stored: pb::PeerRun) -> (MemberId, BootRecord) {
+fn decode(stored: pb::PeerRun) -> (MemberId, MemberBoots) {
     let pb::PeerRun { member, starts, nonce, ancestors, first_term, applied, client_urls, url } = stored;
     let run = Run { starts, nonce };
-    (MemberId(member), BootRecord { run, ancestors, first_term, log_end: None, applied, client_urls, url })
+    let saved = Some(BootRecord { run, ancestors, first_term, log_end: None, applied, client_urls, url });
+    (MemberId(member), MemberBoots { saved, ..MemberBoots::default() })
 }
 
 #[cfg(test)]

@@ -34,10 +34,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{join, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};
 
@@ -73,17 +74,6 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 
 const UNKNOWN_MEMBER: &str = "its address is not known yet";
 
-/// The state of this boot's registration with one member.
-#[derive(Default)]
-struct PeerRegistration {
-    /// The member has recorded the boot.
-    run: AtomicBool,
-    /// The member can reach this node.
-    address: AtomicBool,
-    /// Serializes the calls to the member.
-    calling: tokio::sync::Mutex<()>,
-}
-
 /// The reason why a registration has failed.
 enum RegisterError {
     /// Nothing responds at this URL, or another node does.
@@ -94,7 +84,8 @@ enum RegisterError {
 /// The members that know of this boot.
 #[derive(Default)]
 pub struct Progress {
-    members: Mutex<BTreeMap<MemberId, Arc<PeerRegistration>>>,
+    /// A cell is set when its member has recorded the boot, and says whether that member could reach this node.
+    members: Mutex<BTreeMap<MemberId, Arc<OnceCell<bool>>>>,
     /// The node became a member in this boot, so no earlier boot can have promised anything.
     is_first_run: bool,
     /// The vote and the last entry with which this boot began.
@@ -114,7 +105,7 @@ impl Progress {
 
     /// Returns `None` for a sender that is not a known member, because their number is unbounded. A leader that was
     /// removed a moment ago is still known here.
-    fn of(&self, member: MemberId, is_member: bool) -> Option<Arc<PeerRegistration>> {
+    fn of(&self, member: MemberId, is_member: bool) -> Option<Arc<OnceCell<bool>>> {
         let mut members = self.members.lock();
         match is_member {
             true => Some(members.entry(member).or_default().clone()),
@@ -237,25 +228,19 @@ impl Registration {
             return BTreeSet::new();
         }
         let members = self.consensus.view().members;
-        let silent = Mutex::new(self.others(&members).map(|member| member.id).collect::<BTreeSet<_>>());
-        let waiting = &silent;
-        let ask = |member: MemberId| async move {
-            let check = |mut client: Client, request| async move {
-                match client.check_start(request).await {
-                    // An older version does not support the check.
-                    Err(status) if status.code() == Code::Unimplemented => Ok(()),
-                    response => response.map(drop),
-                }
-            };
-            // `call` acts on the refusals that matter. Any other response is no objection.
-            let _ = self.call(member, false, check).await;
-            waiting.lock().remove(&member);
+        let check = |mut client: Client, request| async move {
+            match client.check_start(request).await {
+                // An older version does not support the check.
+                Err(status) if status.code() == Code::Unimplemented => Ok(()),
+                response => response.map(drop),
+            }
         };
-        tokio::select! { biased;
-            _ = join_all(self.others(&members).map(|member| ask(member.id))) => {}
-            () = self.response_timeout() => {}
-        }
-        silent.into_inner()
+        // `call` acts on the refusals that matter. Any other response is no objection.
+        let all = BTreeSet::from_iter(self.others(&members).map(|member| member.id));
+        let calls =
+            FuturesUnordered::from_iter(all.iter().map(|id| self.call(*id, false, check).map(|_| *id)));
+        let responded = calls.take_until(self.response_timeout()).collect().await;
+        &all - &responded
     }
 
     /// Runs `task`, which sends messages to members, once no member has objected to this boot.
@@ -354,14 +339,7 @@ impl Registration {
 
     /// Like [`Registration::register_with`], but `member` must also be able to reach this node.
     async fn register_fully(&self, member: MemberId) -> Result<(), String> {
-        self.register_with(member).await?;
-        let Some(registered) = self.progress.of(member, false) else { return Ok(()) };
-        if registered.address.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let _calling = registered.calling.lock().await;
-        self.register_now(member, &registered).await?;
-        match registered.address.load(Ordering::Relaxed) {
+        match self.register_with(member).await? || self.register_now(member, true).await? {
             true => Ok(()),
             false => Err(format!(
                 "it cannot reach this node at {}: set ADVERTISE_URL of this node to the URL at which the other nodes reach it",
@@ -370,22 +348,15 @@ impl Registration {
         }
     }
 
-    /// Returns when `member` has recorded this boot, now or before.
-    async fn register_with(&self, member: MemberId) -> Result<(), String> {
+    /// Returns when `member` has recorded this boot, now or before, and whether it could reach this node then.
+    async fn register_with(&self, member: MemberId) -> Result<bool, String> {
         let url = self.locator.url_of(member);
         let registered = self.progress.of(member, url.is_some()).ok_or(UNKNOWN_MEMBER)?;
-        if registered.run.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        let _calling = registered.calling.lock().await;
-        match registered.run.load(Ordering::Relaxed) {
-            true => Ok(()),
-            false => self.register_now(member, &registered).await,
-        }
+        registered.get_or_try_init(|| self.register_now(member, self.progress.is_first_run)).await.copied()
     }
 
-    async fn register_now(&self, member: MemberId, registered: &PeerRegistration) -> Result<(), String> {
-        let has_answered = self.progress.is_first_run || registered.run.load(Ordering::Relaxed);
+    async fn register_now(&self, member: MemberId, has_answered: bool) -> Result<bool, String> {
+        assert!(*self.progress.checked.borrow(), "no member records a boot that another would refuse");
         let register = |mut client: Client, request| async move {
             client.register(request).await.map(Response::into_inner)
         };
@@ -397,12 +368,10 @@ impl Registration {
         let others = runs.filter(|(id, _)| *id != self.consensus.me());
         self.learn(others).await.map_err(|error| error.to_string())?;
 
-        registered.run.store(true, Ordering::Relaxed);
-        registered.address.store(!reply.reached_at.is_empty(), Ordering::Relaxed);
         if !reply.reached_at.is_empty() {
             self.note_own_address(member, &reply.reached_at).await;
         }
-        Ok(())
+        Ok(!reply.reached_at.is_empty())
     }
 
     /// Sends this boot to a member, and looks for the member if it is not at its address.
@@ -478,7 +447,10 @@ impl Registration {
     ) -> io::Result<()> {
         let news =
             runs.into_iter().filter(|(member, last)| self.boots.classify(*member, last) == Verdict::Newer);
-        let news: Vec<_> = news.map(|(member, last)| (member, self.located(member, last))).collect();
+        // The address at which this node reaches a member is better than the member's own guess.
+        let news = news
+            .map(|(id, last)| (id, BootRecord { url: self.locator.url_of(id).unwrap_or(last.url), ..last }));
+        let news = Vec::from_iter(news);
         if news.is_empty() {
             return Ok(());
         }
@@ -494,10 +466,5 @@ impl Registration {
         let addresses = self.consensus.addresses().clone();
         let job = move || change(&runs).map(|()| addresses.set_client_urls(runs.client_urls()));
         self.local.small_files.write(job).await
-    }
-
-    /// The address at which this node reaches a member is better than the member's own guess.
-    pub(super) fn located(&self, member: MemberId, last: BootRecord) -> BootRecord {
-        BootRecord { url: self.locator.url_of(member).unwrap_or(last.url), ..last }
     }
 }
