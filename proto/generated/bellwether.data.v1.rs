@@ -77,6 +77,9 @@ pub struct Yield {
     pub revision: u64,
     #[prost(uint64, tag = "5")]
     pub newest_write_ms: u64,
+    /// Each cluster has named the other. Version 0.5.0 did not require that.
+    #[prost(bool, tag = "6")]
+    pub is_mutual: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rival {

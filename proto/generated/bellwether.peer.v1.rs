@@ -753,7 +753,7 @@ pub struct Report {
     /// The members that take it for a copy, although it works in a quorum.
     #[prost(uint64, repeated, tag = "14")]
     pub overrules: ::prost::alloc::vec::Vec<u64>,
-    /// The members of other clusters with which it shares a configuration.
+    /// The members of other clusters with which it is in conflict.
     #[prost(uint64, repeated, tag = "15")]
     pub rivals: ::prost::alloc::vec::Vec<u64>,
     /// The number of nodes that it has found in its own cluster, and whether they are a quorum.
@@ -763,6 +763,12 @@ pub struct Report {
     pub side_has_quorum: bool,
     #[prost(enumeration = "report::Overlap", tag = "18")]
     pub overlap: i32,
+    /// The members of other clusters that have responded to it. Empty from version 0.5.0.
+    #[prost(uint64, repeated, tag = "19")]
+    pub seen: ::prost::alloc::vec::Vec<u64>,
+    /// Those of them that it names.
+    #[prost(uint64, repeated, tag = "20")]
+    pub named: ::prost::alloc::vec::Vec<u64>,
 }
 /// Nested message and enum types in `Report`.
 pub mod report {

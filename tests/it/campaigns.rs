@@ -8,6 +8,7 @@
 
 mod faults;
 mod membership;
+mod neighbour;
 mod operator;
 
 use std::time::{Duration, Instant};

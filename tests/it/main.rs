@@ -61,6 +61,7 @@ mod live_directory_loss;
 mod long_lived_clients;
 mod members;
 mod monitoring;
+mod neighbours;
 mod network_faults;
 mod one_cluster;
 mod openapi;

@@ -1,4 +1,4 @@
-//! Nodes that are configured as one cluster, but have different histories.
+//! Nodes that have each other's addresses, but different histories.
 //!
 //! A node reports this among its facts. The same words describe it in the log, in refusals and in findings.
 
@@ -35,8 +35,11 @@ pub struct Side {
     pub is_serving: bool,
     /// Its nodes do not answer, so the numbers may be stale.
     pub is_silent: bool,
-    /// Its own settings and members name none of the other nodes, so it ignores them.
+    /// It and the reporting node's cluster do not both name the other, so it does not give way.
     pub is_unrelated: bool,
+    /// Present if the reporting node does not give way to it either.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub neighbour: Option<Neighbour>,
     pub is_rolled_back: bool,
     pub is_restored: bool,
     /// Its nodes run a version that neither yields to another history nor obeys `bellwether resolve`.
@@ -53,7 +56,40 @@ pub struct SideNode {
     pub is_replica: bool,
 }
 
+/// The way in which a separate cluster touches that of the reporting node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum Neighbour {
+    /// It is at an address in the reporting node's settings or members.
+    Named,
+    /// It has the reporting node's address in its own.
+    Caller,
+}
+
 impl Conflict {
+    /// Whether this is only an outdated address, for which no node refuses clients.
+    pub fn is_between_neighbours(&self) -> bool {
+        self.sides.iter().any(|side| side.neighbour.is_some())
+    }
+
+    /// A sentence about each neighbour of the node `me`, which has reported this. `None` if it has none.
+    pub fn describe_neighbours(&self, me: &str) -> Option<String> {
+        let own = self.sides.first()?.nodes.iter().find(|node| node.node_id == me)?;
+        let sentences = self.sides.iter().map(|side| {
+            let urls = side.peer_urls();
+            Some(match side.neighbour? {
+                Neighbour::Named => {
+                    format!("The settings or members of {me} name {urls}, where a separate cluster answers.")
+                }
+                Neighbour::Caller => format!(
+                    "A separate cluster at {urls} has the address of {me}, {}, in its settings or members.",
+                    own.peer_url
+                ),
+            })
+        });
+        self.is_between_neighbours().then(|| sentences.flatten().collect::<Vec<_>>().join(" "))
+    }
+
     /// Whether two sides belong to the same cluster.
     pub fn is_fork(&self) -> bool {
         let shares_cluster_id =
@@ -79,7 +115,9 @@ impl Conflict {
     pub fn choices(&self) -> impl Iterator<Item = &Side> {
         self.sides.iter().filter(|kept| {
             let stays = |other: &Side| other.is_unrelated || (kept.is_unrelated && other.is_serving);
-            !kept.is_silent && !self.sides.iter().filter(|side| side != kept).any(stays)
+            !kept.is_silent
+                && kept.neighbour.is_none()
+                && !self.sides.iter().filter(|side| side != kept).any(stays)
         })
     }
 
@@ -117,6 +155,12 @@ impl Conflict {
 impl Side {
     pub fn has(&self, node: &str) -> bool {
         self.nodes.iter().any(|it| it.node_id == node)
+    }
+
+    fn peer_urls(&self) -> String {
+        let mut urls: Vec<String> = self.nodes.iter().map(|node| node.peer_url.clone()).collect();
+        urls.sort();
+        words::list(&urls)
     }
 
     /// `node-1 and node-2`.

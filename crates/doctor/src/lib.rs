@@ -26,7 +26,7 @@ mod words;
 use std::cmp::Reverse;
 
 use cluster::Cluster;
-pub use conflict::{Conflict, Side, SideNode};
+pub use conflict::{Conflict, Neighbour, Side, SideNode};
 pub use facts::{
     Attempt, Certificate, Client, ClientError, ConnectionHolder, Episodes, Facts, Latency, Member, Probe,
     Refusal, Responses, StatefulSet, Survey, Unanswered,

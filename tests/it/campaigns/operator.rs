@@ -135,18 +135,24 @@ impl Site {
         acknowledged
     }
 
-    /// Whether the settings or the members of each of two nodes name the other, or one has the other as a member.
+    /// Whether each of two nodes names the other, or stands in for one of its members.
     async fn are_same_cluster(&self, a: usize, b: usize) -> bool {
-        let has_member = async |of: usize, member: usize| {
-            let status = self.cluster.status(of).await.unwrap_or_default();
-            status["members"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .any(|it| it["nodeId"] == self.cluster.name(member))
-        };
-        let has_peers = |i: usize| i != LEARNER && self.joins[i].is_none() && !(i == 0 && self.has_grown);
-        (has_peers(a) && has_peers(b)) || has_member(a, b).await || has_member(b, a).await
+        for (node, other) in [(a, b), (b, a)] {
+            let has_peers = self.joins[node].is_none() && !(node == 0 && self.has_grown);
+            let mut named = self.members(node).await;
+            named.extend(self.joins[node].iter().chain(VOTERS.iter().filter(|_| has_peers)));
+            let others = self.members(other).await;
+            if !named.contains(&other) && !named.iter().chain([&node]).all(|it| others.contains(it)) {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn members(&self, of: usize) -> Vec<usize> {
+        let status = self.cluster.status(of).await.unwrap_or_default();
+        let members = status["members"].as_array().cloned().unwrap_or_default();
+        NODES.into_iter().filter(|i| members.iter().any(|it| it["nodeId"] == self.cluster.name(*i))).collect()
     }
 
     async fn check_one_history(&mut self) -> Vec<usize> {

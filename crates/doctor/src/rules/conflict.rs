@@ -27,13 +27,14 @@ const EFFECTS: [Cause; 12] = [
 /// The most complete report of a conflict: the one with the most responding nodes.
 pub fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
     let conflicts = cluster.survey.facts.iter().filter_map(|facts| facts.conflict.as_ref());
-    conflicts.max_by_key(|conflict| conflict.answering())
+    conflicts.filter(|conflict| !conflict.is_between_neighbours()).max_by_key(|conflict| conflict.answering())
 }
 
 /// Adds the conflict and the choices that end it, and removes the [`EFFECTS`] that earlier rules have reported.
 pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let Some(conflict) = reported(cluster) else {
         findings.extend(mixed_endpoints(cluster));
+        findings.extend(neighbours(cluster));
         findings.extend(cluster.nodes.iter().filter_map(|facts| restored_alone(cluster, facts)));
         return;
     };
@@ -46,7 +47,26 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     findings.retain(|finding| !is_effect(finding));
 
     findings.push(overview(cluster, conflict));
-    findings.extend(conflict.choices().filter_map(|side| choice(cluster, conflict, side)));
+    let mut choices: Vec<&Side> = conflict.choices().collect();
+    choices.sort_by_key(|side| (side.keys == 0, !side.is_serving));
+    findings.extend(choices.into_iter().filter_map(|side| choice(cluster, conflict, side)));
+}
+
+/// An outdated address stops nobody, but clients that use it reach the wrong cluster.
+fn neighbours(cluster: &Cluster<'_>) -> Option<Finding> {
+    let reports = cluster.nodes.iter().filter_map(|facts| {
+        Some((facts.node_id.clone(), facts.conflict.as_ref()?.describe_neighbours(&facts.node_id)?))
+    });
+    let (nodes, evidence): (Vec<String>, Vec<String>) = reports.unzip();
+    (!nodes.is_empty()).then(|| Finding {
+        severity: Severity::Warning,
+        cause: Cause::Conflict,
+        nodes,
+        title: "An address leads from one cluster to another.".to_owned(),
+        evidence: evidence.join(" "),
+        advice: "Neither cluster stops the other. In the one that names the address, take it out of PEERS, BELLWETHER_JOIN and the clients' endpoints, and run `bellwether member remove` for a member that had it. If the clusters are meant to be one, list them in each other's PEERS and restart them, and you can choose.".to_owned(),
+        command: cluster.command("member list"),
+    })
 }
 
 fn overview(cluster: &Cluster<'_>, conflict: &Conflict) -> Finding {
@@ -96,7 +116,7 @@ fn advice(conflict: &Conflict) -> String {
             "Start any member that is down, because it may have the newest data. If the conflict remains, choose one history below. {ASIDE}"
         ),
         false => format!(
-            "Choose one cluster below. {ASIDE} If the clusters are meant to be separate, correct their PEERS instead, or run `bellwether member remove` for a member whose address the other cluster now has."
+            "If the clusters are meant to be separate, give each node PEERS that name only its own cluster and restart it, and run `bellwether member remove` for a member whose address the other cluster now has. That keeps the data of both in service. If they are meant to be one, choose below. {ASIDE}"
         ),
     }
 }

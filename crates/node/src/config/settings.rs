@@ -61,7 +61,7 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_PEER_IDS", value_name = "NAMES", default_value = "")]
     pub peer_ids: String,
     /// URLs of members of a running cluster, comma separated: this node joins the cluster as a new member.
-    /// Ignored once the node is a member
+    /// A member only checks that no other cluster answers there
     #[arg(long, env = "BELLWETHER_JOIN", value_name = "URLS", default_value = "")]
     pub join: String,
 

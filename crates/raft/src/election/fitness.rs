@@ -9,6 +9,8 @@
 pub enum Condition {
     /// Its state differs from the other nodes' state, so it would spread wrong data in its snapshots.
     StateDiffers,
+    /// It refuses clients because of a conflict with another cluster.
+    Held,
     /// Its disk is stalled while another voter's disk works. It would answer no writes.
     OnlyDiskStalled,
     /// Its large packets do not reach a majority. It would commit no large entry.
@@ -21,8 +23,9 @@ pub enum Condition {
     Stopping,
 }
 
-const WORST_FIRST: [Condition; 6] = [
+const WORST_FIRST: [Condition; 7] = [
     Condition::StateDiffers,
+    Condition::Held,
     Condition::OnlyDiskStalled,
     Condition::LosesLargePackets,
     Condition::DiskLow,
@@ -69,6 +72,7 @@ impl Fitness {
     /// The reason why another voter is better, if this leader must transfer leadership immediately.
     pub(super) fn reason_to_transfer(self) -> Option<&'static str> {
         match self {
+            Fitness::Unfit(Condition::Held) => Some("which serves clients"),
             Fitness::Unfit(Condition::OnlyDiskStalled) => Some("whose disk answers"),
             Fitness::Unfit(Condition::LosesLargePackets) => Some("whose large packets arrive"),
             Fitness::Unfit(Condition::DiskLow) => Some("whose disk has more room"),

@@ -59,7 +59,7 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
 
 /// One series for each side, so that an alert can show them. Two clusters may have nodes of the same names.
 fn conflict(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let sides = facts.conflict.iter().flat_map(|conflict| &conflict.sides);
+    let sides = facts.conflict.iter().filter(|it| !it.is_between_neighbours()).flat_map(|it| &it.sides);
     let sides: BTreeMap<String, _> = sides.map(|side| (side.names(), side)).collect();
 
     let keys = sides.iter().map(|(nodes, side)| ([("nodes", nodes.as_str())], as_gauge(side.keys)));

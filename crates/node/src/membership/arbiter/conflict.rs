@@ -2,44 +2,35 @@
 
 use bellwether_base::proto::data::{Fence, Yield};
 use bellwether_base::types::ClusterId;
-use bellwether_doctor::{Conflict, Side, SideNode};
+use bellwether_doctor::{Conflict, Neighbour, Side, SideNode};
 
 use super::forks::objection;
 use super::report::count_voters;
-use super::rivals::Rivals;
+use super::rivals::{OtherCluster, Rivals, Strength};
 use super::{Report, State};
 
 /// `fence` and `earlier` name the other side if it does not respond now.
 pub fn describe(
     me: &Report,
-    members: &[&Report],
     rivals: &Rivals<'_>,
     fence: Option<&Fence>,
     earlier: Option<&Yield>,
 ) -> Option<Conflict> {
-    let own: Vec<&Report> = [me].into_iter().chain(members.iter().copied()).collect();
+    let own = [&[me], &rivals.own[1..]].concat();
     let (rolled_back, rest) = branches(&own);
     let mut sides = Vec::new();
     sides.extend(side(&rest));
     sides.extend(side(&rolled_back).map(|side| Side { is_rolled_back: true, ..side }));
 
-    for rival in &rivals.all {
-        sides.extend(side(&rival.nodes).map(|side| Side {
-            has_quorum: rival.strength.has_quorum,
-            is_serving: rival.strength.is_serving,
-            is_unrelated: !rival.is_related,
-            ..side
-        }));
-    }
+    sides.extend(rivals.all.iter().filter_map(other_side));
 
     if let Some(earlier) = earlier.filter(|earlier| !rivals.responds(ClusterId(earlier.cluster))) {
-        let names = earlier.nodes.iter().map(|node| &node.name);
-        let names: Vec<&String> = names.filter(|name| !sides.iter().any(|side| side.has(name))).collect();
+        let absent = earlier.nodes.iter().filter(|node| !sides.iter().any(|side| side.has(&node.name)));
         sides.push(Side {
             keys: earlier.keys,
             revision: earlier.revision,
             newest_write_ms: Some(earlier.newest_write_ms).filter(|ms| *ms > 0),
-            ..silent(ClusterId(earlier.cluster), names.into_iter())
+            ..silent(ClusterId(earlier.cluster), absent.map(|node| &node.name))
         });
     } else if let Some(fence) = fence.filter(|_| sides.len() == 1) {
         let side = silent(me.cluster, fence.witnesses.iter().map(|it| &it.name));
@@ -47,7 +38,20 @@ pub fn describe(
     } else if let Some(winner) = rivals.absent_winner().filter(|_| me.stance.state != State::Serving) {
         sides.push(silent(winner, [].into_iter()));
     }
+
+    // A neighbour is no party to a choice.
+    if sides.len() == 1 {
+        sides.extend(rivals.neighbours.iter().filter_map(|other| {
+            let neighbour = Some(if other.is_named { Neighbour::Named } else { Neighbour::Caller });
+            Some(Side { neighbour, is_unrelated: true, ..other_side(other)? })
+        }));
+    }
     (sides.len() > 1).then_some(Conflict { sides })
+}
+
+fn other_side(other: &OtherCluster<'_>) -> Option<Side> {
+    let Strength { has_quorum, is_serving, .. } = other.strength;
+    Some(Side { has_quorum, is_serving, is_unrelated: !other.names_us, ..side(&other.nodes)? })
 }
 
 /// Divides the nodes of one cluster into those that continue an earlier state, and the rest.

@@ -1,8 +1,7 @@
 //! Decides for a node without a cluster whether it joins one, and which, or may bootstrap one.
 //!
-//! `bootstrap::decide` agrees on a new cluster with the nodes in `PEERS`. But those are not the only nodes that may
-//! have data: the first node of a cluster that grew by `--join` has no `PEERS` at all. So a node also counts the
-//! members that call it, the nodes that it has left its last cluster for, and any data that was set aside.
+//! Its own settings decide, or the choice by which it has left its last cluster. Only a node without `PEERS` and `JOIN`
+//! joins a cluster that calls it. `bootstrap::decide` agrees on a new cluster, unless that would hide data.
 
 use std::time::Duration;
 
@@ -56,9 +55,10 @@ impl Arbiter {
             return decide::decide(me, &peers);
         }
 
+        let listens = peers.is_empty() || is_planted(PlantedBug::CallerBeatsSettings);
         let is_candidate = |it: &&ProbeResult| {
             let Some(report) = &it.report else { return false };
-            let knows_me = it.link.called_as.is_some_and(|id| report.members.get(&id) == Some(&me.name));
+            let knows_me = listens && it.link.expected_by(report) == Some(&me.name);
             let is_avoided = departure.as_ref().is_some_and(|departure| departure.avoids == report.cluster.0);
             let is_linked = it.link.is_in_settings
                 || is_target(it)
@@ -79,10 +79,18 @@ impl Arbiter {
             ));
         }
         if !candidates.is_empty() {
-            return join(empty_node, candidates);
+            return join(empty_node, candidates, peers.len());
         }
 
-        obstacle(empty_node, found).map_or_else(|| decide::decide(me, &peers), Step::Wait)
+        match (
+            obstacle(empty_node, found),
+            decide::decide(me, &peers),
+            found.iter().find_map(describe_caller),
+        ) {
+            (Some(why), ..) => Step::Wait(why),
+            (None, Step::Wait(why), Some(caller)) => Step::Wait(format!("{why}. Note that {caller}")),
+            (None, step, _) => step,
+        }
     }
 }
 
@@ -96,13 +104,17 @@ fn responses<'a>(
     found.map(|it| (it.url.clone(), it.response.clone())).collect()
 }
 
-fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>) -> Step {
+fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>, peers: usize) -> Step {
     // Clusters that have met have decided among themselves which one serves.
     let is_serving =
         |it: &&ProbeResult| it.report.as_ref().is_some_and(|report| report.stance.state == State::Serving);
     if candidates.iter().any(is_serving) {
         candidates.retain(is_serving);
     }
+    // A cluster that does not name this node may only have taken over the address of a peer.
+    let calls = |it: &&ProbeResult| it.report.as_ref().is_some_and(|report| it.link.is_configured_by(report));
+    let is_called = candidates.iter().any(calls);
+    candidates.retain(|it| !is_called || calls(it));
     // Only two entries of `PEERS` for one node are a mistake.
     let member_of = |it: &ProbeResult| it.report.as_ref().map(|report| (report.cluster, report.member));
     candidates.sort_by_key(|it| (member_of(it), !it.link.is_in_settings));
@@ -118,13 +130,16 @@ fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>) -> Step {
         .any(|it| is_restored(it) && it.link.is_in_its_settings && it.link.called_as.is_none());
 
     let may_be_new = empty_node.me.may_be_new || empty_node.departure.is_some() || is_invited;
-    let step = decide::decide(
-        &LocalState { may_be_new, ..empty_node.me.clone() },
-        &responses(candidates.into_iter()),
-    );
-    if matches!(step, Step::Fail(_)) && awaits_invitation {
-        return Step::Wait("starting".to_owned());
-    }
+    let me = LocalState { may_be_new, ..empty_node.me.clone() };
+    let step = match decide::decide(&me, &responses(candidates.iter().copied())) {
+        Step::Fail(_) if awaits_invitation => Step::Wait("starting".to_owned()),
+        // That it has a member of this name proves nothing.
+        Step::Join(_) if !may_be_new && !is_called && candidates.len() * 2 <= peers => Step::Wait(format!(
+            "waiting for more of this node's PEERS: the cluster at {0} does not know this address. To join it anyway, start this node with --join {0}",
+            candidates[0].url
+        )),
+        step => step,
+    };
     assert!(!matches!(step, Step::Record { .. } | Step::Bootstrap), "nobody bootstraps beside a cluster");
     step
 }
@@ -145,26 +160,36 @@ fn obstacle(empty_node: &EmptyNode, found: &[ProbeResult]) -> Option<String> {
         return Some(format!("waiting: {} still belongs to the cluster that this node has left", peer.url));
     }
 
-    // A node with peers asks them anyway.
-    if peers.count() > 0 || empty_node.me.recorded.is_some() {
+    if empty_node.me.recorded.is_some() {
         return None;
     }
+    // These nodes would stand in for members of the caller (see `rivals`).
+    let is_inside = |caller: &&ProbeResult| {
+        let urls =
+            caller.report.as_ref().map(|it| &it.member_urls).filter(|_| caller.link.called_as.is_some());
+        peers.clone().all(|peer| urls.is_some_and(|urls| urls.contains(&peer.url)))
+    };
+    let caller = found
+        .iter()
+        .filter(is_inside)
+        .find_map(describe_caller)
+        .filter(|_| !is_planted(PlantedBug::CallersIgnored));
     // A node that only this machine can reach should start at once.
-    let may_be_called = empty_node.is_exposed && empty_node.uptime < CALL_TIMEOUT;
-    found.iter().find_map(expects_another).or_else(|| may_be_called.then(|| "starting".to_owned()))
+    let may_be_called = peers.count() == 0 && empty_node.is_exposed && empty_node.uptime < CALL_TIMEOUT;
+    caller.map(|caller| format!("waiting: {caller}")).or_else(|| may_be_called.then(|| "starting".to_owned()))
 }
 
-/// Explains why a cluster with data calls this address, if it does so without knowing this node's name.
-fn expects_another(found: &ProbeResult) -> Option<String> {
+/// Explains why a cluster with data calls this address, if it does.
+fn describe_caller(found: &ProbeResult) -> Option<String> {
     let caller =
         found.report.as_ref().filter(|it| it.contents.has_data && found.link.is_configured_by(it))?;
     let (name, url) = (&caller.name, &found.url);
-    Some(match found.link.called_as.and_then(|id| caller.members.get(&id)) {
+    Some(match found.link.expected_by(caller) {
         Some(member) => format!(
-            "waiting: the cluster of {name} at {url} has data, and its member {member} had this address. To take its place, start this node with NODE_ID={member}. For a separate cluster, use another port, or run `bellwether member remove {member}` there"
+            "the cluster of {name} at {url} has data, and its member {member} had this address. For a separate cluster, use another port, or run `bellwether member remove {member}` there. To take its place, start this node with NODE_ID={member} and --join {url}"
         ),
         None => format!(
-            "waiting: {name} at {url} has data, and has this address in its settings. To join it, start this node with --join {url}. For a separate cluster, use another port, or take this address out of PEERS or BELLWETHER_JOIN of {name}"
+            "{name} at {url} has data, and has this address in its settings. To join it, start this node with --join {url}. For a separate cluster, use another port, or take this address out of PEERS or BELLWETHER_JOIN of {name}"
         ),
     })
 }

@@ -7,7 +7,7 @@
 //!
 //! 1. `empty`: does a node without a cluster bootstrap one, or does one exist already?
 //! 2. `forks`: do all members of this node's cluster continue the same history?
-//! 3. `rivals`: does a node of another cluster share this node's configuration, and which of the two may serve?
+//! 3. `rivals`: do this cluster and another one name each other, and which of the two may serve?
 //!
 //! For example, node-1 is emptied, and bootstraps a cluster of its own because it has no `PEERS`. When node-2 calls
 //! it, both find a rival. Node-2 has data and a quorum, so it continues. Node-1 has nothing to lose, so it departs
@@ -29,9 +29,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use bellwether_base::proto::data::{Departure, Fence, Yield};
+use bellwether_base::proto::data::{Departure, Fence, Rival, Yield};
 use bellwether_base::types::{ClusterId, MemberId};
-use bellwether_doctor::Conflict;
+use bellwether_doctor::{Conflict, Neighbour};
 
 pub use self::empty::{EmptyNode, ProbeResult};
 use self::forks::History;
@@ -79,7 +79,7 @@ pub struct Decision {
 }
 
 /// The state of one boot of one node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Arbiter {
     stance: Stance,
     record: Record,
@@ -92,13 +92,7 @@ pub struct Arbiter {
 
 impl Arbiter {
     pub fn new(record: Record) -> Self {
-        let mut arbiter = Self {
-            stance: Stance::default(),
-            record,
-            undecided: None,
-            waiting_since: None,
-            member_since: None,
-        };
+        let mut arbiter = Self { record, ..Self::default() };
         arbiter.publish(State::Checking);
         arbiter
     }
@@ -136,11 +130,16 @@ impl Arbiter {
         let members: Vec<&Report> =
             peers.filter(|it| it.cluster == me.cluster && it.member != me.member).collect();
         let is_new = self.member_since.is_some_and(|since| now < since + FIRST_CALL_TIMEOUT);
-        let rivals = Rivals::find(me, &members, round, is_new);
-        self.stance.rivals = rivals.members();
-        let (side_size, side_has_quorum) = rivals.own_count();
-        self.stance.side_size = side_size;
-        self.stance.side_has_quorum = side_has_quorum;
+
+        // Version 0.5.0 also yielded to neighbours. Such a record ends unless the winner responds and confirms it.
+        let is_proven =
+            |it: &Rival| me.is_alone() || (it.called_as != 0 && round.configured.contains(&it.url));
+        if let Some(rival) = self.record.yields.take_if(|it| !it.is_mutual && !it.nodes.iter().any(is_proven))
+        {
+            self.undecided = Some((rival, now));
+        }
+        let own = [&[me], &members[..]].concat();
+        let rivals = Rivals::find(own, round, self.record.yields.as_ref(), is_new, &mut self.stance);
 
         let action = match forks::evaluate(me, &members, self.record.fence.as_ref(), &round.refusals) {
             History::Removed => Action::Remove,
@@ -152,7 +151,7 @@ impl Arbiter {
             History::Current { overrules } => {
                 self.record.fence = None;
                 self.stance.overrules.extend(overrules);
-                self.against_rivals(now, me, &members, &rivals, round)
+                self.against_rivals(now, &rivals, round)
             }
         };
         if action != Action::Wait {
@@ -162,20 +161,14 @@ impl Arbiter {
 
         let me = &Report { stance: self.stance.clone(), ..me.clone() };
         let absent = self.record.yields.as_ref().or(self.undecided.as_ref().map(|(rival, _)| rival));
-        let conflict = conflict::describe(me, &members, &rivals, self.record.fence.as_ref(), absent);
+        let conflict = conflict::describe(me, &rivals, self.record.fence.as_ref(), absent);
         let is_explained = conflict.is_some() || !matches!(action, Action::Hold | Action::Fence);
         assert!(is_explained, "a node that refuses clients names the other side");
         Decision { action, conflict }
     }
 
-    fn against_rivals(
-        &mut self,
-        now: Instant,
-        me: &Report,
-        members: &[&Report],
-        rivals: &Rivals<'_>,
-        round: &Round,
-    ) -> Action {
+    fn against_rivals(&mut self, now: Instant, rivals: &Rivals<'_>, round: &Round) -> Action {
+        let (me, members) = (rivals.own[0], &rivals.own[1..]);
         // A member that returns with an old record must not stop those that have been serving without it.
         let others_serve = members.iter().any(|it| it.stance.state == State::Serving && it.leader.is_some());
         let is_serving = me.stance.state == State::Serving;
@@ -226,6 +219,9 @@ impl Arbiter {
         recovers: bool,
     ) -> Result<Option<Departure>, String> {
         let (kept, keep) = conflict.find(keep)?;
+        if kept.neighbour == Some(Neighbour::Caller) {
+            return Err(format!("{keep} belongs to a separate cluster, which this node does not name"));
+        }
         let is_own_cluster = kept.cluster_id == me.cluster.to_string();
 
         // The conflict may be older than an opposite choice. A node that recovers is already restarting.

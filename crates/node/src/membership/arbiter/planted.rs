@@ -10,6 +10,10 @@ pub enum PlantedBug {
     YieldForgotten,
     /// An emptied node bootstraps although its old cluster calls it.
     CallersIgnored,
+    /// It is enough that one cluster names the other.
+    OneSideSuffices,
+    /// An empty node joins a caller, whatever its settings say.
+    CallerBeatsSettings,
     /// A cluster without data counts like any other.
     EmptinessIgnored,
     /// Any member that knows of a later boot stops a node.

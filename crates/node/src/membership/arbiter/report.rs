@@ -2,23 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use bellwether_base::proto::peer::report::{Overlap, State};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 
 use crate::membership::boots::BootRecord;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum State {
-    /// It has not compared its directory with its peers yet.
-    #[default]
-    Checking,
-    Serving,
-    /// It takes part in consensus, but serves no clients.
-    Held,
-    /// It is fenced off from consensus, because a member knows of a later state of its directory.
-    RolledBack,
-    /// It is fenced off from consensus, because a quorum has continued from an earlier state.
-    LeftBehind,
-}
 
 /// The result of a node's last decision, as far as the other nodes need it for theirs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +15,9 @@ pub struct Stance {
     pub yields_to: Option<ClusterId>,
     /// The members that take it for a copy, although it works in a quorum.
     pub overrules: BTreeSet<MemberId>,
-    /// The members of other clusters with which it shares a configuration.
+    /// The members of other clusters that have responded to it, those that it names, and those in conflict with it.
+    pub seen: BTreeSet<MemberId>,
+    pub named: BTreeSet<MemberId>,
     pub rivals: BTreeSet<MemberId>,
     /// The voters that it has found in its own cluster, and whether they are a quorum. With these, two nodes rank
     /// their clusters alike even if they do not reach the same nodes.
@@ -52,16 +41,6 @@ pub struct Contents {
     pub backup: Option<u64>,
 }
 
-/// The relation of a member's log to the entries that this node has applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overlap {
-    /// The histories match, or nothing is known.
-    SameHistory,
-    /// It lacks one of them, but may only lag.
-    Lacks,
-    Contradicts,
-}
-
 /// A node that belongs to a cluster.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -72,7 +51,9 @@ pub struct Report {
     pub member: MemberId,
     /// Empty until a new member has received its first data.
     pub members: BTreeMap<MemberId, MemberName>,
-    pub urls: BTreeMap<MemberName, String>,
+    pub member_urls: BTreeSet<String>,
+    /// Whether it has `PEERS` or `JOIN`.
+    pub has_peers: bool,
     pub voters: BTreeSet<MemberId>,
     /// Whether it is a learner until an operator promotes it.
     pub is_replica: bool,
@@ -84,12 +65,18 @@ pub struct Report {
     /// Empty for an older version, which cannot take part in a decision.
     pub boots: BTreeMap<MemberId, BootRecord>,
     pub stance: Stance,
+    /// The relation of its log to the entries that this node has applied.
     pub overlap: Overlap,
 }
 
 impl Report {
     pub fn is_voter(&self) -> bool {
         self.voters.contains(&self.member)
+    }
+
+    /// Whether it names no other node at all.
+    pub fn is_alone(&self) -> bool {
+        !self.has_peers && self.members.len() == 1
     }
 
     pub fn leads(&self) -> bool {
@@ -129,7 +116,12 @@ impl Link {
 
     /// Whether the settings or the members of the node there have this node's address, under any name.
     pub fn is_configured_by(&self, node: &Report) -> bool {
-        self.is_in_its_settings || self.called_as.is_some_and(|id| node.members.contains_key(&id))
+        self.is_in_its_settings || self.expected_by(node).is_some()
+    }
+
+    /// The member that the node there expects at this node's address.
+    pub fn expected_by<'a>(&self, node: &'a Report) -> Option<&'a MemberName> {
+        node.members.get(&self.called_as?)
     }
 
     pub fn merge(&mut self, other: Link) {
@@ -146,7 +138,9 @@ pub struct Round {
     /// Each node once, without this one.
     pub peers: Vec<(Report, Link)>,
     /// The addresses at which nothing has responded.
-    pub silent: BTreeMap<String, Link>,
+    pub silent: BTreeSet<String>,
+    /// The addresses in this node's settings, and those of the other members.
+    pub configured: BTreeSet<String>,
     /// The members that have refused this boot as a copy, with their reasons.
     pub refusals: BTreeMap<MemberId, String>,
     /// Whether the settings let this node join a cluster that does not know its name.

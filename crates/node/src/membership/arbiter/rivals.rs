@@ -1,18 +1,19 @@
-//! Decides which of two clusters may serve, if their nodes are configured as one.
+//! Decides whether another cluster is a rival, and which of the two may serve.
 //!
-//! Both sides compute the same [`rank`] from each other's reports, so they need no negotiation. The loser stops at
-//! once, and the winner starts only after that. A cluster that does not name the other one never yields to it, so
-//! the cluster that names it decides alone ([`rank_unrelated`]).
+//! A cluster *names* the nodes at the addresses in its settings and its membership. Two clusters that name each other
+//! are *rivals*. Both compute the same [`rank`] from each other's reports, so they need no negotiation: the loser stops
+//! at once, and the winner starts only after that. If only one names the other, they are *neighbours*, and both serve.
 
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeSet;
+use std::iter::zip;
 
 use bellwether_base::proto::data::{self as pb, Departure, Yield};
-use bellwether_base::types::{ClusterId, MemberId};
+use bellwether_base::types::ClusterId;
 
 use super::planted::{PlantedBug, is_planted};
 use super::report::count_voters;
-use super::{Link, Report, Round, State};
+use super::{Link, Report, Round, Stance, State};
 
 /// The properties of a cluster that count in its rank.
 #[derive(Clone, Debug)]
@@ -22,6 +23,7 @@ pub struct Strength {
     size: usize,
     pub has_quorum: bool,
     pub is_serving: bool,
+    is_alone: bool,
     has_data: bool,
     has_writes: bool,
     backup: Option<u64>,
@@ -41,6 +43,7 @@ impl Strength {
             size: nodes.iter().map(|it| it.stance.side_size).fold(size, usize::max),
             has_quorum,
             is_serving,
+            is_alone: nodes[0].is_alone(),
             has_data: nodes.iter().any(|it| it.contents.has_data) || is_planted(PlantedBug::EmptinessIgnored),
             has_writes: nodes.iter().any(|it| it.contents.has_writes),
             backup: nodes.iter().find_map(|it| it.contents.backup),
@@ -67,7 +70,7 @@ fn rank(a: &Strength, b: &Strength) -> Ordering {
     // An earlier decision stands while its winner restarts.
     let earlier = b.yields_to.contains(&a.cluster).cmp(&a.yields_to.contains(&b.cluster));
     earlier.then(a.has_quorum.cmp(&b.has_quorum)).then_with(|| match a.size.cmp(&b.size) {
-        Ordering::Equal => a.is_serving.cmp(&b.is_serving).then(a.has_writes.cmp(&b.has_writes)),
+        Ordering::Equal => a.is_serving.cmp(&b.is_serving).then(b.is_alone.cmp(&a.is_alone)),
         Ordering::Greater => rank_unequal(a, b),
         Ordering::Less => rank_unequal(b, a).reverse(),
     })
@@ -82,49 +85,31 @@ fn rank_unequal(larger: &Strength, smaller: &Strength) -> Ordering {
     }
 }
 
-/// Like [`rank`], against a cluster that ignores `own`. Its size counts only the nodes that `own` names.
-/// One that has just started may yet turn out to name `own`.
-fn rank_unrelated(own: &Strength, other: &Strength, has_just_started: bool) -> Ordering {
-    let stays = match (own.is_contained_in(other), other.is_contained_in(own)) {
-        (true, false) => false,
-        (false, true) => true,
-        _ => has_just_started || !other.has_quorum || own.size > other.size,
-    };
-    if stays { Ordering::Greater } else { Ordering::Less }
-}
-
-/// The nodes of another cluster that share this node's configuration.
-pub struct Rival<'a> {
+/// The nodes of another cluster that respond to this node.
+pub struct OtherCluster<'a> {
     pub nodes: Vec<&'a Report>,
     links: Vec<Link>,
     pub strength: Strength,
-    /// It has said that it counts this node's cluster as its rival.
-    is_aware: bool,
-    /// It is aware, or will be, because it calls this node by its own name.
-    pub is_related: bool,
+    /// Whether this node's cluster names it, and the other way round.
+    pub is_named: bool,
+    pub names_us: bool,
 }
 
-impl<'a> Rival<'a> {
-    fn new(own: &[&Report], found: Vec<(&'a Report, Link)>) -> Self {
-        let (nodes, links): (Vec<&Report>, Vec<Link>) = found.into_iter().unzip();
-        let is_aware = nodes.iter().any(|node| own.iter().any(|it| node.stance.rivals.contains(&it.member)));
-        let is_caller = nodes.iter().zip(&links).any(|(node, link)| calls_by_name(node, link, own[0]));
-
-        let is_related = is_aware || (is_caller && !nodes[0].is_older_version());
-        let mut strength = Strength::of(&nodes);
-        if !is_related {
-            strength.size = nodes.len();
-        }
-        Self { nodes, links, strength, is_aware, is_related }
+impl OtherCluster<'_> {
+    fn has_seen(&self, me: &Report) -> bool {
+        self.nodes.iter().all(|node| node.stance.seen.contains(&me.member))
     }
 
-    fn rank_of(&self, own: &Strength) -> Ordering {
-        let has_just_started = self.nodes.iter().all(|node| node.stance.state == State::Checking);
-        let rank = match self.is_related {
-            true => rank(own, &self.strength),
-            false => rank_unrelated(own, &self.strength, has_just_started),
-        };
-        if rank.is_eq() && is_planted(PlantedBug::TieIgnored) { Ordering::Greater } else { rank }
+    /// A winner that has not found this node yet, or that stood in and has grown since, is still the winner.
+    fn has_won(&self, me: &Report, earlier: &Yield) -> bool {
+        let stood_in =
+            earlier.nodes.iter().all(|it| it.called_as == 0) && self.nodes.iter().any(|node| !node.has_peers);
+        earlier.cluster == self.strength.cluster.0 && (stood_in || !self.has_seen(me))
+    }
+
+    fn loses_to(&self, own: &Strength) -> bool {
+        let rank = rank(own, &self.strength);
+        self.names_us && (rank.is_gt() || (rank.is_eq() && is_planted(PlantedBug::TieIgnored)))
     }
 
     fn to_yield(&self) -> Yield {
@@ -141,34 +126,32 @@ impl<'a> Rival<'a> {
             keys: newest.keys,
             revision: newest.revision,
             newest_write_ms: newest.newest_write_ms.unwrap_or_default(),
+            is_mutual: self.names_us,
         }
     }
 }
 
-/// Whether `node` has a member with this node's name at this node's address.
-fn calls_by_name(node: &Report, link: &Link, me: &Report) -> bool {
-    link.called_as.is_some_and(|id| node.members.get(&id) == Some(&me.name))
+/// Whether `node` names one of the nodes in `own`, of which this node is the first.
+fn names_one_of(own: &[&Report], node: &Report, link: &Link) -> bool {
+    let Stance { seen, named, rivals, .. } = &node.stance;
+    // Version 0.5.0, which reports nothing as seen, also takes mere callers for rivals.
+    let rivals = rivals.iter().filter(|_| !seen.is_empty() || node.is_alone());
+    let has_said_so = named.iter().chain(rivals).any(|id| own.iter().any(|it| it.member == *id));
+    has_said_so || (!seen.contains(&own[0].member) && link.is_configured_by(node))
 }
 
-/// Whether two clusters have members of the same names at other addresses. Then they are separate installations, in
-/// which a shared address and name are an accident. A restore may have moved to other machines, though.
-fn are_separate(me: &Report, node: &Report) -> bool {
-    let same_name = me.urls.iter().filter(|(name, _)| **name != me.name && node.urls.contains_key(*name));
-    let are_equal: Vec<bool> = same_name.map(|(name, url)| node.urls[name] == *url).collect();
-    me.contents.backup.is_none() && !are_equal.is_empty() && !are_equal.contains(&true)
-}
-
-/// Whether this node stands in for a part of the cluster of `node`, which has its address but not its name.
+/// Whether this node has taken a place in the cluster of `node`, and has no address outside it. That counts as naming
+/// it, because the first node of a cluster has no `PEERS`, and a restore forgets the members.
 ///
-/// That address may be outdated, so it stops no node that has been there on its own. `is_new` if this node has only
-/// just bootstrapped, and so could not have been called in time.
-fn is_stand_in(me: &Report, node: &Report, link: &Link, is_new: bool) -> bool {
-    let is_contained = Strength::of(&[me]).is_contained_in(&Strength::of(&[node]));
-    let is_known = me.stance.rivals.contains(&node.member) || me.stance.yields_to == Some(node.cluster);
-    me.members.len() == 1
-        && node.contents.has_data
-        && link.is_configured_by(node)
-        && (is_contained || is_new || is_known)
+/// `is_new` if this node has only just bootstrapped, and so could not have been called while it was empty.
+fn stands_in(me: &Report, node: &Report, link: &Link, round: &Round, is_new: bool) -> bool {
+    let is_inside = link.expected_by(node) == Some(&me.name) && round.configured.is_subset(&node.member_urls);
+    let was_empty = is_new
+        || Strength::of(&[me]).is_contained_in(&Strength::of(&[node]))
+        || me.stance.named.contains(&node.member)
+        || me.stance.yields_to == Some(node.cluster);
+    let listens = me.is_alone() && was_empty && node.contents.has_data && link.is_configured_by(node);
+    (is_inside || listens) && !is_planted(PlantedBug::CallersIgnored)
 }
 
 pub enum Contest {
@@ -184,44 +167,64 @@ pub enum Contest {
 
 pub struct Rivals<'a> {
     /// This node, and then the other members that respond.
-    own: Vec<&'a Report>,
+    pub own: Vec<&'a Report>,
     strength: Strength,
     /// The strongest comes first.
-    pub all: Vec<Rival<'a>>,
+    pub all: Vec<OtherCluster<'a>>,
+    pub neighbours: Vec<OtherCluster<'a>>,
 }
 
 impl<'a> Rivals<'a> {
-    pub fn find(me: &'a Report, members: &[&'a Report], round: &'a Round, is_new: bool) -> Self {
-        let own: Vec<&Report> = [me].into_iter().chain(members.iter().copied()).collect();
-        let mut clusters: BTreeMap<ClusterId, Vec<(&Report, Link)>> = BTreeMap::new();
-        for (peer, link) in round.peers.iter().filter(|(peer, _)| peer.cluster != me.cluster) {
-            let is_caller = calls_by_name(peer, link, me) && !are_separate(me, peer);
-            let is_called = is_caller || is_stand_in(me, peer, link, is_new);
-            if link.is_configured() || (is_called && !is_planted(PlantedBug::CallersIgnored)) {
-                let link = Link { called_as: link.called_as.filter(|_| is_caller), ..*link };
-                clusters.entry(peer.cluster).or_default().push((peer, link));
+    /// Also writes into `stance` what the other nodes need to come to the same result.
+    pub fn find(
+        own: Vec<&'a Report>,
+        round: &'a Round,
+        earlier: Option<&Yield>,
+        is_new: bool,
+        stance: &mut Stance,
+    ) -> Self {
+        let (me, strength) = (own[0], Strength::of(&own));
+        let strangers = round.peers.iter().filter(|(peer, _)| peer.cluster != me.cluster);
+        let named = strangers
+            .clone()
+            .filter(|(it, link)| link.is_configured() || stands_in(me, it, link, round, is_new));
+        stance.named = named.map(|(peer, _)| peer.member).collect();
+        stance.seen = strangers.clone().map(|(peer, _)| peer.member).collect();
+        (stance.side_size, stance.side_has_quorum) = count_voters(&own);
+
+        let (mut all, mut neighbours) = (Vec::new(), Vec::new());
+        for cluster in BTreeSet::from_iter(strangers.clone().map(|(peer, _)| peer.cluster)) {
+            let mut found = strangers.clone().filter(|(peer, _)| peer.cluster == cluster);
+            let (nodes, links): (Vec<_>, _) = found.clone().map(|(peer, link)| (peer, *link)).unzip();
+            let mut named = own[1..].iter().flat_map(|it| &it.stance.named).chain(&stance.named);
+            let is_named =
+                named.any(|id| nodes.iter().any(|it| it.member == *id || it.members.contains_key(id)));
+            let names_us = found.any(|(peer, link)| names_one_of(&own, peer, link));
+            let mut other = OtherCluster { strength: Strength::of(&nodes), nodes, links, is_named, names_us };
+            other.names_us |=
+                earlier.is_some_and(|it| other.has_won(me, it)) || is_planted(PlantedBug::OneSideSuffices);
+
+            // A single node with nothing of its own follows its settings, like one with an empty directory.
+            let follows = me.members.len() == 1
+                && strength.is_contained_in(&other.strength)
+                && (round.may_be_new || !strength.has_data)
+                && (other.strength.is_serving || !other.strength.is_contained_in(&strength));
+            if is_named && (other.names_us || follows) {
+                all.push(other);
+            } else if is_named || names_us {
+                neighbours.push(other);
             }
         }
 
-        let mut all: Vec<Rival<'_>> = clusters.into_values().map(|found| Rival::new(&own, found)).collect();
-        all.sort_by_key(|Rival { strength: it, .. }| {
-            std::cmp::Reverse((it.is_serving, it.has_data, it.size))
-        });
-        Self { strength: Strength::of(&own), own, all }
-    }
-
-    pub fn members(&self) -> BTreeSet<MemberId> {
-        self.all.iter().flat_map(|rival| &rival.nodes).map(|node| node.member).collect()
-    }
-
-    /// The voters that this node itself has found, and whether they are a quorum.
-    pub fn own_count(&self) -> (usize, bool) {
-        count_voters(&self.own)
+        all.sort_by_key(|OtherCluster { strength: it, .. }| Reverse((it.is_serving, it.has_data, it.size)));
+        stance.rivals = all.iter().flat_map(|rival| &rival.nodes).map(|node| node.member).collect();
+        assert!(stance.rivals.is_subset(&stance.seen), "only 0.5.0 has rivals that it has not seen");
+        Self { own, strength, all, neighbours }
     }
 
     pub fn contest(&self, may_be_new: bool) -> Contest {
         let me = self.own[0];
-        let Some(rival) = self.all.iter().find(|rival| rival.rank_of(&self.strength).is_le()) else {
+        let Some(rival) = self.all.iter().find(|rival| !rival.loses_to(&self.strength)) else {
             return Contest::Win;
         };
 
@@ -233,9 +236,11 @@ impl<'a> Rivals<'a> {
                 && rival.nodes.iter().any(|node| node.stance.state == State::Serving);
             let is_name_free = rival.nodes.iter().all(|node| node.name != me.name);
             // An address in the rival's settings alone does not prove that this node is meant to be its member.
-            let is_meant = self.strength.backup.is_some()
-                || rival.links.iter().any(|link| link.is_configured() || link.called_as.is_some());
-            let is_invited = (rival.is_related || may_be_new) && is_meant && is_name_free;
+            let is_expected =
+                zip(&rival.nodes, &rival.links).any(|(it, link)| link.expected_by(it) == Some(&me.name));
+            let is_meant = rival.links.iter().any(Link::is_configured)
+                || (!me.has_peers && (is_expected || self.strength.backup.is_some()));
+            let is_invited = (rival.names_us || may_be_new) && is_meant && is_name_free;
             return match is_settled && is_invited {
                 true => Contest::Depart(Departure {
                     urls: rival.nodes.iter().map(|node| node.url.clone()).collect(),
@@ -251,18 +256,19 @@ impl<'a> Rivals<'a> {
         // held, so the record must not wait until it does.
         let complete =
             Strength { size: me.voters.len(), has_quorum: true, is_serving: false, ..self.strength.clone() };
-        match rival.is_related && rival.strength.has_quorum && rank(&complete, &rival.strength).is_lt() {
+        match rival.strength.has_quorum && rank(&complete, &rival.strength).is_lt() {
             true => Contest::Yield(rival.to_yield()),
             false => Contest::Hold(rival.to_yield()),
         }
     }
 
-    /// Whether an earlier rival has left all its addresses, or this node no longer names them.
+    /// Whether an earlier rival has left all its addresses, or one of the two no longer names the other.
     pub fn is_gone(&self, earlier: &Yield, round: &Round) -> bool {
-        let is_silent = |node: &pb::Rival| {
-            round.silent.get(&node.url).is_some_and(|link| link.is_configured() || node.called_as != 0)
-        };
-        !self.responds(ClusterId(earlier.cluster)) && !earlier.nodes.iter().any(is_silent)
+        let cluster = ClusterId(earlier.cluster);
+        let mut silent = earlier.nodes.iter().filter(|node| round.silent.contains(&node.url));
+        let may_return = silent.any(|node| round.configured.contains(&node.url) || node.called_as != 0);
+        self.neighbours.iter().any(|it| it.strength.cluster == cluster)
+            || !(self.responds(cluster) || may_return)
     }
 
     pub fn responds(&self, cluster: ClusterId) -> bool {
@@ -275,13 +281,15 @@ impl<'a> Rivals<'a> {
         voters.filter_map(|it| it.stance.yields_to).find(|cluster| !self.responds(*cluster))
     }
 
-    /// Whether a rival could acknowledge a write now. One that has not noticed this node may never do so, and
-    /// counts only while this node `is_within_timeout`.
+    /// Whether a rival could acknowledge a write now, or a neighbour may yet turn out to be a rival. One that has not
+    /// seen this node may never do so, and counts only while this node `is_within_timeout`.
     pub fn may_acknowledge(&self, is_within_timeout: bool) -> bool {
-        self.all.iter().any(|rival| {
-            let is_open =
-                rival.nodes.iter().any(|it| matches!(it.stance.state, State::Serving | State::Checking));
-            is_open && rival.strength.has_quorum && (rival.is_aware || is_within_timeout)
-        })
+        let me = self.own[0];
+        let is_open = |node: &&Report| {
+            let is_aware = self.own.iter().any(|it| node.stance.rivals.contains(&it.member));
+            matches!(node.stance.state, State::Serving | State::Checking) && (is_aware || is_within_timeout)
+        };
+        self.all.iter().any(|rival| rival.strength.has_quorum && rival.nodes.iter().any(is_open))
+            || (is_within_timeout && self.neighbours.iter().any(|it| it.is_named && !it.has_seen(me)))
     }
 }

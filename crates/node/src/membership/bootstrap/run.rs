@@ -1,6 +1,6 @@
 //! The bootstrap loop: polls the peers and carries out each decision, until this directory holds a cluster's log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,7 +155,7 @@ impl Bootstrap {
         let known_before = local.discovered_peers.lock().iter().map(|known| known.incarnation).collect();
         let Identity { departure, mut kept, incarnation, .. } = local.identity.lock().clone();
 
-        let mut others: BTreeMap<String, Link> = self.guard.callers().into_iter().collect();
+        let mut others = self.guard.callers();
         for url in departure.iter().flat_map(|departure| &departure.urls) {
             others.entry(url.clone()).or_default();
         }

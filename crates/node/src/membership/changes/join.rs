@@ -26,7 +26,7 @@ use crate::membership::bootstrap::initial_cluster::member_id;
 use crate::membership::bootstrap::run::{Hellos, responded};
 use crate::membership::changes::steps::{Cause, Step};
 use crate::membership::changes::{Members, leads_as_voter};
-use crate::membership::discovery::hello::{Hello, LocalNode};
+use crate::membership::discovery::hello::LocalNode;
 
 // ---- the newcomer's side
 
@@ -38,34 +38,23 @@ pub enum JoinOutcome {
 
 /// Sends a join request to the leader of `cluster`, which it finds through the members in `hellos`.
 pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<JoinOutcome, Exit> {
-    let bootstrapped = |hello: &&Hello| {
-        hello.response.bootstrapped.as_ref().is_some_and(|bootstrapped| bootstrapped.cluster == cluster)
-    };
-    let members = responded(hellos).filter(|(_, hello)| bootstrapped(hello));
+    let members = Vec::from_iter(
+        responded(hellos).filter(|(_, it)| it.report.as_ref().is_some_and(|it| it.cluster == cluster)),
+    );
     if let Some(why) = explain_quorum_loss(local, cluster, hellos) {
         return Ok(JoinOutcome::Wait(why));
     }
     // Prefer the leader's address. Any other member will do too, because it redirects to the leader.
-    let mut url = None;
-    let mut leader_known = false;
-    for (member_url, hello) in members {
-        let leader = hello.leader.and_then(|leader| hello.urls.iter().find(|(id, _)| *id == leader));
-        url = url.or(Some(member_url.clone()));
-        if !leader_known && let Some((_, leader_url)) = leader {
-            url = Some(leader_url.clone());
-            leader_known = true;
-        }
-    }
+    let leader = members.iter().find_map(|(_, it)| it.urls.iter().find(|(id, _)| Some(*id) == it.leader));
+    let url = leader.map(|(_, url)| url).or(members.first().map(|(url, _)| *url));
     let Some(url) = url else { return Ok(JoinOutcome::Wait("waiting for the cluster to answer".to_owned())) };
 
     // The arbiter chooses a cluster that does not list this node only if this node may be new there.
-    let mut listed = responded(hellos)
-        .filter(|(_, hello)| bootstrapped(hello))
-        .flat_map(|(_, hello)| &hello.response.bootstrapped);
+    let mut listed = members.iter().flat_map(|(_, hello)| &hello.response.bootstrapped);
     let is_listed =
         listed.any(|bootstrapped| bootstrapped.members.iter().any(|(name, _)| *name == local.config.name));
 
-    let reply = send_join_request(local, &url, cluster, is_listed).await;
+    let reply = send_join_request(local, url, cluster, is_listed).await;
     Ok(match reply {
         Ok(join_reply::Result::Accepted(member)) => {
             tracing::warn!(
@@ -87,7 +76,10 @@ pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Resu
 /// Explains why no node can join, if so many data directories are empty that the cluster has lost its quorum.
 fn explain_quorum_loss(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Option<String> {
     let hellos = || responded(hellos).map(|(_, hello)| hello);
-    let responses = || hellos().map(|hello| &hello.response);
+    // A node of another cluster may have the name of a member.
+    let responses = || {
+        hellos().filter(|it| it.report.as_ref().is_none_or(|it| it.cluster == cluster)).map(|it| &it.response)
+    };
     // A member that has not caught up yet lists no members, or outdated ones.
     let newest = hellos()
         .filter_map(|hello| Some((hello.committed, hello.response.bootstrapped.as_ref()?)))
@@ -100,7 +92,8 @@ fn explain_quorum_loss(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -
     let is_lost = |name: &&MemberName| {
         let alive =
             responses().map(|response| (response.name.clone(), response.incarnation)).chain([me.clone()]);
-        alive.filter(|(alive, _)| alive == *name).any(|alive| !bootstrapped.members.contains(&alive))
+        let namesakes = Vec::from_iter(alive.filter(|(alive, _)| alive == *name));
+        !namesakes.is_empty() && !namesakes.iter().any(|it| bootstrapped.members.contains(it))
     };
 
     let names: BTreeSet<&MemberName> = bootstrapped.members.iter().map(|(name, _)| name).collect();

@@ -15,57 +15,80 @@ const CHOICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub struct Conflicts {
-    present: Option<ActiveConflict>,
+    pub present: Option<Conflict>,
+    /// The time at which it is logged, unless its sides change.
+    log_at: Option<Instant>,
     /// Earlier conflicts with other sides, each with the time of its end.
     ended: Vec<(Instant, Conflict)>,
     /// The log has a conflict, but not yet its end.
     is_open_in_log: bool,
 }
 
-struct ActiveConflict {
-    conflict: Conflict,
-    /// The time since which it has had these sides.
-    since: Instant,
-    is_logged: bool,
-}
-
 impl Conflicts {
-    pub fn present(&self) -> Option<&Conflict> {
-        self.present.as_ref().map(|present| &present.conflict)
-    }
-
-    /// Takes the result of a round. The statistics of a serving side change in every round.
-    pub fn update(&mut self, conflict: Option<Conflict>) {
+    /// Takes the result of a round of the node `me`. The statistics of a serving side change in every round.
+    pub fn update(&mut self, me: &str, conflict: Option<Conflict>) {
         let now = Instant::now();
-        let has_other_sides =
-            |present: &mut ActiveConflict| Some(outline(&present.conflict)) != conflict.as_ref().map(outline);
-        self.ended.retain(|(at, _)| now < *at + CHOICE_TIMEOUT);
-        self.ended.extend(self.present.take_if(has_other_sides).map(|ended| (now, ended.conflict)));
-
-        let Some(conflict) = conflict else {
-            if std::mem::take(&mut self.is_open_in_log) {
-                tracing::info!("The conflict is over");
-            }
-            return;
-        };
-        let (since, was_logged) = self.present.as_ref().map_or((now, false), |it| (it.since, it.is_logged));
-        let is_logged = now >= since + LOG_AFTER;
-        if is_logged && !was_logged {
-            tracing::warn!("Conflict: {}: {conflict}. {CHOOSE_A_HISTORY}", conflict.cause());
-            self.is_open_in_log = true;
+        let before = std::mem::replace(&mut self.present, conflict);
+        if before.as_ref().map(outline) != self.present.as_ref().map(outline) {
+            self.ended.retain(|(at, _)| now < *at + CHOICE_TIMEOUT);
+            self.ended.extend(before.map(|ended| (now, ended)));
+            self.log_at = Some(now + LOG_AFTER);
         }
-        self.present = Some(ActiveConflict { conflict, since, is_logged });
+
+        match &self.present {
+            None if std::mem::take(&mut self.is_open_in_log) => tracing::info!("The conflict is over"),
+            Some(conflict) if self.log_at.take_if(|at| now >= *at).is_some() => {
+                match conflict.describe_neighbours(me) {
+                    Some(warning) => tracing::warn!("{warning} `bellwether doctor` says how to end that"),
+                    None => tracing::warn!("Conflict: {}: {conflict}. {CHOOSE_A_HISTORY}", conflict.cause()),
+                }
+                self.is_open_in_log = true;
+            }
+            _ => {}
+        }
     }
 
     /// The newest recent conflict in which this node has heard from `node`, or else the present one.
     pub fn about(&self, node: &str) -> Option<Conflict> {
         let ended = self.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
-        let mut recent = self.present().into_iter().chain(ended.map(|(_, conflict)| conflict));
-        let has_heard = |conflict: &&Conflict| conflict.find(node).is_ok_and(|(side, _)| !side.is_silent);
-        recent.find(has_heard).or(self.present()).cloned()
+        let recent = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
+        let heard = recent.filter(|conflict| conflict.find(node).is_ok_and(|(side, _)| !side.is_silent));
+        heard.min_by_key(|conflict| conflict.is_between_neighbours()).or(self.present.as_ref()).cloned()
     }
 }
 
-fn outline(conflict: &Conflict) -> Vec<(String, bool, bool)> {
-    conflict.sides.iter().map(|side| (side.names(), side.is_serving, side.is_silent)).collect()
+fn outline(conflict: &Conflict) -> Vec<(String, bool, bool, bool)> {
+    conflict.sides.iter().map(|it| (it.names(), it.is_serving, it.is_silent, it.is_unrelated)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bellwether_doctor::{Side, SideNode};
+
+    use super::*;
+
+    fn against(other: &str) -> Option<Conflict> {
+        let nodes =
+            ["me", other].map(|name| vec![SideNode { node_id: name.to_owned(), ..SideNode::default() }]);
+        Some(Conflict { sides: nodes.map(|nodes| Side { nodes, ..Side::default() }).into() })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_choice_outlasts_its_conflict_for_a_while() {
+        let mut conflicts = Conflicts::default();
+        [against("a"), against("b"), None].into_iter().for_each(|it| conflicts.update("me", it));
+        assert_eq!((conflicts.about("a"), conflicts.about("me")), (against("a"), against("b")));
+        tokio::time::advance(CHOICE_TIMEOUT).await;
+        assert_eq!(conflicts.about("a"), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_lasting_conflict_is_logged() {
+        let mut conflicts = Conflicts::default();
+        for (other, is_logged) in [("a", false), ("b", false), ("b", true)] {
+            conflicts.update("me", against(other));
+            assert_eq!(conflicts.is_open_in_log, is_logged);
+            tokio::time::advance(LOG_AFTER).await;
+        }
+    }
 }

@@ -4,24 +4,16 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bellwether_base::proto::data::Restore;
-use bellwether_base::proto::peer::{self as pb, report};
+use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ClusterId, MemberId, MemberName};
 use bellwether_raft::types::{PromotionPlan, decode_member};
 use bellwether_store::{Store, Users};
 use bellwether_wal::Log;
 
-use crate::membership::arbiter::{Contents, Overlap, Report, Stance, State};
+use crate::membership::arbiter::{Contents, Report, Stance, State};
 use crate::membership::boots::BootRecord;
 use crate::membership::discovery::hello::{log_id, log_id_message};
 use crate::membership::invalid;
-
-const STATES: [(State, report::State); 5] = [
-    (State::Checking, report::State::Checking),
-    (State::Serving, report::State::Serving),
-    (State::Held, report::State::Held),
-    (State::RolledBack, report::State::RolledBack),
-    (State::LeftBehind, report::State::LeftBehind),
-];
 
 /// The state of a store that was restored from the backup with this digest. Any write of a client changes it,
 /// except the renewal of a lease.
@@ -59,10 +51,8 @@ pub fn contents(store: &Store, log: &Log, restore: Option<Restore>) -> Contents 
 
 /// Leaves out the fields that come from neither argument.
 pub fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
-    let (_, state) =
-        STATES.into_iter().find(|(state, _)| *state == stance.state).expect("all states are listed");
     pb::Report {
-        state: state.into(),
+        state: stance.state.into(),
         keys: contents.keys,
         revision: contents.revision,
         newest_write_ms: contents.newest_write_ms.unwrap_or_default(),
@@ -74,6 +64,8 @@ pub fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
         yields_to: stance.yields_to.map_or(0, |cluster| cluster.0),
         overrules: stance.overrules.iter().map(|member| member.0).collect(),
         rivals: stance.rivals.iter().map(|member| member.0).collect(),
+        seen: stance.seen.iter().map(|member| member.0).collect(),
+        named: stance.named.iter().map(|member| member.0).collect(),
         side_size: stance.side_size as u32,
         side_has_quorum: stance.side_has_quorum,
         ..pb::Report::default()
@@ -97,7 +89,7 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         members.iter().any(|(id, it)| *id == member && it.promotion == PromotionPlan::StayLearner);
 
     // An older version says nothing about its data, so it may have some.
-    let state = if leader.is_some() { report::State::Serving } else { report::State::Held };
+    let state = if leader.is_some() { State::Serving } else { State::Held };
     let unknown = pb::Report { state: state.into(), has_data: true, has_writes: true, ..Default::default() };
     let report = reply.report.as_ref().unwrap_or(&unknown);
     let boots = report.boots.iter().map(|it| (MemberId(it.member), BootRecord::from_message(it.clone())));
@@ -107,7 +99,8 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         client_url: if report.client_url.is_empty() { url.to_owned() } else { report.client_url.clone() },
         cluster: ClusterId(reply.cluster),
         member,
-        urls: members.iter().map(|(_, member)| (member.name.clone(), member.url.clone())).collect(),
+        member_urls: members.iter().map(|(_, member)| member.url.clone()).collect(),
+        has_peers: reply.peers > 0,
         members: members.into_iter().map(|(id, member)| (id, member.name)).collect(),
         is_replica: stays_learner && !voters.contains(&member),
         voters,
@@ -117,11 +110,7 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
         contents: decode_contents(report),
         boots: boots.collect(),
         stance: decode_stance(report),
-        overlap: match report.overlap() {
-            report::Overlap::SameHistory => Overlap::SameHistory,
-            report::Overlap::Lacks => Overlap::Lacks,
-            report::Overlap::Contradicts => Overlap::Contradicts,
-        },
+        overlap: report.overlap(),
     })
 }
 
@@ -139,13 +128,13 @@ fn decode_contents(report: &pb::Report) -> Contents {
 }
 
 fn decode_stance(report: &pb::Report) -> Stance {
-    let (state, _) =
-        STATES.into_iter().find(|(_, state)| *state == report.state()).expect("all states are listed");
     Stance {
-        state,
+        state: report.state(),
         yields_to: nonzero(report.yields_to).map(ClusterId),
         overrules: report.overrules.iter().copied().map(MemberId).collect(),
         rivals: report.rivals.iter().copied().map(MemberId).collect(),
+        seen: report.seen.iter().copied().map(MemberId).collect(),
+        named: report.named.iter().copied().map(MemberId).collect(),
         side_size: report.side_size as usize,
         side_has_quorum: report.side_has_quorum,
     }

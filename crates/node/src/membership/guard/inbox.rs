@@ -11,60 +11,64 @@ use crate::membership::arbiter::Link;
 
 /// A cluster calls each member at least once a second, so a caller that has been quiet for this long has stopped.
 const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Two addresses for each member of a few clusters. Each round asks all of them.
-const MAX_CALLERS: usize = 32;
+/// Two addresses and two reasons for each member of a few clusters. Each round asks all of them.
+const MAX_CALLS: usize = 64;
 
 #[derive(Default)]
 pub struct Inbox {
-    /// By their addresses.
-    callers: BTreeMap<String, Caller>,
+    /// The last call from each address for each reason, the oldest first.
+    calls: Vec<(String, Link, Instant)>,
     pub refusals: BTreeMap<MemberId, String>,
     /// Counts the events after which this node must decide again before it responds to a member.
     pub demands: u64,
 }
 
-#[derive(Clone, Copy)]
-struct Caller {
-    called_at: Instant,
-    /// The member that the caller expected at this address.
-    called_as: Option<MemberId>,
-    /// The last call that it made because its settings have this node's address.
-    named_at: Option<Instant>,
-}
-
-impl Caller {
-    fn link(&self) -> Link {
-        let is_in_its_settings = self.named_at.is_some_and(|at| at.elapsed() < CALLER_TIMEOUT);
-        Link { called_as: self.called_as, is_in_its_settings, ..Link::default() }
-    }
-}
-
 impl Inbox {
     /// Returns whether the call says something new.
     pub fn note_call(&mut self, url: String, called_as: MemberId, is_in_its_settings: bool) -> bool {
-        self.expire_callers();
-        let known = self.callers.get(&url).copied();
-        if known.is_none() && self.callers.len() >= MAX_CALLERS {
-            return false;
+        let link =
+            Link { called_as: Some(called_as).filter(|id| id.0 != 0), is_in_its_settings, ..Link::default() };
+        let before = self.callers();
+        self.calls.retain(|(from, reason, _)| (from, reason) != (&url, &link));
+        // A call without a reason only returns one of this node's. Returning it again would never end.
+        if link != Link::default() && self.calls.len() < MAX_CALLS {
+            self.calls.push((url, link, Instant::now()));
         }
-
-        // A caller may have several reasons, and each call gives only some of them.
-        let now = Instant::now();
-        let caller = Caller {
-            called_at: now,
-            called_as: Some(called_as).filter(|id| id.0 != 0).or(known.and_then(|it| it.called_as)),
-            named_at: is_in_its_settings.then_some(now).or(known.and_then(|it| it.named_at)),
-        };
-        self.callers.insert(url, caller);
-        known.map(|known| known.link()) != Some(caller.link())
+        self.callers() != before
     }
 
-    pub fn callers(&mut self) -> Vec<(String, Link)> {
-        self.expire_callers();
-        self.callers.iter().map(|(url, caller)| (url.clone(), caller.link())).collect()
+    pub fn callers(&mut self) -> BTreeMap<String, Link> {
+        self.calls.retain(|(.., at)| at.elapsed() < CALLER_TIMEOUT);
+        let mut callers: BTreeMap<String, Link> = BTreeMap::new();
+        for (url, link, _) in self.calls.iter().rev() {
+            callers.entry(url.clone()).or_default().merge(*link);
+        }
+        callers
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_reason_of_a_caller_expires_by_itself() {
+        let mut inbox = Inbox::default();
+        assert!(inbox.note_call("a".to_owned(), MemberId(7), false));
+        assert!(!inbox.note_call("a".to_owned(), MemberId(7), false));
+        tokio::time::advance(CALLER_TIMEOUT / 2).await;
+        assert!(inbox.note_call("a".to_owned(), MemberId(0), true));
+        assert_eq!(inbox.callers()["a"].called_as, Some(MemberId(7)));
+
+        tokio::time::advance(CALLER_TIMEOUT / 2).await;
+        assert_eq!(inbox.callers()["a"], Link { is_in_its_settings: true, ..Link::default() });
     }
 
-    fn expire_callers(&mut self) {
-        self.callers.retain(|_, caller| caller.called_at.elapsed() < CALLER_TIMEOUT);
+    #[test]
+    fn returned_calls_are_ignored_and_the_rest_is_limited() {
+        let mut inbox = Inbox::default();
+        assert!(!inbox.note_call("a".to_owned(), MemberId(0), false));
+        let noted = (0..2 * MAX_CALLS).filter(|it| inbox.note_call(it.to_string(), MemberId(1), false));
+        assert_eq!(noted.count(), MAX_CALLS);
     }
 }

@@ -10,7 +10,7 @@ mod inbox;
 mod rounds;
 mod samples;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -30,12 +30,14 @@ use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId};
 use bellwether_doctor::Conflict;
 use bellwether_raft::Consensus;
+use bellwether_raft::election::Condition;
 use bellwether_raft::view::first_http;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
 use self::conflicts::Conflicts;
 use self::inbox::Inbox;
+use self::rounds::Confirmed;
 use super::arbiter::{Action, Arbiter, Decision, Link, Report, State};
 use super::boots::{BootRecord, PeerBoots};
 use super::directory::identity::{Identity, Membership};
@@ -126,19 +128,9 @@ impl Guard {
             return reply;
         }
 
-        let (own, restore) = {
-            let identity = self.local.identity.lock();
-            let ancestors = identity.ancestors().to_vec();
-            (
-                BootRecord {
-                    run: identity.run,
-                    ancestors,
-                    log_end: Some(self.log_end),
-                    ..Default::default()
-                },
-                identity.restore,
-            )
-        };
+        let identity = self.local.identity.lock().clone();
+        let (run, ancestors, restore) = (identity.run, identity.ancestors().to_vec(), identity.restore);
+        let own = BootRecord { run, ancestors, log_end: Some(self.log_end), ..BootRecord::default() };
         let mut boots = self.boots.all();
         boots.insert(MemberId(reply.member), own);
 
@@ -190,7 +182,7 @@ impl Guard {
         self.news.notify_one();
     }
 
-    pub fn callers(&self) -> Vec<(String, Link)> {
+    pub fn callers(&self) -> BTreeMap<String, Link> {
         self.inbox.lock().callers()
     }
 
@@ -214,7 +206,7 @@ impl Guard {
 
     pub fn conflict(&self) -> Option<Conflict> {
         let is_departing = self.local.identity.lock().is_departing();
-        self.conflicts.lock().present().filter(|_| !is_departing).cloned()
+        self.conflicts.lock().present.clone().filter(|_| !is_departing)
     }
 
     /// The addresses in `PEERS`, if this node was restored and none of them has ever joined it.
@@ -247,19 +239,20 @@ impl Guard {
 
     /// Runs until this node must stop or start again.
     pub async fn watch(&self, consensus: &Consensus) -> Exit {
-        let mut confirmed = BTreeSet::new();
+        let mut confirmed = Confirmed::new();
         loop {
             let is_quiet = *self.is_cleared.borrow()
                 && self.health.is_open()
                 && self.conflict().is_none()
                 && consensus.leader().is_some();
             let mut is_changing = false;
-            if !is_quiet || self.has_news(consensus, &self.targets(Some(consensus)), &confirmed).await {
+            if !is_quiet || self.has_news(consensus, &confirmed).await {
                 match self.decide(Some(consensus)).await {
                     Ok(result) => (is_changing, confirmed) = result,
                     Err(exit) => return exit,
                 }
             }
+            consensus.set_condition(Condition::Held, self.health.is_held());
             self.save_evidence(consensus);
             self.pause(is_changing).await;
         }
@@ -289,9 +282,8 @@ impl Guard {
         }
     }
 
-    /// Runs one round. Returns whether the next one should follow soon, and the addresses of the members that
-    /// responded.
-    async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, BTreeSet<String>), Exit> {
+    /// Runs one round. Returns whether the next one should follow soon.
+    async fn decide(&self, consensus: Option<&Consensus>) -> Result<(bool, Confirmed), Exit> {
         const SAVING: &str = "this node has found a conflict, and waits for its disk to record it";
         let demands = self.inbox.lock().demands;
         let (mut round, confirmed) = self.round(consensus).await;
@@ -334,8 +326,9 @@ impl Guard {
         }
         let is_changing = action == Action::Wait || arbiter.stance() != before.stance();
         *self.arbiter.lock() = arbiter;
-        self.conflicts.lock().update(conflict);
+        self.conflicts.lock().update(me.name.as_str(), conflict);
 
+        assert!(action == Action::Serve || !self.health.is_open(), "peers count on a published decision");
         match action {
             Action::Serve | Action::Hold => {
                 if action == Action::Serve {
@@ -344,10 +337,9 @@ impl Guard {
                 let inbox = self.inbox.lock();
                 self.is_cleared.send_replace(inbox.demands == demands);
             }
-            Action::Wait => {}
             // The engine has open streams, which only a restart reliably closes.
             Action::Fence if consensus.is_some() => return Err(Exit::StartAfresh),
-            Action::Fence => {}
+            Action::Wait | Action::Fence => {}
             Action::Depart(departure) => return Err(self.depart(departure).await),
             Action::Refuse(why) => return Err(self.refuse(format!("{why}. {MOVE_ASIDE}")).await),
             Action::Remove => return Err(self.remove().await),
@@ -428,16 +420,10 @@ impl Guard {
 
 /// The gate for clients after any decision but [`Action::Serve`].
 fn gate_for(action: &Action, conflict: Option<&Conflict>, state: State) -> Gate {
-    match (action, conflict) {
-        (Action::Wait, _) | (_, None) => Gate::Checking,
-        (_, Some(conflict)) => {
-            let loss = match state {
-                State::LeftBehind => {
-                    " This node probably has acknowledged writes that are missing in the cluster."
-                }
-                _ => "",
-            };
-            Gate::Held(format!("{}: {conflict}.{loss} {CHOOSE_A_HISTORY}", conflict.cause()))
-        }
-    }
+    let Some(conflict) = conflict.filter(|_| *action != Action::Wait) else { return Gate::Checking };
+    let loss = match state {
+        State::LeftBehind => " This node probably has acknowledged writes that are missing in the cluster.",
+        _ => "",
+    };
+    Gate::Held(format!("{}: {conflict}.{loss} {CHOOSE_A_HISTORY}", conflict.cause()))
 }

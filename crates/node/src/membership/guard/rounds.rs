@@ -3,7 +3,7 @@
 //! A healthy cluster asks nobody, because its pings prove that each address leads to the right member. So there is a
 //! round only at the start, without a leader, during a conflict, or when something responds at an address in doubt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use futures::future::join_all;
@@ -17,11 +17,13 @@ use super::Guard;
 use crate::membership::arbiter::{Link, Round, State};
 use crate::membership::discovery::hello::Hello;
 
-pub type Targets = BTreeMap<String, Link>;
+type Targets = BTreeMap<String, Link>;
+/// The member that has responded at each address in a round.
+pub type Confirmed = BTreeMap<String, MemberId>;
 
 impl Guard {
     /// All addresses that a round asks.
-    pub(super) fn targets(&self, consensus: Option<&Consensus>) -> Targets {
+    fn targets(&self, consensus: Option<&Consensus>) -> Targets {
         let me = self.ids().1.0;
         let members = self.hello_reply(consensus).membership.unwrap_or_default().members;
         let members = members.into_iter().filter(|member| member.id != me);
@@ -38,23 +40,17 @@ impl Guard {
         targets
     }
 
-    /// Whether anything responds at an address that may not lead to a member. `confirmed` are those that did in the
-    /// last round.
-    pub(super) async fn has_news(
-        &self,
-        consensus: &Consensus,
-        targets: &Targets,
-        confirmed: &BTreeSet<String>,
-    ) -> bool {
-        let is_in_doubt = |(url, link): &(&String, &Link)| {
-            !confirmed.contains(*url) || link.member.is_some_and(|member| is_failing(consensus, member))
-        };
-        let asking = targets.iter().filter(is_in_doubt).map(|(url, link)| self.ask(url, *link, None));
+    /// Whether anything responds at an address that may not lead to a member.
+    pub(super) async fn has_news(&self, consensus: &Consensus, confirmed: &Confirmed) -> bool {
+        let is_there =
+            |member: &MemberId| consensus.view().member(*member).is_some() && !is_failing(consensus, *member);
+        let mut targets = self.targets(Some(consensus));
+        targets.retain(|url, _| !confirmed.get(url).is_some_and(is_there));
+        let asking = targets.iter().map(|(url, link)| self.ask(url, *link, None));
         join_all(asking).await.iter().any(Option::is_some)
     }
 
-    /// Also returns the addresses at which members have responded.
-    pub(super) async fn round(&self, consensus: Option<&Consensus>) -> (Round, BTreeSet<String>) {
+    pub(super) async fn round(&self, consensus: Option<&Consensus>) -> (Round, Confirmed) {
         let targets = &self.targets(consensus);
         // The sample is taken before the requests, so a member cannot lack its entries merely because it responded
         // earlier.
@@ -74,17 +70,18 @@ impl Guard {
         responses.extend(self.ask_all(&unknown, sample).await);
 
         let mut round = Round { may_be_new: self.local.config.may_be_new(), ..Round::default() };
-        let mut confirmed = BTreeSet::new();
+        round.configured.extend(targets.iter().filter(|it| it.1.is_configured()).map(|it| it.0.clone()));
+        let mut confirmed = Confirmed::new();
         // A node that responds at several addresses is known by one that this node's own cluster uses.
         responses.sort_by_key(|(url, link, _)| (!link.is_configured(), url.clone()));
         for (url, link, hello) in responses {
             let Some(hello) = hello else {
-                round.silent.insert(url, link);
+                round.silent.insert(url);
                 continue;
             };
             let Some(report) = hello.report else { continue };
             if report.cluster == cluster {
-                confirmed.insert(url);
+                confirmed.insert(url, report.member);
             }
             let ids = (report.cluster, report.member);
             match round.peers.iter_mut().find(|(peer, _)| (peer.cluster, peer.member) == ids) {

@@ -2,7 +2,7 @@
 
 use bellwether_base::types::{ClusterId, MemberId};
 
-use super::model::{Change, Machine, Member, NODES, Site};
+use super::model::{Change, Machine, Member, Site};
 use crate::membership::arbiter::planted::{PlantedBug, is_planted};
 use crate::membership::boots::BootRecord;
 
@@ -55,8 +55,9 @@ impl Site {
 
     /// Connects the members, and elects leaders.
     pub fn replicate(&mut self) {
-        let mut connected = [[false; NODES]; NODES];
-        for (a, b) in (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))) {
+        let count = self.machines.len();
+        let mut connected = vec![vec![false; count]; count];
+        for (a, b) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {
             let is_in = |node: usize| self.machines[node].process.as_ref().is_some_and(|it| it.is_cleared);
             let (own, other) = (&self.machines[a].dir, &self.machines[b].dir);
             let is_member = |(cluster, id): (ClusterId, MemberId)| {
@@ -70,16 +71,16 @@ impl Site {
 
         let leads =
             |node: usize| self.machines[node].process.as_ref().is_some_and(|it| it.leader == Some(node));
-        let mut candidates: Vec<usize> = (0..NODES).collect();
+        let mut candidates: Vec<usize> = self.nodes().collect();
         candidates.sort_by_key(|node| std::cmp::Reverse((leads(*node), self.machines[*node].dir.last())));
-        let incumbents: Vec<usize> = (0..NODES).filter(|node| leads(*node)).collect();
+        let incumbents: Vec<usize> = self.nodes().filter(|node| leads(*node)).collect();
         self.machines.iter_mut().flat_map(|machine| &mut machine.process).for_each(|it| it.leader = None);
         for candidate in candidates {
-            self.elect(candidate, connected[candidate], incumbents.contains(&candidate));
+            self.elect(candidate, &connected[candidate], incumbents.contains(&candidate));
         }
     }
 
-    fn elect(&mut self, candidate: usize, connected: [bool; NODES], is_incumbent: bool) {
+    fn elect(&mut self, candidate: usize, connected: &[bool], is_incumbent: bool) {
         let is_free = |node: usize| {
             connected[node] && self.machines[node].process.as_ref().is_some_and(|it| it.leader.is_none())
         };
@@ -90,7 +91,7 @@ impl Site {
             return;
         }
 
-        let followers: Vec<usize> = (0..NODES).filter(|node| is_free(*node)).collect();
+        let followers: Vec<usize> = self.nodes().filter(|node| is_free(*node)).collect();
         let is_behind = |node: &usize| {
             let dir = &self.machines[*node].dir;
             !dir.is_in_alarm && dir.log != self.machines[candidate].dir.log

@@ -2,10 +2,11 @@
 //!
 //! After each action the nodes settle, the rules of `docs/reference/guarantees.md` are checked, and every leader
 //! acknowledges a write. Then an operator follows the advice, once for each choice that it offers, and must end with
-//! one working cluster. `model` has the nodes.
+//! one working cluster. `model` has the nodes, and `neighbour` adds a second cluster.
 
 mod consensus;
 mod model;
+mod neighbour;
 
 use std::collections::BTreeSet;
 
@@ -207,6 +208,12 @@ fn names(site: &Site, node: usize, other: usize) -> bool {
     site.peers(node).contains(&other) || site.machines[node].dir.members().iter().any(|it| it.node == other)
 }
 
+/// Whether one node, and all that it names, are at the addresses of the other's members.
+fn stands_in(site: &Site, node: usize, other: usize) -> bool {
+    let mut own = site.nodes().filter(|it| *it == node || names(site, node, *it));
+    own.all(|at| site.machines[other].dir.members().iter().any(|it| it.node == at))
+}
+
 /// The rules that hold in every settled state.
 fn check_state(site: &Site) -> Verdict {
     site.violation.clone().map_or(Ok(()), Err)?;
@@ -215,9 +222,7 @@ fn check_state(site: &Site) -> Verdict {
     }
     for (a, b) in (0..NODES).flat_map(|a| (0..NODES).map(move |b| (a, b))) {
         let Some(leader) = site.acknowledges(a) else { continue };
-        // A cluster is not stopped by a stranger at an address that only its settings still have.
-        let is_member = |of: usize, at: usize| site.machines[of].dir.members().iter().any(|it| it.node == at);
-        let are_one = is_member(a, b) || is_member(b, a) || (names(site, a, b) && names(site, b, a));
+        let are_one = [(a, b), (b, a)].into_iter().all(|(x, y)| names(site, x, y) || stands_in(site, x, y));
         if are_one && site.acknowledges(b).is_some_and(|other| other != leader) {
             return Err(format!("n{a} and n{b} acknowledge writes in two histories"));
         }
@@ -279,6 +284,7 @@ fn follow_advice(mut site: Site, choice: usize) -> Result<usize, String> {
         }
 
         let conflicts = site.machines.iter().filter_map(|it| it.process.as_ref()?.conflict.as_ref());
+        let conflicts = conflicts.filter(|conflict| !conflict.is_between_neighbours());
         match (
             conflicts.max_by_key(|conflict| conflict.answering()).cloned(),
             site.leaders().first().copied(),

@@ -1,4 +1,4 @@
-//! Four machines with real arbiters, and minimal models of their directories and processes. All running nodes reach
+//! Machines with real arbiters, and minimal models of their directories and processes. All running nodes reach
 //! each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +20,7 @@ use crate::membership::bootstrap::decide::{
 };
 use crate::membership::bootstrap::initial_cluster::InitialCluster;
 
+/// The machines of one cluster. Further ones repeat their names.
 pub const NODES: usize = 4;
 const ROUND: Duration = Duration::from_millis(100);
 /// Longer than every timeout of the arbiter.
@@ -52,7 +53,7 @@ pub struct Directory {
     pub boots: BTreeMap<MemberId, BootRecord>,
     /// The digest of the backup, and the writes in it.
     backup: Option<(u64, usize)>,
-    record: Record,
+    pub record: Record,
     departure: Option<Departure>,
     /// The writes of each former member.
     pub kept: Vec<Vec<u64>>,
@@ -94,6 +95,8 @@ pub enum Settings {
     Peers,
     /// The same, in a StatefulSet.
     Pod,
+    /// `PEERS` names these nodes.
+    PeersOf([usize; 3]),
     Alone,
     Join(usize),
 }
@@ -130,7 +133,7 @@ pub struct Site {
 }
 
 pub fn name(node: usize) -> MemberName {
-    MemberName::parse(&format!("n{node}")).expect("a name")
+    MemberName::parse(&format!("n{}", node % NODES)).expect("a name")
 }
 
 pub fn node_of(name_or_url: &str) -> usize {
@@ -149,6 +152,10 @@ impl Site {
     pub fn new(settings: [Settings; NODES]) -> Self {
         let machine = |settings| Machine { dir: Directory::default(), settings, is_on: false, process: None };
         Self { machines: settings.map(machine).into(), now: Instant::now(), counter: 0, violation: None }
+    }
+
+    pub fn nodes(&self) -> std::ops::Range<usize> {
+        0..self.machines.len()
     }
 
     pub fn next(&mut self) -> u64 {
@@ -187,12 +194,13 @@ impl Site {
     }
 
     pub fn leaders(&self) -> Vec<usize> {
-        (0..NODES).filter(|node| self.acknowledges(*node) == Some(*node)).collect()
+        self.nodes().filter(|node| self.acknowledges(*node) == Some(*node)).collect()
     }
 
     pub fn peers(&self, node: usize) -> Vec<usize> {
         match self.machines[node].settings {
             Settings::Peers | Settings::Pod => (0..3).filter(|peer| *peer != node).collect(),
+            Settings::PeersOf(all) => all.into_iter().filter(|peer| *peer != node).collect(),
             Settings::Alone => Vec::new(),
             Settings::Join(member) => vec![member],
         }
@@ -208,8 +216,8 @@ impl Site {
         for round in 0..MAX_ROUNDS {
             let before = self.outline();
             self.now += if quiet_rounds == 1 { LONG } else { ROUND };
-            (0..NODES).for_each(|node| self.supervise(node));
-            (0..NODES).for_each(|turn| self.step((turn + round) % NODES));
+            self.nodes().for_each(|node| self.supervise(node));
+            self.nodes().for_each(|turn| self.step((turn + round) % self.machines.len()));
             self.replicate();
 
             quiet_rounds = if self.outline() == before { quiet_rounds + 1 } else { 0 };
@@ -289,7 +297,8 @@ impl Site {
             cluster,
             member,
             members: members.iter().map(|it| (it.id, name(it.node))).collect(),
-            urls: members.iter().map(|it| (name(it.node), url(it.node))).collect(),
+            member_urls: members.iter().map(|it| url(it.node)).collect(),
+            has_peers: !self.peers(node).is_empty(),
             voters: members.iter().filter(|it| it.is_voter).map(|it| it.id).collect(),
             is_replica: members.iter().any(|it| it.id == member && !it.is_voter),
             membership_index: membership_index as u64,
@@ -353,10 +362,11 @@ impl Site {
 
     fn round(&self, node: usize) -> Round {
         let mut round = Round { may_be_new: self.may_be_new(node), ..Round::default() };
-        for (other, link) in (0..NODES).filter_map(|other| Some((other, self.link(node, other)?))) {
+        for (other, link) in self.nodes().filter_map(|other| Some((other, self.link(node, other)?))) {
+            round.configured.extend(link.is_configured().then(|| url(other)));
             match self.machines[other].process {
                 Some(_) => round.peers.extend(self.report_to(node, other).map(|report| (report, link))),
-                None => drop(round.silent.insert(url(other), link)),
+                None => drop(round.silent.insert(url(other))),
             }
         }
         round
@@ -364,9 +374,11 @@ impl Site {
 
     fn compare(&mut self, node: usize, me: &Report) {
         let mut round = self.round(node);
-        let is_rival = |(peer, link): &(Report, Link)| {
-            let is_known = link.is_in_settings || link.called_as.is_some();
-            let is_related = link.member.is_some() || (is_known && peer.stance.rivals.contains(&me.member));
+        let is_rival = |(peer, _): &(Report, Link)| {
+            let other = node_of(&peer.url);
+            let is_related = [(node, other), (other, node)]
+                .into_iter()
+                .all(|(a, b)| super::names(self, a, b) || super::stands_in(self, a, b));
             peer.cluster != me.cluster && is_related && self.acknowledges(node_of(&peer.url)).is_some()
         };
         let rival_acknowledges = round.peers.iter().any(is_rival);
@@ -445,7 +457,7 @@ impl Site {
 
     fn search(&mut self, node: usize) {
         let kept = |node: usize| self.machines[node].dir.kept.iter().map(|_| "aside".to_owned()).collect();
-        let found = (0..NODES).filter_map(|other| {
+        let found = self.nodes().filter_map(|other| {
             let link = self.link(node, other)?;
             let report = self.report(other);
             let kept = if report.is_none() { kept(other) } else { Vec::new() };
@@ -490,7 +502,7 @@ impl Site {
         let set = self.machines[node].dir.recorded.clone().expect("it has agreed");
         let members = set.members().into_iter();
         let members: Vec<Member> =
-            members.map(|(id, it)| Member { id, node: node_of(it.name.as_str()), is_voter: true }).collect();
+            members.map(|(id, it)| Member { id, node: node_of(&it.url), is_voter: true }).collect();
         let id = members.iter().find(|member| member.node == node).expect("it is an initial member").id;
         self.machines[node].dir.log = vec![(0, Change::Members(members))];
         self.enter(node, set.cluster(), id);
