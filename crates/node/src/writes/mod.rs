@@ -76,17 +76,26 @@ impl Writes {
     ///
     /// The operation `before` is applied directly before the command, in the same entry and for the same caller. Its
     /// reply is dropped.
-    pub async fn submit(
+    pub fn submit(
         &self,
         before: Option<Box<command::Op>>,
         mut command: Command,
         options: WriteOptions,
-    ) -> Result<(Written<Reply>, Option<Instant>)> {
+    ) -> impl Future<Output = Result<(Written<Reply>, Option<Instant>)>> {
+        // Outside the future, which would otherwise keep room for the command.
         planted::check_only_on_arrival(&mut command, self);
         let commands = match before {
             None => vec![command],
             Some(op) => vec![Command { caller: command.caller.clone(), ..(*op).into() }, command],
         };
+        self.submit_all(commands, options)
+    }
+
+    async fn submit_all(
+        &self,
+        commands: Vec<Command>,
+        options: WriteOptions,
+    ) -> Result<(Written<Reply>, Option<Instant>)> {
         let request = WriteRequest { commands, options };
 
         // Checked before this write joins a batch, because the other writes of the batch may fit.
