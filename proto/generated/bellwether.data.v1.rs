@@ -80,6 +80,9 @@ pub struct Yield {
     /// Each cluster has named the other. Version 0.5.0 did not require that.
     #[prost(bool, tag = "6")]
     pub is_mutual: bool,
+    /// The other cluster has only stood in for a member, so its settings cannot end the conflict.
+    #[prost(bool, tag = "7")]
+    pub stood_in: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rival {

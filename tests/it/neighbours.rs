@@ -101,6 +101,12 @@ async fn a_new_or_restored_cluster_takes_over_the_address_of_a_dead_member() {
         site.write(2, "owner", "staging").await;
         site.wait_warning(0, 2).await;
         site.wait_warning(3, 2).await;
+        let choice =
+            bellwether(&["resolve", "--keep=node-3", "--endpoint", &site.machines.urls()[..2].join(",")]);
+        assert!(output_text(&choice).contains("no node reports a conflict"), "{choice:?}");
+        site.machines.post(0, "/v1/resolve?keep=node-3", "").await.expect(400);
+        let advice = output_text(&bellwether(&["status", "--endpoint", &site.machines.url(3)]));
+        assert!(advice.contains("Change nothing here") && !advice.contains("remove --endpoint"), "{advice}");
         assert!(!site.machines.get(0, "/metrics").await.text().contains("bellwether_conflict_keys{"));
 
         PRODUCTION.into_iter().for_each(|i| site.machines.kill9(i));

@@ -93,9 +93,9 @@ advice! {
         it got since the takeover, and DATA_DIR has those of this cluster";
 
     /// For a node that has data of its own beside that of etcd, which may be a restore.
-    ETCD_DATA_IGNORED = "If you have restored a backup there, stop all nodes, move DATA_DIR aside on each, and start \
-        them again. Keep what you move, because it has the later writes. Otherwise move `member` elsewhere, which \
-        ends this warning";
+    ETCD_DATA_IGNORED = "If the node serves the data that you want, move `member` elsewhere, which ends this warning. \
+        To go back to a backup that you have just restored there, stop all nodes, move DATA_DIR aside on each, start \
+        them again, and then move `member` elsewhere. Keep what you move, because it has the later writes";
 
     /// For a node whose etcd has writes that the cluster did not take over.
     ETCD_HAS_MORE = "To keep those writes, stop all nodes, move their DATA_DIR aside, and start them again. To give \

@@ -194,7 +194,7 @@ impl PeerService {
         let (cluster, to) = (ClusterId(header.cluster), MemberId(header.to));
         if cluster != own_cluster {
             let why = format!(
-                "{name} belongs to cluster {own_cluster}, the sender to cluster {cluster}: check PEERS on both"
+                "{name} belongs to cluster {own_cluster}, the sender to cluster {cluster}: check PEERS or --initial-cluster on both"
             );
             return Err(refusal(RefusalKind::WrongAddress, why));
         }

@@ -93,8 +93,15 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), ProposeError> {
+        let before = self.membership_message();
         let changed = self.inner.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|error| match error {
+            // A change of voters has two steps, and the next leader completes one that has begun.
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_))
+                if self.membership_message() != before =>
+            {
+                ProposeError::Unknown("the leader has changed before the change was complete".to_owned())
+            }
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ProposeError::NotLeader,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(why)) => {
                 let kind = match &why {

@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal};
 
 use bellwether_base::advice;
 use bellwether_client::{Client, encode_key};
-use bellwether_doctor::{Conflict, Facts, Neighbour, Side, SideNode};
+use bellwether_doctor::{Conflict, Facts, Side, SideNode};
 use futures::future::join_all;
 use http::Method;
 
@@ -79,14 +79,10 @@ impl Resolve {
     /// The conflict as reported by the node that has the most complete view of it.
     fn conflict<'a>(&self, nodes: &'a [Node]) -> Result<&'a Conflict, Failure> {
         let size = |conflict: &&Conflict| {
-            let is_heard = conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent);
-            (!conflict.is_between_neighbours(), is_heard, conflict.answering())
+            (conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent), conflict.answering())
         };
-        // A cluster that is only called by another has nothing to choose.
         let conflicts = nodes.iter().filter_map(|node| node.facts.conflict.as_ref());
-        let conflict = conflicts
-            .filter(|it| it.sides.iter().all(|side| side.neighbour != Some(Neighbour::Caller)))
-            .max_by_key(size);
+        let conflict = conflicts.filter(|it| !it.is_between_neighbours()).max_by_key(size);
         conflict.ok_or_else(|| {
             Failure::error("no node reports a conflict, so nothing was changed")
                 .hint("`bellwether doctor` shows the state of the cluster")

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::Cluster;
-use crate::conflict::{Conflict, Side, SideNode};
+use crate::conflict::{Conflict, Neighbour, Side, SideNode};
 use crate::facts::Facts;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
+
+const SETTINGS: &str = "PEERS or BELLWETHER_JOIN (--initial-cluster with etcd's flags)";
 
 /// To the other rules, the nodes of a conflict look like members that are down, empty, cut off or slow.
 const EFFECTS: [Cause; 12] = [
@@ -48,24 +50,33 @@ pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
 
     findings.push(overview(cluster, conflict));
     let mut choices: Vec<&Side> = conflict.choices().collect();
-    choices.sort_by_key(|side| (side.keys == 0, !side.is_serving));
+    choices.sort_by_key(|side| side.keys == 0);
     findings.extend(choices.into_iter().filter_map(|side| choice(cluster, conflict, side)));
 }
 
 /// An outdated address stops nobody, but clients that use it reach the wrong cluster.
 fn neighbours(cluster: &Cluster<'_>) -> Option<Finding> {
     let reports = cluster.nodes.iter().filter_map(|facts| {
-        Some((facts.node_id.clone(), facts.conflict.as_ref()?.describe_neighbours(&facts.node_id)?))
+        let conflict = facts.conflict.as_ref()?;
+        Some((&facts.node_id, conflict, conflict.describe_neighbours(&facts.node_id)?))
     });
-    let (nodes, evidence): (Vec<String>, Vec<String>) = reports.unzip();
-    (!nodes.is_empty()).then(|| Finding {
+    let (_, conflict, evidence) = reports.clone().next()?;
+
+    // The member of the other cluster at that address may have the same name, and must not be removed instead.
+    let caller = conflict.sides.iter().find(|side| side.neighbour == Some(Neighbour::Caller));
+    let place =
+        if caller.is_some() { "Change nothing here. In the other cluster" } else { "In this cluster" };
+    let urls = client_urls(cluster, caller.or(conflict.sides.first())?);
+    Some(Finding {
         severity: Severity::Warning,
         cause: Cause::Conflict,
-        nodes,
+        nodes: reports.map(|(node, ..)| node.clone()).collect(),
         title: "An address leads from one cluster to another.".to_owned(),
-        evidence: evidence.join(" "),
-        advice: "Neither cluster stops the other. In the one that names the address, take it out of PEERS, BELLWETHER_JOIN and the clients' endpoints, and run `bellwether member remove` for a member that had it. If the clusters are meant to be one, list them in each other's PEERS and restart them, and you can choose.".to_owned(),
-        command: cluster.command("member list"),
+        evidence: format!("{evidence} A client that still uses it may read and write the wrong cluster."),
+        advice: format!(
+            "{place}, take the address out of the clients' endpoints and out of {SETTINGS}, and use `member remove` if the list below has it. If one cluster is a restore that replaces the other, stop the old nodes now. To choose between their data instead, let each name the other, and restart them."
+        ),
+        command: cluster.command_at("member list", &urls),
     })
 }
 
@@ -116,7 +127,7 @@ fn advice(conflict: &Conflict) -> String {
             "Start any member that is down, because it may have the newest data. If the conflict remains, choose one history below. {ASIDE}"
         ),
         false => format!(
-            "If the clusters are meant to be separate, give each node PEERS that name only its own cluster and restart it, and run `bellwether member remove` for a member whose address the other cluster now has. That keeps the data of both in service. If they are meant to be one, choose below. {ASIDE}"
+            "If the clusters are meant to be separate, name only each node's own cluster in its {SETTINGS} and restart it, and use `member remove` for a member that is down and whose address the other cluster now has. That keeps the data of both in service. If they are meant to be one, choose below. {ASIDE}"
         ),
     }
 }
@@ -144,7 +155,11 @@ fn choice(cluster: &Cluster<'_>, conflict: &Conflict, kept: &Side) -> Option<Fin
         cause: Cause::Conflict,
         nodes: Vec::new(),
         title: format!("Choice: keep the data of {}.", kept.names()),
-        evidence: format!("Its state: {}.", kept.summary()),
+        evidence: format!(
+            "Its state: {}. It answers at {}.",
+            kept.summary(),
+            client_urls(cluster, kept).join(", ")
+        ),
         advice: words::sentences([Some(start), promotion, rest]),
         command: cluster.command_at(&format!("resolve --keep {}", words::shell_quote(&keep)), &urls),
     })

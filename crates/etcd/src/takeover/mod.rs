@@ -100,7 +100,7 @@ pub fn check_ignored(disk: &dyn Disk, etcd: &dyn Disk, etcd_dir: &str) -> io::Re
                 return Err(has_run_since(etcd_dir));
             }
             Ok(last) if last.term > RESTORE_TERM => return Ok(None),
-            Ok(_) => {}
+            Ok(_) => warning += ". It has already taken over one restore from there",
             Err(error) => {
                 warning += &format!(". It cannot see whether etcd has run since the takeover: {error}")
             }

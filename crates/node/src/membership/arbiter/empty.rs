@@ -121,20 +121,17 @@ fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>, peers: usize)
     candidates.dedup_by(|later, first| member_of(later) == member_of(first) && !later.link.is_in_settings);
 
     // A restore forgets the members, but two nodes that have each other in their settings are meant to be together.
-    let is_restored =
-        |it: &ProbeResult| it.report.as_ref().is_some_and(|report| report.contents.backup.is_some());
-    let awaits_invitation =
-        candidates.iter().any(|it| is_restored(it)) && empty_node.uptime < INVITATION_TIMEOUT;
-    let is_invited = candidates
-        .iter()
-        .any(|it| is_restored(it) && it.link.is_in_its_settings && it.link.called_as.is_none());
+    let mut restored = candidates.iter().filter(|it| it.report.iter().any(|it| it.contents.backup.is_some()));
+    let awaits_invitation = restored.clone().count() > 0 && empty_node.uptime < INVITATION_TIMEOUT;
+    let is_invited = restored.any(|it| it.link.is_in_its_settings && it.link.called_as.is_none());
 
     let may_be_new = empty_node.me.may_be_new || empty_node.departure.is_some() || is_invited;
+    let is_in_doubt = !may_be_new && !is_called && candidates.len() * 2 <= peers;
     let me = LocalState { may_be_new, ..empty_node.me.clone() };
     let step = match decide::decide(&me, &responses(candidates.iter().copied())) {
         Step::Fail(_) if awaits_invitation => Step::Wait("starting".to_owned()),
-        // That it has a member of this name proves nothing.
-        Step::Join(_) if !may_be_new && !is_called && candidates.len() * 2 <= peers => Step::Wait(format!(
+        // Whether it has a member of this name proves nothing.
+        Step::Join(_) | Step::Fail(_) if is_in_doubt => Step::Wait(format!(
             "waiting for more of this node's PEERS: the cluster at {0} does not know this address. To join it anyway, start this node with --join {0}",
             candidates[0].url
         )),
@@ -183,10 +180,10 @@ fn obstacle(empty_node: &EmptyNode, found: &[ProbeResult]) -> Option<String> {
 fn describe_caller(found: &ProbeResult) -> Option<String> {
     let caller =
         found.report.as_ref().filter(|it| it.contents.has_data && found.link.is_configured_by(it))?;
-    let (name, url) = (&caller.name, &found.url);
+    let (name, url, endpoint) = (&caller.name, &found.url, &caller.client_url);
     Some(match found.link.expected_by(caller) {
         Some(member) => format!(
-            "the cluster of {name} at {url} has data, and its member {member} had this address. For a separate cluster, use another port, or run `bellwether member remove {member}` there. To take its place, start this node with NODE_ID={member} and --join {url}"
+            "the cluster of {name} at {url} has data, and its member {member} had this address. For a separate cluster, use another port, or run `bellwether member remove {member} --endpoint {endpoint}`. To take its place, start this node with NODE_ID={member} and --join {url}"
         ),
         None => format!(
             "{name} at {url} has data, and has this address in its settings. To join it, start this node with --join {url}. For a separate cluster, use another port, or take this address out of PEERS or BELLWETHER_JOIN of {name}"

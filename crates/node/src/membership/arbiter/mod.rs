@@ -31,7 +31,7 @@ use tokio::time::Instant;
 
 use bellwether_base::proto::data::{Departure, Fence, Rival, Yield};
 use bellwether_base::types::{ClusterId, MemberId};
-use bellwether_doctor::{Conflict, Neighbour};
+use bellwether_doctor::Conflict;
 
 pub use self::empty::{EmptyNode, ProbeResult};
 use self::forks::History;
@@ -130,6 +130,8 @@ impl Arbiter {
         let members: Vec<&Report> =
             peers.filter(|it| it.cluster == me.cluster && it.member != me.member).collect();
         let is_new = self.member_since.is_some_and(|since| now < since + FIRST_CALL_TIMEOUT);
+        let own = [&[me], &members[..]].concat();
+        let rivals = Rivals::find(own, round, self.record.yields.as_ref(), is_new, &mut self.stance);
 
         // Version 0.5.0 also yielded to neighbours. Such a record ends unless the winner responds and confirms it.
         let is_proven =
@@ -138,8 +140,6 @@ impl Arbiter {
         {
             self.undecided = Some((rival, now));
         }
-        let own = [&[me], &members[..]].concat();
-        let rivals = Rivals::find(own, round, self.record.yields.as_ref(), is_new, &mut self.stance);
 
         let action = match forks::evaluate(me, &members, self.record.fence.as_ref(), &round.refusals) {
             History::Removed => Action::Remove,
@@ -219,9 +219,7 @@ impl Arbiter {
         recovers: bool,
     ) -> Result<Option<Departure>, String> {
         let (kept, keep) = conflict.find(keep)?;
-        if kept.neighbour == Some(Neighbour::Caller) {
-            return Err(format!("{keep} belongs to a separate cluster, which this node does not name"));
-        }
+        assert!(!conflict.is_between_neighbours(), "a neighbour leaves nothing to choose");
         let is_own_cluster = kept.cluster_id == me.cluster.to_string();
 
         // The conflict may be older than an opposite choice. A node that recovers is already restarting.

@@ -93,6 +93,7 @@ pub struct OtherCluster<'a> {
     /// Whether this node's cluster names it, and the other way round.
     pub is_named: bool,
     pub names_us: bool,
+    stood_in: bool,
 }
 
 impl OtherCluster<'_> {
@@ -100,11 +101,17 @@ impl OtherCluster<'_> {
         self.nodes.iter().all(|node| node.stance.seen.contains(&me.member))
     }
 
-    /// A winner that has not found this node yet, or that stood in and has grown since, is still the winner.
-    fn has_won(&self, me: &Report, earlier: &Yield) -> bool {
-        let stood_in =
-            earlier.nodes.iter().all(|it| it.called_as == 0) && self.nodes.iter().any(|node| !node.has_peers);
-        earlier.cluster == self.strength.cluster.0 && (stood_in || !self.has_seen(me))
+    /// Carries over what has been recorded. A winner that has not found this node yet, or that stood in and has grown
+    /// since, is still the winner.
+    fn recall(&mut self, me: &Report, earlier: Option<&Yield>) {
+        let is_in_place = |(node, link): (&&Report, &Link)| {
+            !node.has_peers && link.member.is_some() && link.called_as.is_none()
+        };
+        let earlier = earlier.filter(|it| it.cluster == self.strength.cluster.0);
+        self.stood_in = earlier
+            .filter(|it| it.is_mutual)
+            .map_or(zip(&self.nodes, &self.links).any(is_in_place), |it| it.stood_in);
+        self.names_us |= earlier.is_some_and(|it| self.stood_in || (it.is_mutual && !self.has_seen(me)));
     }
 
     fn loses_to(&self, own: &Strength) -> bool {
@@ -127,6 +134,7 @@ impl OtherCluster<'_> {
             revision: newest.revision,
             newest_write_ms: newest.newest_write_ms.unwrap_or_default(),
             is_mutual: self.names_us,
+            stood_in: self.stood_in,
         }
     }
 }
@@ -200,9 +208,16 @@ impl<'a> Rivals<'a> {
             let is_named =
                 named.any(|id| nodes.iter().any(|it| it.member == *id || it.members.contains_key(id)));
             let names_us = found.any(|(peer, link)| names_one_of(&own, peer, link));
-            let mut other = OtherCluster { strength: Strength::of(&nodes), nodes, links, is_named, names_us };
-            other.names_us |=
-                earlier.is_some_and(|it| other.has_won(me, it)) || is_planted(PlantedBug::OneSideSuffices);
+            let mut other = OtherCluster {
+                strength: Strength::of(&nodes),
+                nodes,
+                links,
+                is_named,
+                names_us,
+                stood_in: false,
+            };
+            other.recall(me, earlier);
+            other.names_us |= is_planted(PlantedBug::OneSideSuffices);
 
             // A single node with nothing of its own follows its settings, like one with an empty directory.
             let follows = me.members.len() == 1
@@ -238,8 +253,9 @@ impl<'a> Rivals<'a> {
             // An address in the rival's settings alone does not prove that this node is meant to be its member.
             let is_expected =
                 zip(&rival.nodes, &rival.links).any(|(it, link)| link.expected_by(it) == Some(&me.name));
+            let is_one_restore = self.strength.backup.is_some() && rival.nodes[0].members.len() == 1;
             let is_meant = rival.links.iter().any(Link::is_configured)
-                || (!me.has_peers && (is_expected || self.strength.backup.is_some()));
+                || (!me.has_peers && (is_expected || is_one_restore));
             let is_invited = (rival.names_us || may_be_new) && is_meant && is_name_free;
             return match is_settled && is_invited {
                 true => Contest::Depart(Departure {

@@ -52,8 +52,9 @@ impl Conflicts {
     pub fn about(&self, node: &str) -> Option<Conflict> {
         let ended = self.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
         let recent = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
-        let heard = recent.filter(|conflict| conflict.find(node).is_ok_and(|(side, _)| !side.is_silent));
-        heard.min_by_key(|conflict| conflict.is_between_neighbours()).or(self.present.as_ref()).cloned()
+        let mut heard =
+            recent.filter(|it| it.find(node).is_ok_and(|(side, _)| !side.is_silent)).chain(&self.present);
+        heard.find(|conflict| !conflict.is_between_neighbours()).cloned()
     }
 }
 

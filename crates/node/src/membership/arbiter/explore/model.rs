@@ -52,7 +52,7 @@ pub struct Directory {
     pub log: Vec<(u64, Change)>,
     pub boots: BTreeMap<MemberId, BootRecord>,
     /// The digest of the backup, and the writes in it.
-    backup: Option<(u64, usize)>,
+    pub backup: Option<(u64, usize)>,
     pub record: Record,
     departure: Option<Departure>,
     /// The writes of each former member.
@@ -421,6 +421,9 @@ impl Site {
         keep: &str,
         recovers: bool,
     ) -> Result<(), String> {
+        if conflict.is_between_neighbours() {
+            return Err("it knows of no conflict".to_owned());
+        }
         let me = self.report(node).ok_or("it has no cluster")?;
         let round = self.round(node);
         let Machine { dir, process: slot, .. } = &mut self.machines[node];

@@ -193,3 +193,44 @@ fn a_yield_of_0_5_0_stands_only_if_its_winner_confirms_it() {
         assert_eq!(site.machines[0].dir.record.yields.is_some(), is_rival);
     }
 }
+
+/// The founder of the second cluster has no `PEERS`, and is at the address of the first one's.
+const IN_PLACE: Layout = Layout { first: &[1, 2, 3], second: &[0, 5, 6] };
+
+fn in_place(is_removed: bool) -> (Site, Archive) {
+    let ([mut site, ..], archive) = prepare(GROWN, LAYOUTS[1], Origin::Grown, is_removed);
+    site.machines[0].dir = site.restored(0, &archive.backups[0]);
+    for node in *IN_PLACE.second {
+        site.machines[node].settings = if node == 0 { Settings::Alone } else { Settings::Join(0) };
+    }
+    (site, archive)
+}
+
+#[test]
+fn an_old_cluster_stays_out_when_the_restored_one_grows_and_is_upgraded() {
+    use OperatorAction::{Configure, Restart, Switch};
+    let (mut site, archive) = in_place(false);
+    let Layout { first, second } = IN_PLACE;
+    let settings = Configure(Settings::PeersOf(*second), &[0]);
+    for act in [Switch(first), Switch(&[0]), Switch(first), Switch(&[5, 6]), Restart(first), settings] {
+        if act == Restart(first) {
+            let records = site.machines.iter_mut().flat_map(|it| &mut it.dir.record.yields);
+            records.for_each(|as_in_0_5_0| (as_in_0_5_0.is_mutual, as_in_0_5_0.stood_in) = (false, false));
+        }
+        perform(&mut site, &archive, act);
+        site.run_until_stable();
+        write(&mut site);
+        assert_eq!(site.acknowledges(1), None, "after {act:?}");
+    }
+    assert!(second.iter().all(|node| site.acknowledges(*node).is_some()));
+}
+
+#[test]
+fn an_old_join_list_draws_in_no_restore_of_the_same_backup() {
+    let (mut site, _) = in_place(true);
+    let Directory { backup, ids, .. } = site.machines[0].dir;
+    IN_PLACE.first.iter().for_each(|node| site.machines[*node].dir.backup = backup);
+    site.machines[0].is_on = true;
+    site.run_until_stable();
+    assert!(site.machines[0].dir.ids == ids && site.acknowledges(1).is_some());
+}
