@@ -82,23 +82,28 @@ impl Direct {
         find(request.uri().path()).is_some()
     }
 
-    pub async fn dispatch<B: RequestBody>(self, request: Request<B>) -> Response<ReplyBody> {
+    pub fn dispatch<B: RequestBody>(self, request: Request<B>) -> impl Future<Output = Response<ReplyBody>> {
+        // Outside the future, which would otherwise keep room for both the request and its parts.
         let (parts, mut body) = request.into_parts();
-        let most = self.api.max_message_bytes();
-        let Ok(read) = read(&mut body, most).await else {
-            return refused(Status::cancelled("the request body ended early"));
-        };
-        let (Some(call), Some(message)) = (find(parts.uri.path()), plain_message(&read, most)) else {
-            return self.by_router(parts, read, body).await;
-        };
-        let remote = self.remote.or_else(|| parts.extensions.get().cloned());
-        let (api, kept) =
-            (&self.api, OwnedHead { headers: parts.headers, extensions: parts.extensions, remote });
-        match call.label() {
-            RANGE => range(api, call, kept, message).await,
-            PUT => unary(api, call, kept, message, async |api, it| api.put(it).await).await,
-            DELETE_RANGE => unary(api, call, kept, message, async |api, it| api.delete_range(it).await).await,
-            _ => unary(api, call, kept, message, async |api, it| api.txn(it).await).await,
+        async move {
+            let most = self.api.max_message_bytes();
+            let Ok(read) = read(&mut body, most).await else {
+                return refused(Status::cancelled("the request body ended early"));
+            };
+            let (Some(call), Some(message)) = (find(parts.uri.path()), plain_message(&read, most)) else {
+                return self.by_router(parts, read, body).await;
+            };
+            let remote = self.remote.or_else(|| parts.extensions.get().cloned());
+            let (api, kept) =
+                (&self.api, OwnedHead { headers: parts.headers, extensions: parts.extensions, remote });
+            match call.label() {
+                RANGE => range(api, call, kept, message).await,
+                PUT => unary(api, call, kept, message, async |api, it| api.put(it).await).await,
+                DELETE_RANGE => {
+                    unary(api, call, kept, message, async |api, it| api.delete_range(it).await).await
+                }
+                _ => unary(api, call, kept, message, async |api, it| api.txn(it).await).await,
+            }
         }
     }
 
