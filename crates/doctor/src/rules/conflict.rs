@@ -64,8 +64,11 @@ fn neighbours(cluster: &Cluster<'_>) -> Option<Finding> {
 
     // The member of the other cluster at that address may have the same name, and must not be removed instead.
     let caller = conflict.sides.iter().find(|side| side.neighbour == Some(Neighbour::Caller));
-    let place =
-        if caller.is_some() { "Change nothing here. In the other cluster" } else { "In this cluster" };
+    // The command line adds its own endpoints to a complete command.
+    let (place, remove) = match caller {
+        Some(_) => ("Change nothing here. In the other cluster", "member remove"),
+        None => ("In this cluster", "bellwether member remove"),
+    };
     let urls = client_urls(cluster, caller.or(conflict.sides.first())?);
     Some(Finding {
         severity: Severity::Warning,
@@ -74,7 +77,7 @@ fn neighbours(cluster: &Cluster<'_>) -> Option<Finding> {
         title: "An address leads from one cluster to another.".to_owned(),
         evidence: format!("{evidence} A client that still uses it may read and write the wrong cluster."),
         advice: format!(
-            "{place}, take the address out of the clients' endpoints and out of {SETTINGS}, and use `member remove` if the list below has it. If one cluster is a restore that replaces the other, stop the old nodes now. To choose between their data instead, let each name the other, and restart them."
+            "{place}, take the address out of the clients' endpoints and out of {SETTINGS}, and use `{remove}` if the list below has it. If one cluster is a restore that replaces the other, stop the old nodes now. To choose between their data instead, let each name the other, and restart them."
         ),
         command: cluster.command_at("member list", &urls),
     })
