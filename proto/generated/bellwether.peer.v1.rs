@@ -766,7 +766,7 @@ pub struct Report {
     /// The members of other clusters that have responded to it. Empty from version 0.5.0.
     #[prost(uint64, repeated, tag = "19")]
     pub seen: ::prost::alloc::vec::Vec<u64>,
-    /// Those of them that it names.
+    /// The members in `seen` that it names.
     #[prost(uint64, repeated, tag = "20")]
     pub named: ::prost::alloc::vec::Vec<u64>,
 }

@@ -46,7 +46,7 @@ pub fn names_hosts(certificate: &CertificateDer<'_>) -> bool {
 /// The common names of a certificate's subject. In etcd, the last one names the user.
 pub fn common_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok(parsed) = parse(certificate) else { return Vec::new() };
-    // One that cannot be read must not let an earlier one count.
+    // An unreadable name must not let an earlier one count.
     parsed.subject().iter_common_name().map(|name| rules::text_of(name).unwrap_or_default()).collect()
 }
 

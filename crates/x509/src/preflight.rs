@@ -12,7 +12,7 @@ impl Verifier {
         let mut usable = Vec::new();
         let mut flawed = Vec::new();
         for trusted in self.trusted().iter().flat_map(parse) {
-            // One that is declared to be no CA is meant to vouch only for itself.
+            // A certificate that is declared to be no CA is meant to vouch only for itself.
             let is_pinned = trusted.basic_constraints().is_ok_and(|it| it.is_some_and(|it| !it.value.ca));
             let issuer = (trusted.subject().to_string(), trusted.public_key().raw.to_vec());
             match self.check(&trusted, usize::from(!is_pinned), Role::Client, now) {

@@ -59,7 +59,7 @@ impl Verifier {
         }
         assert_eq!(anchors.len(), trusted.len(), "each anchor has its certificate");
 
-        // As in etcd, a list counts because the operator has put it there, whoever has signed it.
+        // As in etcd, a list counts because the operator has put it there, regardless of its signature.
         let mut serials: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for list in &revoked {
             // This refuses indirect and delta lists, whose entries mean something else.

@@ -56,7 +56,7 @@ impl Session {
         self.write_after(None, op, condition, options)
     }
 
-    /// Like [`Session::write`], with another operation that is applied first. Nobody sees the state in between.
+    /// Like [`Session::write`], with another operation that is applied first. No reader sees the state in between.
     pub(super) fn write_after<T: TryFrom<Reply, Error = Error>>(
         &self,
         before: Option<Box<Op>>,

@@ -184,7 +184,7 @@ impl SideFiles {
 
     fn flaw(&self, file: &Path, role: Role) -> Option<String> {
         let flaw = flaw_of_chain(&self.chain, self.verifier.as_deref(), role, UnixTime::now())?;
-        Some(format!("whoever checks {} will refuse it, because {flaw}", file.display()))
+        Some(format!("a client or node that checks {} will refuse it, because {flaw}", file.display()))
     }
 
     fn unusable_issuers(&self, files: &Certificates) -> Vec<String> {

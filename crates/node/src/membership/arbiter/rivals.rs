@@ -297,8 +297,8 @@ impl<'a> Rivals<'a> {
         voters.filter_map(|it| it.stance.yields_to).find(|cluster| !self.responds(*cluster))
     }
 
-    /// Whether a rival could acknowledge a write now, or a neighbour may yet turn out to be a rival. One that has not
-    /// seen this node may never do so, and counts only while this node `is_within_timeout`.
+    /// Whether a rival could acknowledge a write now, or a neighbour may yet turn out to be a rival. A cluster that
+    /// has not seen this node may never do so, and counts only while this node `is_within_timeout`.
     pub fn may_acknowledge(&self, is_within_timeout: bool) -> bool {
         let me = self.own[0];
         let is_open = |node: &&Report| {
