@@ -29,11 +29,18 @@ impl Shared {
         // After a crash, the database is older than the log, which the start of consensus replays. A node that is held
         // may never start consensus, and its operator must still get in.
         let has_replayed = self.running.get().is_some() || self.health.is_held();
-        let knows = has_replayed && self.is_in_applied_membership();
+        let knows = has_replayed && (self.is_in_applied_membership() || self.has_founded());
         if knows {
             self.knows_users.store(true, Ordering::Release);
         }
         knows
+    }
+
+    /// No user is older than an initial member. It shows its first leader a moment before it applies its first entry,
+    /// and scripts that wait for a leader expect the whole status then.
+    fn has_founded(&self) -> bool {
+        let has_leader = self.running.get().is_some_and(|running| running.consensus.leader().is_some());
+        has_leader && self.local.identity.lock().initial_cluster().is_some()
     }
 
     fn is_in_applied_membership(&self) -> bool {
