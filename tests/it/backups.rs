@@ -360,4 +360,7 @@ async fn a_survivor_becomes_a_new_cluster_that_the_old_ones_cannot_enter() {
     old.start_with(1, &env).await;
     old.wait_text(1, "/readyz", "the nodes belong to different clusters").await;
     new.put(0, "/key/undisturbed", "1").await.expect(200);
+
+    run_ok(&["resolve", "--keep", "node-1", "--endpoint", &old.url(1)]);
+    old.send_until(1, Request::get("/key/undisturbed"), 200).await;
 }

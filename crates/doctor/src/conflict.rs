@@ -72,6 +72,13 @@ impl Conflict {
         self.sides.iter().any(|side| side.neighbour.is_some())
     }
 
+    /// Whether the reporting node obeys `bellwether resolve`. Beside a neighbour, it does so only if its own cluster has
+    /// no quorum and names the other, as an old node does that was pointed at its recovered cluster.
+    pub fn is_resolvable(&self) -> bool {
+        let is_stranded = |it: &Side| it.neighbour.map_or(!it.has_quorum, |kind| kind == Neighbour::Named);
+        !self.is_between_neighbours() || self.sides.iter().all(is_stranded)
+    }
+
     /// A sentence about each neighbour of the node `me`, which has reported this. `None` if it has none.
     pub fn describe_neighbours(&self, me: &str) -> Option<String> {
         let own = self.sides.first()?.nodes.iter().find(|node| node.node_id == me)?;

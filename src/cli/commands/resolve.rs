@@ -79,10 +79,11 @@ impl Resolve {
     /// The conflict as reported by the node that has the most complete view of it.
     fn conflict<'a>(&self, nodes: &'a [Node]) -> Result<&'a Conflict, Failure> {
         let size = |conflict: &&Conflict| {
-            (conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent), conflict.answering())
+            let is_heard = conflict.find(&self.keep).is_ok_and(|(side, _)| !side.is_silent);
+            (is_heard, !conflict.is_between_neighbours(), conflict.answering())
         };
         let conflicts = nodes.iter().filter_map(|node| node.facts.conflict.as_ref());
-        let conflict = conflicts.filter(|it| !it.is_between_neighbours()).max_by_key(size);
+        let conflict = conflicts.filter(|it| it.is_resolvable()).max_by_key(size);
         conflict.ok_or_else(|| {
             Failure::error("no node reports a conflict, so nothing was changed")
                 .hint("`bellwether doctor` shows the state of the cluster")
@@ -158,6 +159,11 @@ fn plan<'a>(
             node.facts.node_id == listed.node_id && cluster.is_none_or(|id| *id == side.cluster_id)
         };
         match nodes.iter().find(is_listed) {
+            // A kept node that has just started has not noticed the others yet, and continues anyway.
+            Some(node)
+                if side == kept
+                    && kept.has_quorum
+                    && !node.facts.conflict.iter().any(Conflict::is_resolvable) => {}
             Some(node) => order.push(node),
             None => missing.push(listed),
         }

@@ -126,6 +126,14 @@ impl Session {
         self.status_as(ReadyAs::Replica).not_ready
     }
 
+    /// A node may lack its quorum because another cluster has replaced its own.
+    fn with_neighbour(&self, why: String) -> String {
+        match self.node().guard.conflict().filter(|it| it.is_between_neighbours() && it.is_resolvable()) {
+            Some(conflict) => format!("{why}; {}: {conflict}", conflict.cause()),
+            None => why,
+        }
+    }
+
     fn status_as(&self, ready_as: ReadyAs) -> Status {
         let (node, running) = (self.node(), self.running());
         let health = &node.health;
@@ -148,7 +156,9 @@ impl Session {
             cluster: consensus.map(|consensus| consensus.options().cluster),
             member: consensus.map(Consensus::me),
             not_ready: match consensus.zip(view) {
-                Some((consensus, view)) => self.why_not_ready(consensus, view, ready_as),
+                Some((consensus, view)) => {
+                    self.why_not_ready(consensus, view, ready_as).map(|why| self.with_neighbour(why))
+                }
                 None => Some(health.failure().unwrap_or_else(|| health.waits_for())),
             },
             draining: health.is_draining(),

@@ -219,7 +219,7 @@ impl Arbiter {
         recovers: bool,
     ) -> Result<Option<Departure>, String> {
         let (kept, keep) = conflict.find(keep)?;
-        assert!(!conflict.is_between_neighbours(), "a neighbour leaves nothing to choose");
+        assert!(conflict.is_resolvable(), "a working cluster never gives way to a neighbour");
         let is_own_cluster = kept.cluster_id == me.cluster.to_string();
 
         // The conflict may be older than an opposite choice. A node that recovers is already restarting.

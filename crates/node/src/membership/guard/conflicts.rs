@@ -54,7 +54,7 @@ impl Conflicts {
         let recent = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
         let mut heard =
             recent.filter(|it| it.find(node).is_ok_and(|(side, _)| !side.is_silent)).chain(&self.present);
-        heard.find(|conflict| !conflict.is_between_neighbours()).cloned()
+        heard.find(|conflict| conflict.is_resolvable()).cloned()
     }
 }
 

@@ -421,7 +421,7 @@ impl Site {
         keep: &str,
         recovers: bool,
     ) -> Result<(), String> {
-        if conflict.is_between_neighbours() {
+        if !conflict.is_resolvable() {
             return Err("it knows of no conflict".to_owned());
         }
         let me = self.report(node).ok_or("it has no cluster")?;
