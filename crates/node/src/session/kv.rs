@@ -23,6 +23,7 @@ const HISTORY_STEP: PageLimit = PageLimit { rows: 100, bytes: 128 * 1024 };
 pub struct Changes {
     reader: HistoryReader,
     range: KeyRange,
+    session: Session,
 }
 
 impl Changes {
@@ -30,6 +31,10 @@ impl Changes {
     /// keys are left out.
     pub fn read(&mut self, limit: PageLimit) -> Result<HistoryPage, ReadError> {
         let mut page = self.reader.read(limit)?;
+        // Unlike a range, these changes end at no fixed revision, so they may be newer than the last check.
+        let allowed = self.session.authorize("changes", Access::Read(&self.range));
+        allowed.map_err(|denial| ReadError::Failed(denial.to_string()))?;
+
         self.reader.move_to(page.upto);
         page.rows.retain(|row| self.range.contains(row.change.key()));
         Ok(page)
@@ -182,7 +187,7 @@ impl Session {
         let reader = tracked.readable(options).await.and_then(|()| {
             tracked.read_authorized(Access::Read(&range), Some(after), |store| store.follow_after(after))
         });
-        Ok(Changes { reader: tracked.finish_with(reader)?, range })
+        Ok(Changes { reader: tracked.finish_with(reader)?, range, session: self.clone() })
     }
 
     /// Reads the versions of one key, newest first.

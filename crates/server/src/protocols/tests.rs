@@ -24,8 +24,8 @@ use bellwether_api::admission::LongCalls;
 use bellwether_api::policy::{AccessLevel, Call, Limit};
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
 use bellwether_http::routes::{HTTP, LAB_PREFIX, RouteSpec};
-use bellwether_node::session::ops::{Permission, PermissionKind, UserChange};
-use bellwether_node::session::{Session, WriteOptions};
+use bellwether_node::session::ops::{KeyRange, PageLimit, Permission, PermissionKind, UserChange};
+use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 use bellwether_node::testing::leading_node;
 use bellwether_node::{Caller, Node};
 
@@ -288,4 +288,20 @@ async fn the_future_of_a_request_is_small() {
     let request = Request::put("/key/k").body(Body::empty()).expect("a request");
     let request = protocols.keys.clone().dispatch(request);
     assert!(size_of_val(&request) <= MAX_STATE_BYTES, "{} bytes a request", size_of_val(&request));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_of_changes_is_authorized_for_each_page() {
+    let node = leading_node().await;
+    let session = node.session(Caller::Anybody);
+    let options = ReadOptions::newest(false, Duration::from_secs(5));
+    let mut changes = session.changes(KeyRange::default(), 1, options).await.expect("anybody may read");
+    let page = || PageLimit { rows: 1, bytes: 1 };
+    assert!(changes.read(page()).is_ok());
+
+    let root = || "root".to_owned();
+    change(&session, UserChange::AddUser { name: root(), password: Some(root()) }).await;
+    change(&session, UserChange::GrantRole { user: root(), role: root() }).await;
+    change(&session, UserChange::Enable).await;
+    assert!(changes.read(page()).is_err());
 }
