@@ -123,7 +123,9 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     }
     cluster.wait_leader().await;
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
-    if !is_older {
+    // There is nothing to finish after a release that has the newest format.
+    let changes_format = !output_text(&version).starts_with("bellwether 0.5.");
+    if !is_older && changes_format {
         workload.wait_progress(50).await;
         let too_early = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(0))]);
         assert_eq!(too_early.status.code(), Some(1), "{}", output_text(&too_early));
@@ -134,7 +136,7 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
         cluster.wait_exit(i).await;
         cluster.start(i).await;
         cluster.wait_leader().await;
-        if i < 2 {
+        if i < 2 && changes_format {
             let leader = cluster.wait_leader().await;
             assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
             // The last member is still old, and does not know that the others are new.
@@ -148,7 +150,7 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
     write_as_usual(&cluster);
     run(&cluster, &format!("put large --string {}", "compressible".repeat(1000)));
-    assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
+    assert_eq!(run(&cluster, "upgrade status").contains("a rollback is possible"), changes_format);
     for i in 0..3 {
         workload.wait_progress(50).await;
         cluster.term(i);
