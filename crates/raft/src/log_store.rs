@@ -125,11 +125,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
         let entries = self.log.read(start..end, MAX_REPLICATION_BYTES)?;
-        // The first entries may have been purged since the call. openraft would send the later ones as if
-        // they followed directly. Without entries it sends a heartbeat, and asks again.
-        if entries.first().is_some_and(|first| first.id.index != start) {
-            return Ok(Vec::new());
-        }
+        assert!(entries.first().is_none_or(|first| first.id.index == start), "a purge waits for all readers");
         entries.into_iter().map(from_log_entry).collect()
     }
 }
@@ -270,14 +266,14 @@ mod tests {
     }
 
     #[tokio::test]
+    #[should_panic = "a purge waits for all readers"]
     async fn entries_after_purged_ones_are_not_sent_as_if_they_followed_directly() {
+        sent_from(PURGED_UPTO).await;
+    }
+
+    #[tokio::test]
+    async fn all_entries_after_a_purge_are_sent() {
         let held: Vec<u64> = (PURGED_UPTO + 1..END).collect();
-        for purged in 0..=PURGED_UPTO {
-            assert_eq!(sent_from(purged).await, [0; 0], "from {purged} on");
-            // The log itself returns the entries that it has.
-            let read = purged_log().await.read(purged..END, usize::MAX).expect("an intact log");
-            assert_eq!(read.iter().map(|entry| entry.id.index).collect::<Vec<_>>(), held);
-        }
         assert_eq!(sent_from(PURGED_UPTO + 1).await, held);
         assert_eq!(sent_from(END).await, [0; 0]);
     }

@@ -14,8 +14,6 @@ use super::timing::Timing;
 const MAX_ENTRIES_PER_MESSAGE: u64 = 512;
 /// The pauses between attempts to reach a follower. They decide how soon a node that returns gets messages.
 const BACKOFF: &str = "20ms 50ms 100ms ...200ms";
-/// The size of the engine's queue for the state machine.
-const STATE_MACHINE_QUEUE: u64 = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -83,21 +81,17 @@ impl Options {
             // `election` starts every campaign, because the engine's timer cannot follow the round trip.
             enable_elect: false,
             enable_pre_vote: Some(true),
-            // A restarted leader that resumes its term with a shorter log would lose acknowledged writes
-            // (docs/adr/0001).
+            // Nor does a restarted leader campaign at once, which would skip the pre-vote.
             enable_leader_restore: Some(false),
             allow_log_reversion: Some(false),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             // `purge` decides instead.
             max_in_snapshot_log_to_keep: u64::MAX,
-            // Causes no snapshot: openraft reads this only in the wait of its `add_learner`.
-            replication_lag_threshold: self.snapshot_every + self.log_keep + 1,
             max_payload_entries: MAX_ENTRIES_PER_MESSAGE,
-            state_machine_channel_size: Some(STATE_MACHINE_QUEUE),
             // The followers get a batch before the leader's own disk has it. The engine warns that this makes
             // its batches smaller, but ours are complete before they reach the engine.
             broadcast_submitted_on_append: Some(true),
-            backoff: BACKOFF.to_owned(),
+            backoff: Some(BACKOFF.to_owned()),
             ..Default::default()
         }
         .validate()

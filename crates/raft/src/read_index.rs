@@ -1,9 +1,8 @@
 //! ReadIndex (Ongaro's thesis, section 6.4): a leader confirms with a majority that it still leads. Then it
 //! returns the *read index*, the entry that a node must have applied before it answers the read.
 //!
-//! openraft's own function matches responses to messages by log id. So the response to an older message also counts
-//! for a later message that ends at the same entry, and responses from before a pause could confirm a paused leader.
-//! Here each response belongs to its question.
+//! openraft's own function would count the responses that `network::heartbeat` reports in place of late ones, so
+//! responses from before a pause could confirm a paused leader. Here each response belongs to its question.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

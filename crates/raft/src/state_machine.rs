@@ -25,8 +25,8 @@ use bellwether_store::{AppliedState, ReceivedSnapshot, Reply, SnapshotImage, Sto
 use bellwether_wal::Log;
 
 use super::types::{
-    EncodedBatch, Member, PersistedSlot, RaftLogId, RaftSnapshot, SnapshotMeta, StoredMembership, TypeConfig,
-    decode_membership_bytes, encode_membership, from_raft_id, to_raft_id,
+    EncodedBatch, PersistedSlot, RaftLogId, RaftMembership, RaftSnapshot, SnapshotMeta, StoredMembership,
+    TypeConfig, decode_membership_bytes, encode_membership, from_raft_id, to_raft_id,
 };
 use super::{Consensus, ProposeError};
 
@@ -83,7 +83,7 @@ impl StateMachine {
     async fn apply_payload(
         &self,
         at: LogId,
-        payload: EntryPayload<EncodedBatch, u64, Member>,
+        payload: EntryPayload<EncodedBatch, RaftMembership>,
         answering: bool,
     ) -> io::Result<Vec<Reply>> {
         match payload {

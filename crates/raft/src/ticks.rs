@@ -33,8 +33,8 @@ impl Consensus {
         self.next_tick(if is_settled { long } else { period })
     }
 
-    /// Lets the engine send its heartbeats while this node leads. The engine's own timer is off: it would fire five
-    /// times in each interval, and has no other job, because `election` decides when to campaign.
+    /// Lets the engine send its heartbeats while this node leads. The engine's own timer is off: it would wake this
+    /// node between two ticks.
     pub(crate) async fn send_heartbeats(&self) {
         let raft = &self.inner.raft;
         loop {

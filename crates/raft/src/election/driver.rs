@@ -26,7 +26,7 @@ use super::{
     PreVoteDecision, Reason,
 };
 use crate::timing::Timing;
-use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote};
+use crate::types::{RaftMetrics, RaftVote, TypeConfig, from_raft_id, from_raft_vote, to_raft_vote};
 use crate::view::MemberView;
 use crate::{Consensus, Options};
 
@@ -172,12 +172,17 @@ impl Consensus {
     /// The reply to a request for a vote. `None` if a leader is alive.
     pub(crate) async fn handle_vote(
         &self,
-        request: VoteRequest<TypeConfig>,
+        mut request: VoteRequest<TypeConfig>,
+        is_transfer: bool,
     ) -> Result<Option<VoteResponse<TypeConfig>>, String> {
-        let (engine, is_transfer) = (self.engine(), request.leadership_transfer);
+        let engine = self.engine();
         if !self.inner.election.update(|election, now| election.on_vote(now, is_transfer, &engine)) {
             return Ok(None);
         }
+
+        // The message does not name the leader that has handed over. That is the one of the term before the
+        // candidate's, so this node either follows it, or has an outdated lease, or refuses the term anyway.
+        request.leadership_transfer_from = is_transfer.then(|| to_raft_vote(engine.vote));
         self.inner.raft.vote(request).await.map(Some).map_err(|error| error.to_string())
     }
 

@@ -10,8 +10,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use tokio::time::Instant;
 use tonic::Response;
@@ -24,7 +24,6 @@ use bellwether_wal::Log;
 
 use super::super::election::Grant;
 use super::super::events::{self, EventKind, VoteAnswer};
-use super::super::runtime::allow_until;
 use super::super::state_machine::SnapshotData;
 use super::super::types::{
     Member, RaftSnapshot, RaftVote, TypeConfig, entry_to_pb, from_raft_id, log_id_from_pb, log_id_to_pb,
@@ -40,7 +39,7 @@ use super::snapshot;
 
 pub(crate) type RpcError = RPCError<TypeConfig>;
 pub(super) type AppendRequest = AppendEntriesRequest<TypeConfig>;
-pub(super) type AppendResult = Result<StreamAppendResult<TypeConfig>, RpcError>;
+pub(super) type AppendResult = Result<openraft::raft::AppendResult<TypeConfig>, RpcError>;
 
 #[derive(Clone)]
 pub struct NetworkFactory {
@@ -125,15 +124,15 @@ pub(super) fn append_from_pb(peer: &Peer, term: u64, sent: Instant, reply: pb::A
                 return Err(unreachable("its log ends before an entry that it acknowledged"));
             }
             peer.note_following(term, sent);
-            Ok(Err(StreamAppendError::Conflict(at)))
+            Ok(Err(AppendError::Conflict { log_id: at, hint: None }))
         }
         pb::append_reply::Result::HigherVote(vote) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_from_pb(Some(vote)).map_err(broken)?)))
+            Ok(Err(AppendError::HigherVote(vote_from_pb(Some(vote)).map_err(broken)?)))
         }
     }
 }
 
-/// Makes one call for the engine, which would give up after `election_timeout_min` on any network.
+/// Makes one call for the engine, which has no deadline of its own.
 async fn unary<M, T, F>(
     peer: &Peer,
     limit: Duration,
@@ -146,7 +145,7 @@ where
     F: Future<Output = Result<Response<T>, tonic::Status>> + Send + 'static,
 {
     let request = peer.request(limit, |control| call(control.client(), message.clone()));
-    allow_until(Instant::now() + limit * 2, request).await.map(Response::into_inner).map_err(unreachable)
+    request.await.map(Response::into_inner).map_err(unreachable)
 }
 
 /// Asks a leader for the read index. `vote` is this node's last vote.
@@ -161,13 +160,8 @@ pub async fn ask_read_index(peer: &Peer, vote: Option<RaftVote>) -> Result<pb::R
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendRequest,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let result = Heartbeats::new(self.peer.clone()).send(request, option.soft_ttl()).await?;
-        Ok(result.into())
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> AppendResult {
+        Heartbeats::new(self.peer.clone()).send(request, option.soft_ttl()).await
     }
 
     fn stream_append<'s, S>(
@@ -328,7 +322,7 @@ fn vote_request_to_pb(peer: &Peer, request: &VoteRequest<TypeConfig>) -> pb::Vot
         header: Some(peer.header()),
         vote: Some(vote_to_pb(&request.vote)),
         last: request.last_log_id.map(log_id_to_pb),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 

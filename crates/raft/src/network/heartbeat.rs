@@ -1,9 +1,9 @@
 //! Sends heartbeats without waiting for the responses to earlier ones.
 //!
-//! The engine sends one heartbeat at a time, gives it one interval for its response, and accepts writes only while a
-//! quorum has answered a message that is younger than the election timeout. None of that works on a link whose round
-//! trip is longer than the interval. So each heartbeat runs as a task of its own, and if its response is not there
-//! in time, the engine is told whether the follower has answered *anything* lately.
+//! The engine sends a heartbeat only after the response to the last one, and accepts writes only while a quorum has
+//! answered a message that is younger than the election timeout. That fails on a link whose round trip is much longer
+//! than the interval. So each heartbeat runs as a task of its own, and if its response is not there in time, the
+//! engine is told whether the follower has answered *anything* lately.
 //!
 //! Example: at a round trip of 300 ms, six heartbeats are in flight. The response to the first one arrives while the
 //! engine waits for the seventh, and counts for it.
@@ -14,7 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -45,7 +45,7 @@ impl Heartbeats {
         let Self { peer, higher_vote } = self.clone();
         let sending = tokio::spawn(async move {
             let result = send_one(&peer, request).await;
-            if let Ok(Err(StreamAppendError::HigherVote(vote))) = &result {
+            if let Ok(Err(AppendError::HigherVote(vote))) = &result {
                 *higher_vote.lock() = Some(*vote);
             }
             result
@@ -55,7 +55,7 @@ impl Heartbeats {
         }
 
         if let Some(vote) = self.higher_vote.lock().take() {
-            return Ok(Err(StreamAppendError::HigherVote(vote)));
+            return Ok(Err(AppendError::HigherVote(vote)));
         }
         // A heartbeat may be late, and no response may fall between two.
         let timing = self.peer.timing();
@@ -103,7 +103,7 @@ pub async fn ask_to_confirm(
     // Without a previous entry, there can be no conflict.
     let request = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: Some(commit) };
     Ok(match send_one(peer, request).await? {
-        Ok(_) | Err(StreamAppendError::Conflict(_)) => Confirmation::Follows,
-        Err(StreamAppendError::HigherVote(_)) => Confirmation::Deposed,
+        Ok(_) | Err(AppendError::Conflict { .. }) => Confirmation::Follows,
+        Err(AppendError::HigherVote(_)) => Confirmation::Deposed,
     })
 }

@@ -20,7 +20,6 @@ use super::super::types::{RaftLogId, from_raft_id};
 use super::client::{AppendRequest, AppendResult, append_from_pb, append_to_pb, unreachable};
 use super::faults::through;
 use super::pool::{Lane, Peer};
-use super::revocable::revocable;
 use super::sent::MessageKind;
 use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
 
@@ -109,8 +108,6 @@ fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
 ///
 /// - The stream takes one request before it connects. If it failed before that, openraft would start it again
 ///   without a pause.
-/// - When the stream ends or is dropped, the requests are dropped, too. Otherwise the old connection could
-///   take requests that the next stream must send.
 /// - The stream ends without an error only after all responses. Otherwise the engine would continue with requests
 ///   that it has given up in the meantime.
 /// - If the follower owes a response and sends none for one to two times [`Unanswered::response_timeout`], the stream
@@ -143,7 +140,6 @@ where
         let mut messages = Box::pin(messages.peekable());
         // The peer waits only some time for the first message, so the call begins after the lab's delay.
         tokio::time::timeout(response_timeout() * 2, messages.as_mut().peek()).await.map(drop).map_err(|_| silent())?;
-        let (messages, _revoker) = revocable(messages);
         let mut client = bulk.client();
         let opening = bulk.unless_closed(tokio::time::timeout(response_timeout() * 2, client.append(messages)));
         let opened = opening.await.and_then(Result::ok).ok_or_else(silent)?;
@@ -223,20 +219,18 @@ mod tests {
     use prost::Message;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
 
     use super::super::ask::Answer;
     use super::super::pool::tests::pool;
     use super::*;
-    use crate::types::{Member, RaftVote};
+    use crate::types::Member;
     use bellwether_base::env::net::MEMBER_PREFACE;
     use bellwether_base::types::MemberId;
 
-    /// Accepts every call, answers the first question, and reads nothing. Each call's path goes to `called`.
-    async fn silent_peer(listener: TcpListener, called: mpsc::UnboundedSender<String>) {
+    /// Accepts every call, answers the first question, and reads nothing.
+    async fn silent_peer(listener: TcpListener) {
         let serve = |call: http::Request<Incoming>| {
             let path = call.uri().path().to_owned();
-            called.send(path.clone()).expect("the test goes on");
             async move {
                 let silence = async_stream::stream! {
                     let _held = call;
@@ -256,26 +250,16 @@ mod tests {
         let _ = server.serve_connection(TokioIo::new(stream), service_fn(serve)).await;
     }
 
-    fn request() -> AppendRequest {
-        AppendRequest {
-            vote: RaftVote::new_committed(1, 1),
-            prev_log_id: None,
-            entries: Vec::new(),
-            leader_commit: None,
-        }
-    }
-
-    async fn peer_that_only_answers_one_ping() -> (Arc<Peer>, mpsc::UnboundedReceiver<String>) {
+    async fn peer_that_only_answers_one_ping() -> Arc<Peer> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
-        let (called, calls) = mpsc::unbounded_channel();
-        tokio::spawn(silent_peer(listener, called));
-        (pool().0.peer(MemberId(2), &Member { url, ..Member::default() }), calls)
+        tokio::spawn(silent_peer(listener));
+        pool().0.peer(MemberId(2), &Member { url, ..Member::default() })
     }
 
     #[tokio::test]
     async fn a_connection_on_which_nothing_arrives_is_replaced() {
-        let (peer, _calls) = peer_that_only_answers_one_ping().await;
+        let peer = peer_that_only_answers_one_ping().await;
         let control = peer.connection(Lane::Control).await.expect("it listens");
         peer.admission(&control).await.expect("the first ping");
         for _ in 0..2 {
@@ -285,24 +269,5 @@ mod tests {
                 .await;
         }
         assert!(control.is_closed(), "the connection is kept");
-    }
-
-    #[tokio::test]
-    async fn requests_are_dropped_with_their_stream_before_its_connection_ends() {
-        let (peer, mut calls) = peer_that_only_answers_one_ping().await;
-        let held = Arc::new(());
-        let inside = held.clone();
-        let requests = Box::pin(async_stream::stream! {
-            let _held = inside;
-            yield request();
-            pending::<()>().await;
-        });
-        let mut answers = Box::pin(replicate(peer, requests));
-        tokio::select! {
-            _ = answers.next() => panic!("a silent peer does not answer"),
-            () = async { while !calls.recv().await.expect("a call").ends_with("/Append") {} } => {}
-        }
-        drop(answers);
-        assert_eq!(Arc::strong_count(&held), 1, "the connection still asks for more");
     }
 }

@@ -1,12 +1,11 @@
 //! A stream that its owner can take back from the connection that sends it.
 //!
-//! A connection may keep the stream that it sends, even when nobody waits for the responses any more. But each poll
-//! of the engine's streams takes a message from the engine, so an unused connection must not poll them.
+//! A connection may keep the stream that it sends, even when nobody waits for the responses any more. But the stream
+//! of a snapshot holds a view of the database, which must end with the transfer.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::thread::{self, ThreadId};
 
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
@@ -15,8 +14,6 @@ struct HeldStream<S> {
     stream: Option<S>,
     /// The connection's task, while it waits for the next message.
     waiting: Option<Waker>,
-    /// The thread of the owner, which is the core.
-    thread: ThreadId,
 }
 
 /// The connection's half: the stream itself, until it is revoked.
@@ -26,11 +23,7 @@ pub struct Revocable<S>(Arc<Mutex<HeldStream<S>>>);
 pub struct Revoker<S>(Arc<Mutex<HeldStream<S>>>);
 
 pub fn revocable<S: Stream + Unpin>(stream: S) -> (Revocable<S>, Revoker<S>) {
-    let held = Arc::new(Mutex::new(HeldStream {
-        stream: Some(stream),
-        waiting: None,
-        thread: thread::current().id(),
-    }));
+    let held = Arc::new(Mutex::new(HeldStream { stream: Some(stream), waiting: None }));
     (Revocable(held.clone()), Revoker(held))
 }
 
@@ -39,9 +32,7 @@ impl<S: Stream + Unpin> Stream for Revocable<S> {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
         let mut held = self.0.lock();
-        // openraft's issue 2245 cannot affect a stream that is polled on the engine's own thread.
-        debug_assert_eq!(held.thread, thread::current().id(), "a replication stream has left the core");
-        let HeldStream { stream: Some(stream), waiting, .. } = &mut *held else { return Poll::Ready(None) };
+        let HeldStream { stream: Some(stream), waiting } = &mut *held else { return Poll::Ready(None) };
         let next = stream.poll_next_unpin(context);
         if next.is_pending() {
             match waiting {

@@ -8,8 +8,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use tonic::Status;
 
@@ -56,20 +55,19 @@ pub(super) fn request_from_pb(
     })
 }
 
-pub(super) fn reply_to_pb(result: StreamAppendResult<TypeConfig>, draining: bool) -> pb::AppendReply {
+pub(super) fn reply_to_pb(result: AppendResult<TypeConfig>, draining: bool) -> pb::AppendReply {
     let result = match result {
         Ok(last) => pb::append_reply::Result::Matched(pb::Matched { last: last.map(log_id_to_pb) }),
-        Err(StreamAppendError::Conflict(at)) => pb::append_reply::Result::Conflict(log_id_to_pb(at)),
-        Err(StreamAppendError::HigherVote(vote)) => pb::append_reply::Result::HigherVote(vote_to_pb(&vote)),
+        Err(AppendError::Conflict { log_id: at, hint: _ }) => {
+            pb::append_reply::Result::Conflict(log_id_to_pb(at))
+        }
+        Err(AppendError::HigherVote(vote)) => pb::append_reply::Result::HigherVote(vote_to_pb(&vote)),
     };
     pb::AppendReply { result: Some(result), draining }
 }
 
 pub(super) fn vote_request_from_pb(message: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut request =
-        VoteRequest::new(vote_from_pb(message.vote).map_err(malformed)?, message.last.map(log_id_from_pb));
-    request.leadership_transfer = message.leadership_transfer;
-    Ok(request)
+    Ok(VoteRequest::new(vote_from_pb(message.vote).map_err(malformed)?, message.last.map(log_id_from_pb)))
 }
 
 impl RaftServer {
@@ -102,8 +100,7 @@ impl RaftServer {
         self.check_committed(&request)?;
         let announced = request.leader_commit.map_or(0, |id| id.index);
         self.consensus.inner.announced_commit.fetch_max(announced, Ordering::Relaxed);
-        let (vote, prev) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let vote = request.vote;
         let mut answering = pin!(self.consensus.inner.raft.append_entries(request));
         let response = match tokio::time::timeout(BUSY_DISK_TIMEOUT, &mut answering).await {
             Ok(response) => response,
@@ -120,10 +117,10 @@ impl RaftServer {
         };
         let response = response.map_err(stopped)?;
         self.consensus.inner.disk_progress.lock().note_idle();
-        if response.is_success() {
+        if response.is_ok() {
             self.consensus.inner.election.note_message(&vote);
         }
-        Ok(reply_to_pb(response.into_stream_result(prev, last), self.declines()))
+        Ok(reply_to_pb(response, self.declines()))
     }
 
     /// Whether this node follows the leader with this vote, although its disk is busy. The engine answers
@@ -139,7 +136,8 @@ impl RaftServer {
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
-        let response = self.consensus.handle_vote(vote_request_from_pb(message)?).await;
+        let is_transfer = message.leadership_transfer;
+        let response = self.consensus.handle_vote(vote_request_from_pb(message)?, is_transfer).await;
         Ok(self.vote_reply(response.map_err(stopped)?))
     }
 
