@@ -219,6 +219,34 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_choice_counts_before_the_node_has_noticed_that_the_winner_is_back() {
+    let cluster = Cluster::started(3, &[]).await;
+    put(&cluster, 0, "config", "good").await;
+    let backup = save(&cluster, "backup.db");
+    ALL.iter().for_each(|i| cluster.kill9(*i));
+    restore(&cluster, 0, &backup);
+    cluster.start_alone(0).await;
+    put(&cluster, 0, "after", "yes").await;
+    for i in [1, 2] {
+        cluster.start(i).await;
+        wait_unready(&cluster, i, IN_CONFLICT).await;
+    }
+    ALL.iter().for_each(|i| cluster.kill9(*i));
+    for i in [1, 2] {
+        cluster.start(i).await;
+        wait_unready(&cluster, i, "not answering").await;
+    }
+
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+    cluster.wait_status(0, |status| status["leaderId"].is_string()).await;
+    for i in [1, 2] {
+        cluster.post(i, "/v1/resolve?keep=node-1", "").await.expect(200);
+    }
+    wait_one_cluster(&cluster, ALL).await;
+    expect_everywhere(&cluster, "after", "yes").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn empty_nodes_join_the_restored_one_that_they_have_in_their_peers() {
     let cluster = Cluster::started(3, &[]).await;
     put(&cluster, 0, "color", "red").await;

@@ -48,13 +48,14 @@ impl Conflicts {
         }
     }
 
-    /// The newest recent conflict in which this node has heard from `node`, or else the present one.
-    pub fn about(&self, node: &str) -> Option<Conflict> {
+    /// The last conflict in which this node has heard from `node`, or else the `newest`. A neighbour counts only in
+    /// that one, because this cluster may have regained its quorum.
+    pub fn about(&self, node: &str, newest: Option<Conflict>) -> Option<Conflict> {
         let ended = self.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
-        let recent = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
-        let mut heard =
-            recent.filter(|it| it.find(node).is_ok_and(|(side, _)| !side.is_silent)).chain(&self.present);
-        heard.find(|conflict| conflict.is_resolvable()).cloned()
+        let earlier = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
+        let recent = newest.iter().chain(earlier.filter(|it| !it.is_between_neighbours()));
+        let heard = recent.filter(|it| it.find(node).is_ok_and(|(side, _)| !side.is_silent));
+        heard.chain(&newest).find(|conflict| conflict.is_resolvable()).cloned()
     }
 }
 
@@ -64,7 +65,7 @@ fn outline(conflict: &Conflict) -> Vec<(String, bool, bool, bool)> {
 
 #[cfg(test)]
 mod tests {
-    use bellwether_doctor::{Side, SideNode};
+    use bellwether_doctor::{Neighbour, Side, SideNode};
 
     use super::*;
 
@@ -78,9 +79,18 @@ mod tests {
     async fn a_choice_outlasts_its_conflict_for_a_while() {
         let mut conflicts = Conflicts::default();
         [against("a"), against("b"), None].into_iter().for_each(|it| conflicts.update("me", it));
-        assert_eq!((conflicts.about("a"), conflicts.about("me")), (against("a"), against("b")));
+        assert_eq!((conflicts.about("a", None), conflicts.about("me", None)), (against("a"), against("b")));
         tokio::time::advance(CHOICE_TIMEOUT).await;
-        assert_eq!(conflicts.about("a"), None);
+        assert_eq!(conflicts.about("a", None), None);
+    }
+
+    #[tokio::test]
+    async fn a_choice_for_a_neighbour_ends_with_its_conflict() {
+        let (mut conflicts, mut stranded) = (Conflicts::default(), against("a"));
+        stranded.as_mut().expect("a conflict").sides[1].neighbour = Some(Neighbour::Named);
+        conflicts.update("me", stranded.clone());
+        assert_eq!(conflicts.about("a", stranded.clone()), stranded);
+        assert_eq!(conflicts.about("a", None), None);
     }
 
     #[tokio::test(start_paused = true)]

@@ -385,20 +385,19 @@ impl Guard {
 
     /// Keeps the data of the node `keep`, as [`Arbiter::on_choice`] describes. Returns whether this node departs.
     pub async fn resolve(&self, consensus: Option<&Consensus>, keep: &str, recovers: bool) -> Result<bool> {
-        const NO_CONFLICT: &str = "this node knows of no conflict";
-        if self.conflicts.lock().about(keep).is_none() {
-            return Err(Error::Invalid(NO_CONFLICT.to_owned()));
-        }
-
+        let no_conflict = || Error::Invalid("this node knows of no conflict".to_owned());
+        self.ids.get().ok_or_else(no_conflict)?;
         let (round, _) = self.round(consensus).await;
         let _deciding = self.deciding.lock().await;
         if self.local.identity.lock().is_departing() {
             return Err(Error::Invalid("this node already sets its data aside".to_owned()));
         }
-        let known = self.conflicts.lock().about(keep).zip(self.own_report(consensus));
-        let (conflict, me) = known.ok_or_else(|| Error::Invalid(NO_CONFLICT.to_owned()))?;
 
+        // The operator has the choice from another node, which may have noticed a change before this one.
+        let me = self.own_report(consensus).ok_or_else(no_conflict)?;
         let mut arbiter = self.arbiter.lock().clone();
+        let newest = arbiter.clone().on_round(Instant::now(), &me, &round).conflict;
+        let conflict = self.conflicts.lock().about(keep, newest).ok_or_else(no_conflict)?;
         let departure = arbiter.on_choice(&me, &round, &conflict, keep, recovers);
         let departure = departure.map_err(Error::Invalid)?;
         let departs = departure.is_some();
