@@ -250,8 +250,7 @@ async fn a_node_that_crashes_while_it_is_fenced_keeps_its_users() {
     cluster.ask_until(NODE, Request::get("/key/a"), 401).await;
     cluster.kill9(NODE);
     let copy = cluster.data_dir(NODE).with_file_name("copy");
-    let copied = std::process::Command::new("cp").arg("-a").args([&cluster.data_dir(NODE), &copy]).status();
-    assert!(copied.expect("cp runs").success());
+    crate::support::copy_dir(&cluster.data_dir(NODE), &copy);
     cluster.start(NODE).await;
     cluster.ask_until(NODE, Request::get("/readyz"), 200).await;
 

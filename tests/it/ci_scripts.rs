@@ -253,7 +253,7 @@ async fn a_signal_ends_a_whole_run() {
         (kill_process, Signal::KILL),
     ] {
         let script = Script::as_test(
-            "env -i setsid sleep 600 >/dev/null 2>&1 & kill -STOP $!; echo $! >pid; sleep 600",
+            "env -i setsid sleep 600 >/dev/null 2>&1 & kill -STOP $!; echo $! >pid; exec sleep 600",
         );
         let steps = r#"first() { cd "$dir"; "$testkit/bin/cargo-runner" "$script"; }; second() { touch "$dir/second"; }"#;
         let mut run = script
