@@ -172,3 +172,34 @@ async fn a_first_node_that_was_removed_and_emptied_starts_no_second_cluster() {
     machines.post(3, "/v1/locks/a?ttl=5s", "").await.expect(503);
     site.write(4, "owner", "staging").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stand_ins_are_found_however_they_spell_each_other() {
+    let machines = Cluster::started(5, &[]).await;
+    machines.send_until(2, Request::put("/key/a?forward=true", "1"), 200).await;
+    let backup = machines.data_dir(0).with_file_name("backup.db").display().to_string();
+    run_ok(&["snapshot", "save", &backup, "--endpoint", &machines.url(2)]);
+
+    for is_restored in [false, true] {
+        (0..2).for_each(|i| machines.kill9(i));
+        for i in 0..2 {
+            machines.wipe(i);
+            if is_restored {
+                let dir = format!("--data-dir={}", machines.data_dir(i).display());
+                let port = format!("--port={}", machines.port(i));
+                run_ok(&["snapshot", "restore", &backup, &dir, &port, "--node-id", machines.name(i)]);
+            }
+            let mut env = machines.env_alone(i);
+            env.push(("PEERS".to_owned(), format!("http://localhost:{}", machines.port(1 - i))));
+            machines.spawn_with(i, &env);
+            wait_unready(
+                &machines,
+                i,
+                if is_restored { "different clusters" } else { "waiting: the cluster of" },
+            )
+            .await;
+        }
+        machines.put(0, "/key/a?forward=true", "2").await.expect(503);
+        machines.send_until(2, Request::put("/key/a?forward=true", "3"), 200).await;
+    }
+}

@@ -18,6 +18,8 @@ use super::net::{BoxFuture, BoxStream, Listener, Net, RealNet, connect_to_any};
 
 /// How long a connection waits for a fresh lookup before it uses the cached addresses.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(25);
+/// How long a comparison of names waits for a name that is not cached.
+const COMPARISON_TIMEOUT: Duration = Duration::from_millis(250);
 /// Limit of cached names. A cluster has far fewer members, but a joining node may name any address.
 const MAX_NAMES: usize = 1024;
 
@@ -93,6 +95,11 @@ impl ResolvingNet {
 impl Net for ResolvingNet {
     fn bind<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         RealNet.bind(host, port)
+    }
+
+    fn look_up<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, Vec<SocketAddr>> {
+        let lookup = tokio::time::timeout(COMPARISON_TIMEOUT, self.resolve(authority));
+        Box::pin(async { lookup.await.ok().and_then(Result::ok).unwrap_or_default() })
     }
 
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {

@@ -45,6 +45,11 @@ pub trait Net: Send + Sync + 'static {
     /// Connects to `authority`, which is `host:port`.
     fn connect<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>>;
 
+    /// The addresses to which `authority` leads. Empty if they are not known in time.
+    fn look_up<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, Vec<SocketAddr>> {
+        Box::pin(async { authority.parse().into_iter().collect() })
+    }
+
     /// Connects as one member to another. HTTP/2 follows.
     fn connect_as_member<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {

@@ -32,6 +32,10 @@ impl Net for SecureNet {
         self.net.connect(authority)
     }
 
+    fn look_up<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, Vec<std::net::SocketAddr>> {
+        self.net.look_up(authority)
+    }
+
     fn connect_as_member<'a>(&'a self, authority: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
         Box::pin(async move {
             let Security { secret, tls, .. } = &self.security;

@@ -4,6 +4,7 @@
 //! for seconds behind the entries that were sent before it. A connection therefore counts as dead only if nothing at
 //! all arrives for as long as those bytes can take.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::io;
 use std::pin::pin;
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join, join_all};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +47,17 @@ pub type Client = PeerClient<Channel>;
 /// which is for clients.
 pub fn authority(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/')
+}
+
+/// Adds to `urls` each of the `candidates` that leads to the same socket as one of them, such as its host's address.
+pub async fn add_aliases(net: &dyn Net, urls: &mut BTreeSet<String>, candidates: &BTreeSet<String>) {
+    let look_up =
+        async |urls: &BTreeSet<String>| join_all(urls.iter().map(|url| net.look_up(authority(url)))).await;
+    let (known, found) = join(look_up(urls), look_up(candidates)).await;
+    let known = known.concat();
+    let aliases =
+        candidates.iter().zip(found).filter(|(_, sockets)| sockets.iter().any(|it| known.contains(it)));
+    urls.extend(aliases.map(|(url, _)| url.clone()));
 }
 
 /// The innermost error, which says what happened.

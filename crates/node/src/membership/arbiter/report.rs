@@ -51,6 +51,7 @@ pub struct Report {
     pub member: MemberId,
     /// Empty until a new member has received its first data.
     pub members: BTreeMap<MemberId, MemberName>,
+    /// For another cluster, also as this node spells them.
     pub member_urls: BTreeSet<String>,
     /// Whether it has `PEERS` or `JOIN`.
     pub has_peers: bool,

@@ -11,6 +11,7 @@ use crate::health::{Exit, Health};
 use bellwether_base::proto::data::Restore;
 use bellwether_base::types::{ClusterId, Incarnation, MemberId};
 use bellwether_raft::Consensus;
+use bellwether_raft::network::connection::add_aliases;
 use bellwether_wal::{Log, Vote};
 
 use super::decide::{DiscoveredPeer, LocalState, NoResponse, PeerResponse, Step, must_abandon};
@@ -185,7 +186,9 @@ impl Bootstrap {
             report: hello.as_ref().ok().and_then(|hello| hello.report.clone()),
             kept: hello.as_ref().map(|hello| hello.kept.clone()).unwrap_or_default(),
         });
-        let found: Vec<ProbeResult> = found.collect();
+        let (mut found, peers) = (Vec::from_iter(found), config.peers.iter().cloned().collect());
+        let callers = found.iter_mut().filter(|it| !it.link.is_in_settings).flat_map(|it| &mut it.report);
+        join_all(callers.map(|it| add_aliases(&*local.net, &mut it.member_urls, &peers))).await;
 
         // An operator who has moved such a subdirectory away has dealt with its data.
         kept.retain(|place| !local.disk.list(place).is_ok_and(|files| files.is_empty()));

@@ -12,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use bellwether_base::proto::peer::{Header, HelloRequest, LogSample};
 use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
+use bellwether_raft::network::connection::add_aliases;
 
 use super::Guard;
 use crate::membership::arbiter::{Link, Round, State};
@@ -42,8 +43,8 @@ impl Guard {
 
     /// Whether anything responds at an address that may not lead to a member.
     pub(super) async fn has_news(&self, consensus: &Consensus, confirmed: &Confirmed) -> bool {
-        let is_there =
-            |member: &MemberId| consensus.view().member(*member).is_some() && !is_failing(consensus, *member);
+        let view = consensus.view();
+        let is_there = |member: &MemberId| view.member(*member).is_some() && !is_failing(consensus, *member);
         let mut targets = self.targets(Some(consensus));
         targets.retain(|url, _| !confirmed.get(url).is_some_and(is_there));
         let asking = targets.iter().map(|(url, link)| self.ask(url, *link, None));
@@ -79,9 +80,11 @@ impl Guard {
                 round.silent.insert(url);
                 continue;
             };
-            let Some(report) = hello.report else { continue };
+            let Some(mut report) = hello.report else { continue };
             if report.cluster == cluster {
                 confirmed.insert(url, report.member);
+            } else {
+                add_aliases(&*self.local.net, &mut report.member_urls, &round.configured).await;
             }
             let ids = (report.cluster, report.member);
             match round.peers.iter_mut().find(|(peer, _)| (peer.cluster, peer.member) == ids) {
