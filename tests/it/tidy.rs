@@ -96,6 +96,18 @@ fn no_command_is_the_library_of_another() {
     assert_no_violations("move what is shared out of src/cli/commands", imports);
 }
 
+/// `docs` prints the server's own tables.
+#[test]
+fn no_command_takes_helpers_from_the_http_server() {
+    let files = sources(&["src/cli"]).into_iter().filter(|(file, _)| !file.ends_with("commands/docs.rs"));
+    let takers =
+        files.filter(|(_, text)| text.contains("use bellwether_http") || text.contains("use bellwether_api"));
+    assert_no_violations(
+        "move the helper to crates/base",
+        takers.map(|(file, _)| file.display().to_string()).collect(),
+    );
+}
+
 /// Only in `advice.rs` does a test make sure that advice cannot destroy the last copy of the data.
 #[test]
 fn advice_about_data_directories_is_in_one_module() {

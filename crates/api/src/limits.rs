@@ -18,18 +18,11 @@
 
 use std::time::Duration;
 
+pub use bellwether_base::limits::{MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
 use bellwether_node::config::Config;
 
-/// The longest key in bytes, after percent-decoding. The limit allows keys that look like paths, and keeps an
-/// index of a million keys in memory.
-pub const MAX_KEY_BYTES: usize = 4096;
-/// The largest value in bytes. A log entry with such a value must fit into one peer message (4 MiB), with
-/// room for other writes.
-pub const MAX_VALUE_BYTES: usize = 1 << 20;
 /// The largest request body in bytes: a value and the white space around it.
 pub const MAX_BODY_BYTES: usize = MAX_VALUE_BYTES + MAX_VALUE_BYTES / 2;
-/// Limit of the comparisons in a transaction, and of the operations in a branch.
-pub const MAX_TXN_OPS: usize = 128;
 /// The minimum TTL of a lease, in seconds. etcd derives the same minimum from its default election timeout.
 pub const MIN_TTL_S: i64 = 2;
 /// The maximum TTL of a lease, in seconds, as in etcd: nearly three centuries.

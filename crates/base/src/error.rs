@@ -11,6 +11,9 @@ use crate::proto::log::{AlarmKind, Unauthorized};
 use crate::proto::peer::Unfit;
 use crate::types::{MemberName, Revision, Role};
 
+/// A node with TLS responds to a plain request with this text. Commands and nodes of all releases look for it.
+pub const SPEAKS_TLS: &str = "This port speaks TLS";
+
 /// The leader's name and address, as far as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {

@@ -10,16 +10,22 @@
 //! - [`advice`]: instructions for operators about a data directory.
 //! - [`proto`]: the messages of the log, of the data directory, and between members.
 //! - [`clients`]: each client's share of a node's limits.
+//! - [`at`], [`text`], [`shell`], [`limits`], [`problem`]: what nodes, commands and the crates for files share.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 pub mod advice;
+pub mod at;
 pub mod clients;
 pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
+pub mod limits;
 pub mod metrics;
+pub mod problem;
 pub mod proto;
+pub mod shell;
 pub mod size;
+pub mod text;
 pub mod types;

@@ -12,7 +12,6 @@
 //! Each of `routes`, `handlers`, `request` and `reply` imports only those after it.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
-pub mod at;
 mod dispatch;
 #[cfg(test)]
 mod docs_tests;
@@ -26,7 +25,6 @@ mod relay;
 mod reply;
 mod request;
 pub mod routes;
-pub mod web;
 #[cfg(test)]
 mod write_tests;
 
@@ -39,14 +37,15 @@ use prometheus_client::registry::Registry;
 use bellwether_api::admission::{Admission, LongCalls};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_api::{FromSocket, RequestBody};
+pub use bellwether_base::at;
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
+#[doc(hidden)]
+pub use bellwether_base::text::part_end;
 use bellwether_node::Session;
+pub use bellwether_web as web;
 use dispatch::Dispatcher;
 use event_source::EventSource;
-/// Only for `bench/parts`.
-#[doc(hidden)]
-pub use handlers::keys::usage::part_end;
 use handlers::observe::health;
 pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;
@@ -96,6 +95,8 @@ impl Api {
     }
 
     /// This API alone, as the fallback of a router.
+    // No node calls this. Unless it is inline, this crate compiles every handler for it.
+    #[inline]
     pub fn router(&self) -> axum::Router {
         let api = self.clone();
         axum::Router::new().fallback(async move |request: Request<Body>| api.dispatch(request).await)

@@ -13,8 +13,8 @@ mod unpack;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use bellwether_base::at::At;
 use bellwether_base::types::Revision;
-use bellwether_http::at::At;
 use bellwether_node::{BackupFile, RevisionTime};
 
 use self::coverage::Coverage;

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use bellwether_base::at::At;
 use bellwether_client::{Client, Error};
-use bellwether_http::at::At;
 use serde::Deserialize;
 
 use crate::cli::Failure;

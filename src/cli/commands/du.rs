@@ -7,8 +7,8 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 
 use bellwether_base::size::size;
+use bellwether_base::text::part_end;
 use bellwether_client::{Key, encode_key};
-use bellwether_http::part_end;
 
 use crate::cli::Failure;
 use crate::cli::backups::{self, FromArgs, KeyFilter, Keys};

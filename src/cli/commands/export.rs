@@ -16,8 +16,8 @@ use crate::cli::connect::source::{Pages, Selection, Source};
 use crate::cli::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
-use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
+use bellwether_base::env::target::Target;
 
 /// The time for one page. A node may have to read it from a slow disk.
 const TIMEOUT: Duration = Duration::from_secs(30);

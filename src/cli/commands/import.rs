@@ -23,8 +23,8 @@ use crate::cli::formats::{Entry, FileFormat, Objects, PAGE_ROWS};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
 use crate::cli::{Exit, Failure};
-use bellwether_api::limits::MAX_TXN_OPS;
-use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_base::limits::MAX_TXN_OPS;
+use bellwether_base::limits::MAX_VALUE_BYTES;
 
 /// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
 const MAX_CONCURRENT_BATCHES: usize = 8;

@@ -13,15 +13,15 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};
 use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::local::control::SOCKET;
 use crate::cli::ui::output;
-use crate::cli::ui::target::Target;
 use crate::cli::{Exit, Failure, cannot};
-use bellwether_http::web;
+use bellwether_base::env::target::Target;
 use bellwether_lab::cluster::Cluster;
 use bellwether_lab::explain::Event;
 use bellwether_lab::lessons::{self, Act, Expect, Lesson, LessonStep, Question};
 use bellwether_lab::player::Player;
 use bellwether_lab::record::Recording;
 use bellwether_lab::workload::Workload;
+use bellwether_web as web;
 
 const NODES: u16 = 3;
 

@@ -7,8 +7,8 @@ use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
 use crate::cli::formats::json;
 use crate::cli::ui::{complete, input, output};
-use bellwether_api::limits::MAX_VALUE_BYTES;
-use bellwether_http::strip_bom;
+use bellwether_base::limits::MAX_VALUE_BYTES;
+use bellwether_base::text::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:

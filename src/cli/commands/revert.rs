@@ -4,8 +4,8 @@
 mod from_backup;
 mod prefix;
 
+use bellwether_base::at::At;
 use bellwether_client::{Client, Condition, Entry, ReadOptions, Ttl, Value, WriteOptions};
-use bellwether_http::at::At;
 
 use self::from_backup::BackupRevert;
 use self::prefix::PrefixRevert;

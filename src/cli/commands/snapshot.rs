@@ -19,10 +19,10 @@ use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
 use crate::cli::local::restore::Restore;
 use crate::cli::local::stopped;
 use crate::cli::ui::output;
-use crate::cli::ui::target::{Target, is_writable};
 use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::env::World;
 use bellwether_base::env::disk::directory_of;
+use bellwether_base::env::target::{Target, is_writable};
 use bellwether_node::config::{Config, WrittenSettings};
 use bellwether_server::serve::{RestorePlan, plan_restore};
 

@@ -19,8 +19,8 @@ use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};
 use crate::cli::ui::output;
-use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
+use bellwether_base::env::target::Target;
 
 /// The pause before the next attempt, when no node responds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

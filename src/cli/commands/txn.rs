@@ -19,7 +19,7 @@ use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::{Exit, Failure, cannot, formats};
-use bellwether_http::strip_bom;
+use bellwether_base::text::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use bellwether_base::at::{At, describe_revision};
 use bellwether_client::{Client, Moment, ReadOptions};
-use bellwether_http::at::At;
 use chrono::{Local, Utc};
 
 use crate::cli::Failure;
@@ -63,19 +63,6 @@ pub async fn find(client: &Client, at: At, timeout: Duration) -> Result<u64, Fai
     let Moment { revision, time, earliest_revision, .. } =
         client.revision_at(&at.to_string(), timeout).await?;
     let asked = (!matches!(at, At::Revision(_))).then(|| at.to_string());
-    note(asked.as_deref(), revision, time, earliest_revision);
+    output::note(describe_revision(asked.as_deref(), revision, time, earliest_revision));
     Ok(revision)
-}
-
-/// Names the revision that was found for the time `asked`, with its own time.
-pub fn note(asked: Option<&str>, revision: u64, time: Option<String>, earliest_revision: u64) {
-    let written = time.map(|time| format!(", written at {time}")).unwrap_or_default();
-    let asked = asked.map(|asked| format!("{asked} is ")).unwrap_or_default();
-    output::note(format_args!("note: {asked}revision {revision}{written}"));
-    if earliest_revision < revision {
-        output::note(format_args!(
-            "note: recorded times are not exact, so this may include changes from just after that time; \
-             --at {earliest_revision} includes none"
-        ));
-    }
 }

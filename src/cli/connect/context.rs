@@ -10,8 +10,8 @@ use bellwether_client::parse_endpoints;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::local::control;
-use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
+use bellwether_base::env::target::Target;
 
 const FILE: &str = "bellwether.toml";
 const LOGINS: &str = "logins.json";

@@ -28,7 +28,7 @@ pub enum Pages<'a> {
 impl Source {
     /// Reads a backup at once, while signals still end the process. A cluster is only asked later.
     pub fn open(from: &FromArgs, endpoints: &Endpoints, selection: &Selection<'_>) -> Result<Self, Failure> {
-        let at = selection.at.at.or(selection.options.revision.map(bellwether_http::at::At::Revision));
+        let at = selection.at.at.or(selection.options.revision.map(bellwether_base::at::At::Revision));
         match from.open(at, History::Short)? {
             Some(backup) => Ok(Self::Backup(backup.keys(selection.wanted)?)),
             None => Ok(Self::Cluster(endpoints.client()?)),

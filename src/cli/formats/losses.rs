@@ -9,7 +9,7 @@ use bellwether_client::{Key, Value};
 
 use super::{FileFormat, Objects, Writer, json, read, read_with};
 use crate::cli::ui::output;
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {

@@ -35,7 +35,7 @@ pub use self::losses::Losses;
 use self::nested::{Lines, Nested, Style};
 pub use self::yaml_documents::notes as notes_on_yaml;
 use crate::cli::Failure;
-use bellwether_http::routes::params::MAX_ROWS;
+use bellwether_base::limits::MAX_ROWS;
 
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
 /// are as few pages as possible.

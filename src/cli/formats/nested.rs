@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 
 use super::{Entry, Failure, Objects, yaml};
 use crate::cli::ui::output;
-use bellwether_api::limits::MAX_KEY_BYTES;
+use bellwether_base::limits::MAX_KEY_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {

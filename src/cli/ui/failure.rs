@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use bellwether_base::env::tls::ConnectFault;
+use bellwether_base::error::SPEAKS_TLS;
+use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
 
 use crate::cli::ui::output::{self, shell};
@@ -118,11 +120,15 @@ impl Failure {
 /// Makes a failure of a file's error. For example, `cannot("read", path)` gives *cannot read data/x:
 /// Permission denied*.
 pub fn cannot<E: Display>(tried: &str, path: &Path) -> impl FnOnce(E) -> Failure {
-    move |error| Failure::error(format!("cannot {tried} {}: {error}", path.display()))
+    move |error| problem::cannot(tried, path)(error).into()
 }
 
-/// A node with TLS responds to a plaintext request with this message.
-const SPEAKS_TLS: &str = "This port speaks TLS";
+impl From<Problem> for Failure {
+    fn from(Problem { message, hint, is_usage }: Problem) -> Self {
+        Self { exit: if is_usage { Exit::Usage } else { Exit::Error }, message, hint, passed: None }
+    }
+}
+
 const USE_HTTPS: &str = "write https:// in --endpoint, and add --cacert for a private CA";
 
 impl From<Error> for Failure {

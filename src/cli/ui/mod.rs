@@ -8,4 +8,3 @@ pub mod input;
 pub mod log_format;
 pub mod output;
 pub mod suggestions;
-pub mod target;

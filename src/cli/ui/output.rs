@@ -5,12 +5,13 @@
 //! functions here escape them, except [`line()`], [`print()`] and [`row`]. These pass on colours, and need untrusted
 //! text to be escaped with [`cell`].
 
-pub mod shell;
-
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
+pub use bellwether_base::shell;
+use bellwether_base::text::escaped;
+pub use bellwether_base::text::{cell, keys, truncated as excerpt};
 use bellwether_client::{KeyValue, Value, Written};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -18,9 +19,6 @@ use serde::Serialize;
 
 use crate::cli::Failure;
 use crate::cli::ui::suggestions;
-
-/// The most characters of a value in a table where the value is not the subject.
-pub const EXCERPT_CHARS: usize = 60;
 
 /// The form of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -171,11 +169,6 @@ pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [St
     text
 }
 
-/// Escapes all control characters in an untrusted string, for a cell of a table.
-pub fn cell(text: &str) -> Cow<'_, str> {
-    escaped(text, &[])
-}
-
 /// Escapes all control characters except line feeds and tabs.
 fn message(text: &str) -> Cow<'_, str> {
     escaped(text, &['\n', '\t'])
@@ -199,19 +192,6 @@ pub fn one_line(json: &str) -> String {
 /// A key with its value, for a line of a table.
 pub fn key_value(entry: &KeyValue) -> String {
     format!("{}  {}", cell(&entry.key.to_string()), value_cell(&entry.value))
-}
-
-/// The beginning of a long string.
-pub fn excerpt(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(EXCERPT_CHARS) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
-    }
-}
-
-/// The number of keys in words.
-pub fn keys(count: u64) -> String {
-    if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
 }
 
 /// A list that is printed while it is read, so that it may be longer than the memory.
@@ -248,16 +228,6 @@ impl List {
     }
 }
 
-/// Escapes control characters as JSON does, so that JSON stays valid.
-fn escaped<'a>(text: &'a str, except: &[char]) -> Cow<'a, str> {
-    let is_harmful = |c: char| c.is_control() && !except.contains(&c);
-    if !text.contains(is_harmful) {
-        return text.into();
-    }
-    let escape = |c: char| if is_harmful(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-    text.chars().map(escape).collect::<String>().into()
-}
-
 /// A bar for work on many keys. It is visible only if standard error is a terminal.
 pub fn progress(keys: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} keys, {eta} left");
@@ -286,6 +256,8 @@ fn ignore_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use bellwether_base::text::EXCERPT_CHARS;
+
     use super::*;
 
     #[test]

@@ -6,6 +6,7 @@
 
 pub mod blocks;
 pub mod clock;
+pub mod dial;
 pub mod disk;
 pub mod dns;
 pub mod failing_disk;
@@ -31,6 +32,7 @@ pub mod scratch;
 pub mod secret;
 pub mod security;
 pub mod supervisor;
+pub mod target;
 #[cfg(test)]
 mod tests;
 pub mod threads;

@@ -16,47 +16,21 @@ use serde_json::value::RawValue;
 use super::error::ApiError;
 use bellwether_api::limits::MAX_VALUE_BYTES;
 use bellwether_base::env::panics;
+use bellwether_base::text::has_utf16_bom;
+pub use bellwether_base::text::{excerpt, excerpts, strip_bom};
 
 /// How deep JSON may nest: as deep as most parsers allow, ours included.
 pub const MAX_JSON_DEPTH: usize = 128;
 
-/// The characters of an excerpt: as many as fit into a line beside a key.
-const EXCERPT_CHARS: usize = 60;
-
-/// Byte-order marks: of UTF-8, and of both forms of UTF-16.
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
-const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
 const INCOMPLETE_UTF16: &str =
     "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
-
-/// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
-/// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
-pub fn strip_bom(text: Bytes) -> Bytes {
-    if text.starts_with(UTF8_BOM) {
-        return text.slice(UTF8_BOM.len()..);
-    }
-    let is_little_endian = text.starts_with(UTF16_LE_BOM);
-    if !is_little_endian && !text.starts_with(UTF16_BE_BOM) {
-        return text;
-    }
-    let unit = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
-    let (pairs, rest) = text[UTF16_LE_BOM.len()..].as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    // JSON begins with an ASCII character. If this text does not, some of its bytes are missing.
-    let is_whole = rest.is_empty() && units.first().is_some_and(|first| *first < 0x80);
-    match String::from_utf16(&units) {
-        Ok(decoded) if is_whole => decoded.into(),
-        _ => text,
-    }
-}
 
 /// Returns the one JSON value in `body`, without the white space around it. The value shares the body's
 /// memory.
 pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
     let raw: &RawValue = panics::catch_in_parser(|| serde_json::from_slice(body))?.map_err(|error| {
         let invalid = ApiError::invalid_json(&error, body.is_empty());
-        let is_utf16 = body.starts_with(UTF16_LE_BOM) || body.starts_with(UTF16_BE_BOM);
+        let is_utf16 = has_utf16_bom(body);
         if is_utf16 { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }
     })?;
     // serde_json skips over a raw value without recursion, and therefore without a limit of its own.
@@ -161,40 +135,6 @@ pub fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
         Ok(text) => (Cow::Borrowed(text), None),
         Err(_) => (Cow::Owned(STANDARD.encode(bytes)), Some("base64")),
     }
-}
-
-/// The beginning of a value in one line, for people.
-pub fn excerpt(bytes: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(bytes) else { return format!("({} bytes, not text)", bytes.len()) };
-    let mut letters = text.chars().map(|letter| if matches!(letter, '\n' | '\r') { ' ' } else { letter });
-    let mut excerpt: String = letters.by_ref().take(EXCERPT_CHARS).collect();
-    excerpt.extend(letters.next().map(|_| '…'));
-    excerpt
-}
-
-/// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
-/// would hide it.
-pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
-    let usual = [one, other].map(excerpt);
-    if usual[0] != usual[1] {
-        return usual;
-    }
-
-    let same_bytes = one.iter().zip(other).take_while(|(one, other)| one == other).count();
-    let start = same_bytes.saturating_sub(EXCERPT_CHARS / 4);
-    [one, other].map(|bytes| {
-        let letters: Box<dyn Iterator<Item = char>> = match std::str::from_utf8(bytes) {
-            Ok(text) => {
-                Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(char::escape_debug))
-            }
-            Err(_) => Box::new(bytes[start..].escape_ascii().map(char::from)),
-        };
-        // An escape has up to six letters for each byte.
-        let mut letters = letters.peekable();
-        let shown: String = letters.by_ref().take(2 * EXCERPT_CHARS).collect();
-        let dots = |is_cut| if is_cut { "…" } else { "" };
-        format!("{}{shown}{}", dots(start > 0), dots(letters.peek().is_some()))
-    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! `/v1/keys`.
 
 pub use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
+pub use bellwether_base::limits::MAX_ROWS;
 
 // The names in released versions.
 #[deprecated(since = "0.5.0", note = "renamed to `ParamType`")]
@@ -44,8 +45,6 @@ pub const MAX_TIMEOUT_MS: u64 = 60_000;
 /// Milliseconds that a request may wait at most for a change, a lock or an election. Most proxies cut longer
 /// ones, and a client can repeat the request.
 pub const MAX_WAIT_MS: u64 = 600_000;
-/// Rows in a reply at most.
-pub const MAX_ROWS: u64 = 10_000;
 /// Keys in the reply of `/status` at most.
 pub const MAX_STATUS_KEYS: u64 = 1000;
 

@@ -3,21 +3,15 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
+pub use bellwether_base::env::dial::Stream;
+use bellwether_base::env::dial::dial;
 use http::Uri;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::uri::{Authority, Scheme};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_util::either::Either;
 
 /// The header in which etcd expects a token. Bellwether also accepts it over HTTP.
 const TOKEN: HeaderName = HeaderName::from_static("token");
-
-/// A connection with or without TLS.
-pub type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// Everything that a connection needs beside the node's address.
 #[derive(Clone, Default)]
@@ -36,7 +30,7 @@ pub struct Address {
     /// The value of the header `Host`, which HTTP/1.1 sends with every request.
     pub(super) header: HeaderValue,
     /// Set if the node uses TLS.
-    tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    tls: Option<Arc<ClientConfig>>,
     token: Option<HeaderValue>,
 }
 
@@ -54,10 +48,7 @@ impl Address {
         ensure!(uri.port_u16().is_some(), "{url} names no port; add one, such as {url}:4001");
         let tls = match (uri.scheme_str(), &access.tls) {
             (Some("http"), _) => None,
-            (Some("https"), Some(tls)) => {
-                let host = authority.host().trim_matches(['[', ']']).to_owned();
-                Some((tls.clone(), ServerName::try_from(host)?))
-            }
+            (Some("https"), Some(tls)) => Some(tls.clone()),
             _ => bail!("{url}: only http:// is spoken here"),
         };
         let header =
@@ -78,14 +69,9 @@ impl Address {
     /// `protocol` is the name of the protocol in the TLS handshake (ALPN).
     pub(super) async fn connect(&self, protocol: &[u8]) -> Result<Stream> {
         let authority = self.authority.as_str();
-        let connecting = || format!("connecting to {authority}");
-        let stream = TcpStream::connect(authority).await.with_context(connecting)?;
-        stream.set_nodelay(true)?;
-        let Some((tls, host)) = &self.tls else { return Ok(Either::Left(stream)) };
-        let mut tls = ClientConfig::clone(tls);
-        tls.alpn_protocols = vec![protocol.to_vec()];
-        let stream = TlsConnector::from(Arc::new(tls)).connect(host.clone(), stream).await;
-        Ok(Either::Right(stream.with_context(connecting)?))
+        dial(authority, self.tls.as_deref(), protocol)
+            .await
+            .with_context(|| format!("connecting to {authority}"))
     }
 
     pub(super) fn scheme(&self) -> Scheme {

@@ -6,14 +6,13 @@
 )]
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use bellwether_base::env::{Jwt, Secret, Security, Tls, random, tls};
+use bellwether_base::env::{Jwt, Secret, Security, Tls, random, target, tls};
 use bellwether_node::config::{AuthToken, Certificates, Config};
 
 /// An attacker could guess a shorter secret.
@@ -65,18 +64,13 @@ fn secret_in(file: &Path) -> anyhow::Result<Secret> {
     let failed = |error: io::Error| {
         anyhow::anyhow!("cannot read or create BELLWETHER_CLUSTER_SECRET_FILE {}: {error}", file.display())
     };
-    if let Err(error) = fs::metadata(file) {
+    // A link without a target may lead to a volume that is not there yet.
+    if let Err(error) = fs::symlink_metadata(file) {
         if error.kind() != io::ErrorKind::NotFound {
             return Err(failed(error));
         }
-        // The file is complete before it gets its name, and never replaces a file of another node.
-        let new = file.with_extension(format!("{:x}.new", u64::from_ne_bytes(random::bytes())));
-        let options = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
-        let written =
-            options.and_then(|mut new| writeln!(new, "{}", BASE64_STANDARD.encode(random::bytes::<32>())));
-        let linked = written.and_then(|()| fs::hard_link(&new, file));
-        let _ = fs::remove_file(&new);
-        linked.or_else(|error| if file.exists() { Ok(()) } else { Err(failed(error)) })?;
+        let secret = BASE64_STANDARD.encode(random::bytes::<32>()) + "\n";
+        target::create_private_once(file, secret.as_bytes()).map_err(failed)?;
     }
     let secret = fs::read(file).map_err(failed)?;
     let secret = secret.trim_ascii();
@@ -103,4 +97,18 @@ fn make_certificate(config: &Config) -> anyhow::Result<()> {
     issued.store(cert, key)?;
     tracing::info!("Created a self-signed certificate: {}", cert.display());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_secret_is_made_up_for_a_link_whose_target_is_missing() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        std::os::unix::fs::symlink(&file, &link).expect("a link");
+        assert!(secret_in(&link).is_err() && !file.exists());
+        assert!(secret_in(&file).is_ok() && secret_in(&link).is_ok());
+    }
 }

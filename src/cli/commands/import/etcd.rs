@@ -11,7 +11,7 @@ mod leases;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bellwether_api::limits::MAX_TXN_OPS;
+use bellwether_base::limits::MAX_TXN_OPS;
 use bellwether_etcd_api::etcdserverpb::*;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_etcd_api::mvccpb::{Event, KeyValue};

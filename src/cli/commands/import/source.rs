@@ -13,8 +13,8 @@ use std::path::Path;
 use crate::cli::Failure;
 use crate::cli::formats::{self, Entry, FileFormat, Objects};
 use crate::cli::ui::output;
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use bellwether_http::strip_bom;
+use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_base::text::strip_bom;
 
 pub struct Source {
     /// The name of the file in errors.

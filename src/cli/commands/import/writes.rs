@@ -251,7 +251,10 @@ mod tests {
     fn a_value_is_shown_in_one_short_line() {
         assert_eq!(value_excerpt(&Value::Json("{\n\"a\": 1}".to_owned())), "{ \"a\": 1}");
         let long = value_excerpt(&Value::string(&"é".repeat(100)));
-        assert!(long.chars().count() == output::EXCERPT_CHARS + 1 && long.ends_with('…'), "{long}");
+        assert!(
+            long.chars().count() == bellwether_base::text::EXCERPT_CHARS + 1 && long.ends_with('…'),
+            "{long}"
+        );
     }
 
     #[test]

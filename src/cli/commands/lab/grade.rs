@@ -11,8 +11,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use super::program::{ProgramArgs, print_finding, timeout};
 use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::ui::output;
-use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
+use bellwether_base::env::target::Target;
 use bellwether_base::types::ElectionPolicy;
 use bellwether_lab::grader::{
     self, Options, Outcome, Part, ProgressListener, Report, STAGES, Stage, StageReport,

@@ -1,8 +1,8 @@
 //! `bellwether lab up`: runs a student's own cluster, with a web page that shows and breaks it.
 
 use bellwether_base::types::ElectionPolicy;
-use bellwether_http::web;
 use bellwether_lab::grader::live::{self, NODES};
+use bellwether_web as web;
 
 use super::program::{ProgramArgs, print_finding};
 use crate::cli::Failure;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use bellwether_base::text::{excerpt, excerpts};
 use bellwether_client::{
     Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction, Value,
 };
-use bellwether_http::{excerpt, excerpts};
 use serde_json::{Value as Json, json};
 
 use super::prefix::{Difference, PartError, Parts};

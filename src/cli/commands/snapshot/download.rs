@@ -11,8 +11,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{COMPRESSED, FAILOVER_TIMEOUT};
 use crate::cli::ui::output;
-use crate::cli::ui::target::Target;
 use crate::cli::{Failure, cannot};
+use bellwether_base::env::target::Target;
 
 const ZSTD_LEVEL: i32 = 3;
 /// A backup is synced after this many bytes. A node whose log is on the same disk may have to wait for a

@@ -16,8 +16,8 @@ use super::{Save, note_if_auth_off_in_etcd, rotation};
 use crate::cli::backups::POSSIBLY_STALE;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
-use crate::cli::ui::target::is_writable;
 use crate::cli::{Exit, Failure, cannot};
+use bellwether_base::env::target::is_writable;
 
 const DAY: Duration = Duration::from_hours(24);
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";

@@ -11,8 +11,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::cli::connect::context::user_dir;
-use crate::cli::ui::target;
 use bellwether_base::env::disk::{directory_of, sync_directory_of};
+use bellwether_base::env::target;
 
 /// The path of the marker, if there is one that this user may write.
 pub struct PendingMarker(Option<PathBuf>);

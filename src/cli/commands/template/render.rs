@@ -17,7 +17,7 @@ use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
 
 use crate::cli::{Exit, Failure, formats};
-use bellwether_http::strip_bom;
+use bellwether_base::text::strip_bom;
 
 type TemplateValue = minijinja::Value;
 

@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use bellwether_base::env::FileLock;
+use bellwether_base::env::target::Target;
 use clap::{Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 
@@ -264,13 +265,11 @@ fn check_nodes_fit(dir: &Path, layout: &ClusterLayout) -> Result<(), Failure> {
     }))
 }
 
-/// Writes a new file and renames it, so that a crash leaves either the old file or the new one.
 fn write_layout(dir: &Path, layout: &ClusterLayout) -> Result<(), Failure> {
-    let (path, new) = (dir.join("cluster.json"), dir.join("cluster.json.new"));
+    let path = dir.join("cluster.json");
     let text = serde_json::json!(layout).to_string();
-    std::fs::write(&new, text)
-        .and_then(|()| bellwether_base::env::disk::sync_all(&File::open(&new)?))
-        .and_then(|()| std::fs::rename(&new, &path))
+    Target::open(&path)
+        .and_then(|target| target.write(text.as_bytes()))
         .map_err(|error| in_dir(&path, "cannot be written", &error))
 }
 

@@ -1,8 +1,6 @@
 //! Issues certificates for a first try of TLS: a CA, and certificates that the CA signs.
 
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::Path;
 
 use rcgen::{
@@ -11,7 +9,8 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-use crate::env::disk::{cannot, directory_of, sync_all, sync_directory_of};
+use crate::env::disk::cannot;
+use crate::env::target::Target;
 
 /// The lifetime of a certificate. Certificates that nobody renews should expire, but not in the middle of a
 /// course.
@@ -30,21 +29,13 @@ impl Issued {
     /// Writes both to new files. Only the owner may read the file of the key.
     pub fn store(&self, certificate: &Path, key: &Path) -> io::Result<()> {
         // The certificate comes last, because callers take it as the sign that both exist.
-        replace_file(key, 0o600, &self.key).map_err(cannot("write", key))?;
-        replace_file(certificate, 0o644, &self.certificate).map_err(cannot("write", certificate))
+        Target::open_private(key)
+            .and_then(|it| it.write(self.key.as_bytes()))
+            .map_err(cannot("write", key))?;
+        let written =
+            Target::of_file(certificate, 0o644).and_then(|it| it.write(self.certificate.as_bytes()));
+        written.map_err(cannot("write", certificate))
     }
-}
-
-/// Neither a reader, nor a crash, nor a full disk finds or leaves a part of the text at `path`.
-fn replace_file(path: &Path, mode: u32, text: &str) -> io::Result<()> {
-    // The library's own ways to create and write would name the temporary file in their errors.
-    let create = |new: &Path| File::options().write(true).create_new(true).mode(mode).open(new);
-    let new = tempfile::Builder::new().make_in(directory_of(path), create)?;
-    new.as_file().write_all(text.as_bytes())?;
-    sync_all(new.as_file())?;
-    new.persist(path)?;
-    sync_directory_of(path);
-    Ok(())
 }
 
 /// A CA that can sign certificates.

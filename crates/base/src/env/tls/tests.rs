@@ -54,7 +54,14 @@ fn a_failed_write_names_only_the_file_that_was_asked_for() {
     let [certificate, key] = ["c.crt", "missing/c.key"].map(|name| directory.path().join(name));
     let issued = issue::self_signed("c", &[]).expect("a certificate");
     let error = issued.store(&certificate, &key).expect_err("no such directory").to_string();
-    assert_eq!(error, format!("cannot write {}: No such file or directory (os error 2)", key.display()));
+    assert_eq!(
+        error,
+        format!(
+            "cannot write {}: there is no directory {}/missing",
+            key.display(),
+            directory.path().display()
+        )
+    );
     assert!(!certificate.exists());
 }
 

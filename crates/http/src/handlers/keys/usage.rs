@@ -10,6 +10,7 @@ use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::value;
 use crate::request::params::PREFIX;
 use crate::request::{Request, range};
+use bellwether_base::text::part_end;
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::{Pace, RangeQuery};
 
@@ -91,27 +92,4 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     });
     let body = UsageReply { revision: read.revision(), keys: all.keys, bytes: all.bytes, parts, history };
     Ok(request.reply(&body))
-}
-
-/// Where the key's part ends: after the next slash behind the prefix. A key without such a slash belongs to
-/// the prefix itself, as a file belongs to its directory. A slash at the very start of a key ends no part.
-pub fn part_end(key: &[u8], prefix: usize) -> usize {
-    let start = prefix.max(1).min(key.len());
-    key[start..].iter().position(|byte| *byte == b'/').map_or(prefix, |at| start + at + 1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_grouped_as_files_in_directories() {
-        let part = |key: &'static str, prefix| &key[..part_end(key.as_bytes(), prefix)];
-        assert_eq!(part("app/db/url", 0), "app/");
-        assert_eq!(part("/registry/pods/a", 0), "/registry/");
-        assert_eq!(part("/registry/pods/a", 10), "/registry/pods/");
-        assert_eq!(part("name", 0), "");
-        assert_eq!(part("app/name", 4), "app/");
-        assert_eq!(part("/", 0), "");
-    }
 }

@@ -9,6 +9,7 @@
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use bellwether_base::error::SPEAKS_TLS;
 use bellwether_raft::network::connection::authority;
 
 use crate::membership::bootstrap::decide::NoResponse;
@@ -18,8 +19,6 @@ use bellwether_base::env::tls::ConnectFault;
 
 /// The beginning of a reply that is read: its head, and the version of a node.
 const REPLY_BYTES: u64 = 2048;
-/// Every node with TLS responds to a plain request with this string.
-const SPEAKS_TLS: &str = "This port speaks TLS";
 /// The field of `/version` that only our nodes have.
 const OUR_VERSION: &str = "\"bellwether\"";
 

@@ -1,11 +1,11 @@
 //! A gRPC client for one of the two clusters of an import, which moves to the next node when its node fails.
 
 use std::error::Error;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bellwether_base::env::dial::dial;
 use bellwether_base::env::tls::ConnectFault;
 use bellwether_etcd_api::etcdserverpb::auth_client::AuthClient;
 use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -17,11 +17,7 @@ use futures::{StreamExt, stream};
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_util::either::Either;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -294,23 +290,12 @@ fn kv(channel: Channel) -> KvClient<Channel> {
 async fn connect(url: &str, tls: Option<Arc<ClientConfig>>) -> anyhow::Result<Channel> {
     let uri: Uri = url.parse().with_context(|| format!("{url:?} is not a URL"))?;
     let authority = uri.authority().with_context(|| format!("{url} names no host"))?.clone();
-    let tls = tls.filter(|_| uri.scheme_str() == Some("https")).map(|tls| {
-        let mut tls = ClientConfig::clone(&tls);
-        tls.alpn_protocols = vec![b"h2".to_vec()];
-        TlsConnector::from(Arc::new(tls))
-    });
+    let tls = tls.filter(|_| uri.scheme_str() == Some("https"));
 
     // tonic's own TLS can't take our configuration, which may skip the verification of certificates.
     let connector = tower::service_fn(move |_| {
         let (authority, tls) = (authority.clone(), tls.clone());
-        async move {
-            let tcp = TcpStream::connect(authority.as_str()).await?;
-            tcp.set_nodelay(true)?;
-            let Some(tls) = tls else { return Ok(TokioIo::new(Either::Left(tcp))) };
-            let host = authority.host().trim_matches(['[', ']']).to_owned();
-            let host = ServerName::try_from(host).map_err(io::Error::other)?;
-            Ok::<_, io::Error>(TokioIo::new(Either::Right(tls.connect(host, tcp).await?)))
-        }
+        async move { dial(authority.as_str(), tls.as_deref(), b"h2").await.map(TokioIo::new) }
     });
 
     let endpoint = Endpoint::from(uri)

@@ -10,8 +10,8 @@ use chrono::{
     DateTime, FixedOffset, MappedLocalTime, NaiveDate, NaiveTime, Offset, SecondsFormat, TimeZone, Utc,
 };
 
-use bellwether_base::duration;
-use bellwether_base::types::Revision;
+use crate::duration;
+use crate::types::Revision;
 
 const FORMS: &str = "write a revision, '10 minutes ago', '2026-01-31 14:30' or 2026-01-31T14:30:00Z";
 
@@ -156,6 +156,25 @@ fn in_zone(
             Err("the time does not exist, because the clocks were set forward".to_owned())
         }
     }
+}
+
+/// Names the revision that was found for the time `asked`, with its own time.
+pub fn describe_revision(
+    asked: Option<&str>,
+    revision: u64,
+    time: Option<String>,
+    earliest_revision: u64,
+) -> String {
+    let written = time.map(|time| format!(", written at {time}")).unwrap_or_default();
+    let asked = asked.map(|asked| format!("{asked} is ")).unwrap_or_default();
+    let mut note = format!("note: {asked}revision {revision}{written}");
+    if earliest_revision < revision {
+        note += &format!(
+            "\nnote: recorded times are not exact, so this may include changes from just after that time; \
+             --at {earliest_revision} includes none"
+        );
+    }
+    note
 }
 
 #[cfg(test)]

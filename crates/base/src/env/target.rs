@@ -1,4 +1,4 @@
-//! Writes a command's output file, atomically where possible.
+//! Writes a file outside of a node's [`Disk`](super::Disk), atomically where possible.
 //!
 //! The file is written to a temporary file beside its target, and gets its name when it is complete. The
 //! process locks its temporary file until then. If a process is killed, the kernel releases the lock. So the
@@ -10,11 +10,11 @@
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use bellwether_base::env::disk::{directory_of, sync_all, sync_directory_of};
-use bellwether_base::env::platform;
+use super::disk::{directory_of, sync_all, sync_directory_of};
+use super::platform;
 use rustix::fs::Access;
 use tempfile::NamedTempFile;
 
@@ -76,7 +76,8 @@ impl Target {
         Ok(target)
     }
 
-    fn of_file(path: &Path, mode: u32) -> io::Result<Self> {
+    /// The new file has this mode, whatever the old one had.
+    pub(super) fn of_file(path: &Path, mode: u32) -> io::Result<Self> {
         let path = resolve(path)?;
         let dir = directory_of(&path);
         remove_abandoned(dir);
@@ -136,6 +137,21 @@ impl Target {
     }
 }
 
+/// Creates a file that only the user can read. If it exists, or another process is faster, that file stays.
+pub fn create_private_once(path: &Path, content: &[u8]) -> io::Result<()> {
+    let Target::Atomic { file, path } = Target::of_file(path, PRIVATE)? else { return Ok(()) };
+    file.as_file().write_all(content)?;
+    sync_all(file.as_file())?;
+
+    if let Err(refused) = file.persist_noclobber(&path)
+        && !path.exists()
+    {
+        return Err(refused.error);
+    }
+    sync_directory_of(&path);
+    Ok(())
+}
+
 /// Some network file systems refuse `chmod`, and give all files the same permissions. That is an error only if the file
 /// would be open to more users than it should.
 fn set_permissions(file: &File, wanted: Permissions) -> io::Result<()> {
@@ -192,10 +208,10 @@ pub fn is_writable(dir: &Path) -> bool {
 
 /// Makes a temporary file and locks it.
 fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
-    let mode = Permissions::from_mode(mode);
+    // The library's own way to create would name the temporary file in its errors.
+    let create = |new: &Path| File::options().read(true).write(true).create_new(true).mode(mode).open(new);
     loop {
-        let file =
-            tempfile::Builder::new().prefix(TEMPORARY_PREFIX).permissions(mode.clone()).tempfile_in(dir)?;
+        let file = tempfile::Builder::new().prefix(TEMPORARY_PREFIX).make_in(dir, create)?;
         // A file system without locks gives an error here, and also to the processes that remove files.
         let _ = file.as_file().lock();
         // Another process may have removed the file before it was locked.
@@ -222,6 +238,19 @@ fn remove_abandoned(dir: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_is_created_once_keeps_its_first_content_and_its_link() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (file, link) = (dir.path().join("file"), dir.path().join("link"));
+        std::os::unix::fs::symlink(&file, &link).expect("a link");
+        for content in ["first", "second"] {
+            create_private_once(&link, content.as_bytes()).expect("it exists");
+        }
+        assert_eq!(fs::read(&file).expect("readable"), b"first");
+        assert_eq!(fs::metadata(&file).expect("a file").mode() & 0o777, PRIVATE);
+        assert_eq!(fs::read_dir(dir.path()).expect("readable").count(), 2);
+    }
 
     #[test]
     fn only_abandoned_files_are_removed() {

@@ -1,0 +1,12 @@
+//! The limits that commands check before they send a request. `bellwether_api::limits` has all others.
+
+/// The longest key in bytes, after percent-decoding. The limit allows keys that look like paths, and keeps an
+/// index of a million keys in memory.
+pub const MAX_KEY_BYTES: usize = 4096;
+/// The largest value in bytes. A log entry with such a value must fit into one peer message (4 MiB), with
+/// room for other writes.
+pub const MAX_VALUE_BYTES: usize = 1 << 20;
+/// Limit of the comparisons in a transaction, and of the operations in a branch.
+pub const MAX_TXN_OPS: usize = 128;
+/// Rows in a reply at most.
+pub const MAX_ROWS: u64 = 10_000;

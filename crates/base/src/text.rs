@@ -1,0 +1,122 @@
+//! Keys, values and files as people read and save them. Nodes and commands must treat them alike.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+/// The characters of an excerpt: as many as fit into a line beside a key.
+pub const EXCERPT_CHARS: usize = 60;
+
+/// Byte-order marks: of UTF-8, and of both forms of UTF-16.
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
+const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
+
+pub fn has_utf16_bom(text: &[u8]) -> bool {
+    text.starts_with(UTF16_LE_BOM) || text.starts_with(UTF16_BE_BOM)
+}
+
+/// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
+/// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
+pub fn strip_bom(text: Bytes) -> Bytes {
+    if text.starts_with(UTF8_BOM) {
+        return text.slice(UTF8_BOM.len()..);
+    }
+    if !has_utf16_bom(&text) {
+        return text;
+    }
+    let unit = if text.starts_with(UTF16_LE_BOM) { u16::from_le_bytes } else { u16::from_be_bytes };
+    let (pairs, rest) = text[UTF16_LE_BOM.len()..].as_chunks::<2>();
+    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
+    // JSON begins with an ASCII character. If this text does not, some of its bytes are missing.
+    let is_whole = rest.is_empty() && units.first().is_some_and(|first| *first < 0x80);
+    match String::from_utf16(&units) {
+        Ok(decoded) if is_whole => decoded.into(),
+        _ => text,
+    }
+}
+
+/// The beginning of a value in one line, for people.
+pub fn excerpt(bytes: &[u8]) -> String {
+    let Ok(text) = std::str::from_utf8(bytes) else { return format!("({} bytes, not text)", bytes.len()) };
+    let mut letters = text.chars().map(|letter| if matches!(letter, '\n' | '\r') { ' ' } else { letter });
+    let mut excerpt: String = letters.by_ref().take(EXCERPT_CHARS).collect();
+    excerpt.extend(letters.next().map(|_| '…'));
+    excerpt
+}
+
+/// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
+/// would hide it.
+pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
+    let usual = [one, other].map(excerpt);
+    if usual[0] != usual[1] {
+        return usual;
+    }
+
+    let same_bytes = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let start = same_bytes.saturating_sub(EXCERPT_CHARS / 4);
+    [one, other].map(|bytes| {
+        let letters: Box<dyn Iterator<Item = char>> = match std::str::from_utf8(bytes) {
+            Ok(text) => {
+                Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(char::escape_debug))
+            }
+            Err(_) => Box::new(bytes[start..].escape_ascii().map(char::from)),
+        };
+        // An escape has up to six letters for each byte.
+        let mut letters = letters.peekable();
+        let shown: String = letters.by_ref().take(2 * EXCERPT_CHARS).collect();
+        let dots = |is_cut| if is_cut { "…" } else { "" };
+        format!("{}{shown}{}", dots(start > 0), dots(letters.peek().is_some()))
+    })
+}
+
+/// The beginning of a long string.
+pub fn truncated(text: &str) -> Cow<'_, str> {
+    match text.char_indices().nth(EXCERPT_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
+}
+
+/// Escapes all control characters in an untrusted string, for a cell of a table.
+pub fn cell(text: &str) -> Cow<'_, str> {
+    escaped(text, &[])
+}
+
+/// Escapes control characters as JSON does, so that JSON stays valid.
+pub fn escaped<'a>(text: &'a str, except: &[char]) -> Cow<'a, str> {
+    let is_harmful = |c: char| c.is_control() && !except.contains(&c);
+    if !text.contains(is_harmful) {
+        return text.into();
+    }
+    let escape = |c: char| if is_harmful(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    text.chars().map(escape).collect::<String>().into()
+}
+
+/// The number of keys in words.
+pub fn keys(count: u64) -> String {
+    if count == 1 { "1 key".to_owned() } else { format!("{count} keys") }
+}
+
+/// Where the key's part ends: after the next slash behind the prefix. A key without such a slash belongs to
+/// the prefix itself, as a file belongs to its directory. A slash at the very start of a key ends no part.
+pub fn part_end(key: &[u8], prefix: usize) -> usize {
+    let start = prefix.max(1).min(key.len());
+    key[start..].iter().position(|byte| *byte == b'/').map_or(prefix, |at| start + at + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_grouped_as_files_in_directories() {
+        let part = |key: &'static str, prefix| &key[..part_end(key.as_bytes(), prefix)];
+        assert_eq!(part("app/db/url", 0), "app/");
+        assert_eq!(part("/registry/pods/a", 0), "/registry/");
+        assert_eq!(part("/registry/pods/a", 10), "/registry/pods/");
+        assert_eq!(part("name", 0), "");
+        assert_eq!(part("app/name", 4), "app/");
+        assert_eq!(part("/", 0), "");
+    }
+}
