@@ -24,7 +24,6 @@
 //! and has no process-wide state.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
-pub mod config;
 mod data_dir;
 mod event_log;
 mod health;
@@ -97,6 +96,7 @@ pub use self::session::{Caller, RoleStatus, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 pub use self::writes::formats::LogFormats;
 pub use bellwether_bolt::ReadAt;
+pub use bellwether_config as config;
 pub use bellwether_raft::ENGINE_LOG_TARGET;
 pub use bellwether_store::{
     BackupFile, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime, queue_of,

@@ -7,8 +7,8 @@ use clap::{Args, Command, ValueEnum};
 use crate::cli::Failure;
 use crate::cli::ui::output;
 use bellwether_api::policy::{AccessLevel, DeadlineClass, Limit, RequestPolicy};
+use bellwether_config::WrittenSettings;
 use bellwether_http::routes::HTTP;
-use bellwether_node::config::WrittenSettings;
 use bellwether_server::routes::CALLS;
 
 const MIB: u32 = 1 << 20;

@@ -10,10 +10,10 @@ use crate::cli::local::dry_run;
 use crate::cli::local::start::Start;
 use crate::cli::ui::output;
 use bellwether_base::advice::ETCD_FLAGS_DATA_DIR;
+use bellwether_config::WrittenSettings;
 use bellwether_etcd::flags::parsed::ParsedFlags;
 use bellwether_etcd::flags::{settings, table};
 use bellwether_etcd_api::ETCD_VERSION;
-use bellwether_node::config::WrittenSettings;
 
 /// The name of the program under which it takes the flags of etcd.
 pub const PROGRAM: &str = "etcd";

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use http::Method;
 
 use bellwether_client::{Client, Tls};
-use bellwether_node::config::{Config, ListenAddress, WrittenSettings};
+use bellwether_config::{Config, ListenAddress, WrittenSettings};
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call};

@@ -7,7 +7,7 @@ use crate::cli::local::restore::Restore;
 use crate::cli::local::stopped;
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
-use bellwether_node::config::Config;
+use bellwether_config::Config;
 use bellwether_node::{BackupFile, Survivor};
 
 #[derive(Debug, clap::Args)]

@@ -23,7 +23,7 @@ use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::env::World;
 use bellwether_base::env::disk::directory_of;
 use bellwether_base::env::target::{Target, is_writable};
-use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_config::{Config, WrittenSettings};
 use bellwether_server::serve::{RestorePlan, plan_restore};
 
 /// Files with this ending are compressed.

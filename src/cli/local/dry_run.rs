@@ -9,8 +9,8 @@ use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::{Workers, etcd_around};
+use bellwether_config::Config;
 use bellwether_node::Node;
-use bellwether_node::config::Config;
 use bellwether_server::serve::{certificate_warnings, check_files, check_host};
 
 /// `needs_addresses` is false for settings that may be those of another machine.

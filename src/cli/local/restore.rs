@@ -9,7 +9,7 @@ use crate::cli::ui::input::new_password;
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::World;
-use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_config::{Config, WrittenSettings};
 use bellwether_node::session::password_hash;
 use bellwether_node::{BackupFile, REVISIONS_AHEAD, ReadAt, Restored};
 

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use bellwether_node::config::WrittenSettings;
+use bellwether_config::WrittenSettings;
 use bellwether_node::name_in;
 
 /// Adds the settings of the environment, and of the file that `--config` names, to the flags.

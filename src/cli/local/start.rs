@@ -12,7 +12,7 @@ use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, logging};
 use bellwether_base::env::log_queue;
 use bellwether_base::types::{DEFAULT_LEADER_PRIORITY, ElectionPolicy};
-use bellwether_node::config::{Config, WrittenSettings};
+use bellwether_config::{Config, WrittenSettings};
 use bellwether_server::serve::OnlyDirectoryLost;
 
 /// The time for which a node may drain after its parent has ended. After that, the process exits immediately.

@@ -9,8 +9,8 @@ use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::env::Workers;
 use bellwether_base::env::overlay::OverlayDisk;
+use bellwether_config::Config;
 use bellwether_node::Survivor;
-use bellwether_node::config::Config;
 
 /// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory. Anonymous
 /// temporary files are created in `temporary`.

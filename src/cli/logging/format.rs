@@ -18,7 +18,7 @@ use tracing_subscriber::registry::LookupSpan;
 use super::line::{LogLine, sanitize, sanitize_json};
 use super::repeats::WarningLimiter;
 use super::targets;
-use bellwether_node::config::{LogFormat, LogSettings};
+use bellwether_config::{LogFormat, LogSettings};
 use bellwether_node::{SLOW_LOG_TARGET, WRITES_LOG_TARGET};
 
 /// Fields that appear only in JSON lines.

@@ -18,7 +18,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
 
 use bellwether_base::env::log_queue;
-use bellwether_node::config::LogSettings;
+use bellwether_config::LogSettings;
 
 /// Libraries that log a lot, each with its highest level unless `LOG_LEVEL` names the library.
 ///

@@ -22,7 +22,7 @@ use crate::cli::local::{certificates, control, settings};
 use crate::cli::ui::help;
 use bellwether_base::env::etcd_around;
 use bellwether_base::types::ElectionPolicy;
-use bellwether_node::config::{Source, WrittenSettings};
+use bellwether_config::{Source, WrittenSettings};
 use bellwether_node::{WRITES_LOG_TARGET, has_node};
 
 /// Limit of nodes. More voters do not make a local cluster safer, and each one takes memory and a port.

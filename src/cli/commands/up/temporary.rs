@@ -9,8 +9,8 @@ use tempfile::TempDir;
 
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::guard::Guard;
+use bellwether_config::WrittenSettings;
 use bellwether_lab::cluster::{BLOCK, reserve_block};
-use bellwether_node::config::WrittenSettings;
 
 /// The time that nodes get to stop. It is short because their data is deleted anyway.
 const GRACE: Duration = Duration::from_millis(500);

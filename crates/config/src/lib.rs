@@ -2,9 +2,10 @@
 //!
 //! [`Settings`] is what users write, in flags, environment variables or a file. [`WrittenSettings`] collects
 //! it from these sources. [`Settings::validate`] turns it into a [`Config`], whose values are all usable, or
-//! reports what to fix. The rest of the crate sees only [`Config`]. Messages name a setting in the form in which
+//! reports what to fix. A node sees only [`Config`]. Messages name a setting in the form in which
 //! the user wrote it, and otherwise as a variable that works when it is pasted. `docs/reference/configuration.md`
 //! is generated from [`Settings`] (see `cli::docs`).
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod listen;
 mod memory;
@@ -172,12 +173,14 @@ impl Config {
     }
 
     /// Whether this node may become a member under a name that the cluster does not know yet.
-    pub(crate) fn may_be_new(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_new(&self) -> bool {
         self.joins || self.pod.is_some()
     }
 
     /// Whether `PORT` accepts connections only from this machine.
-    pub(crate) fn listens_on_loopback(&self) -> bool {
+    #[doc(hidden)]
+    pub fn listens_on_loopback(&self) -> bool {
         self.listen.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
