@@ -5,19 +5,15 @@
 //! `bellwether_client`, `serve` calls `bellwether_server::serve`, and `up` runs `serve` as child processes.
 //!
 //! - `commands`: one module for each command;
-//! - `connect`: endpoints, contexts and logins;
+//! - `connect`: endpoints, contexts and logins, or a backup in place of the cluster;
 //! - `ui`: output, failures, help, prompts and completion;
 //! - `local`: the settings and directories of nodes on this machine;
-//! - `backups`: reads backups, and keeps the directory of a continuous one;
 //! - `child`: runs a command of the user;
-//! - `formats`: the files of `import` and `export`;
 //! - `logging`: the log of a node.
 
-mod backups;
 mod child;
 mod commands;
 mod connect;
-mod formats;
 mod local;
 mod logging;
 mod ui;

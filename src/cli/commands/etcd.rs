@@ -5,7 +5,6 @@ use std::env;
 use std::path::Path;
 
 use crate::cli::Failure;
-use crate::cli::formats::{self, FileFormat};
 use crate::cli::local::dry_run;
 use crate::cli::local::start::Start;
 use crate::cli::ui::output;
@@ -14,6 +13,7 @@ use bellwether_config::WrittenSettings;
 use bellwether_etcd::flags::parsed::ParsedFlags;
 use bellwether_etcd::flags::{settings, table};
 use bellwether_etcd_api::ETCD_VERSION;
+use bellwether_formats::{self as formats, FileFormat};
 
 /// The name of the program under which it takes the flags of etcd.
 pub const PROGRAM: &str = "etcd";

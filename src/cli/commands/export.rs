@@ -11,13 +11,14 @@ use indicatif::ProgressBar;
 use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::connect::source::{Pages, Selection, Source};
-use crate::cli::formats::{FileFormat, Losses, PAGE_ROWS, Writer};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
+use bellwether_formats::{FileFormat, Losses, Writer};
 
 /// The time for one page. A node may have to read it from a slow disk.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -18,13 +18,14 @@ use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
+use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
-use crate::cli::formats::{Entry, FileFormat, Objects, PAGE_ROWS};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
 use crate::cli::{Exit, Failure};
 use bellwether_base::limits::MAX_TXN_OPS;
 use bellwether_base::limits::MAX_VALUE_BYTES;
+use bellwether_formats::{Entry, FileFormat, Objects};
 
 /// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
 const MAX_CONCURRENT_BATCHES: usize = 8;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::formats::PAGE_ROWS;
+use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
 use crate::cli::{Exit, Failure};
 

@@ -11,8 +11,8 @@ use crate::cli::Failure;
 use crate::cli::backups::KeyFilter;
 use crate::cli::connect::best_effort::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
+use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::source::{Selection, Source};
-use crate::cli::formats::PAGE_ROWS;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
 

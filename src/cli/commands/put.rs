@@ -5,10 +5,10 @@ use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
 use crate::cli::Failure;
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
-use crate::cli::formats::json;
 use crate::cli::ui::{complete, input, output};
 use bellwether_base::limits::MAX_VALUE_BYTES;
 use bellwether_base::text::strip_bom;
+use bellwether_formats::json;
 
 const EXAMPLES: &str = "\
 Examples:

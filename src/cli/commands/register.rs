@@ -9,8 +9,8 @@ use bellwether_client::{Registration, Value};
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
-use crate::cli::formats::json;
 use crate::cli::ui::output;
+use bellwether_formats::json;
 
 const EXAMPLES: &str = "\
 Examples:

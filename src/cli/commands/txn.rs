@@ -8,6 +8,7 @@ use std::time::Duration;
 use bellwether_client::{
     Client, KeyValue, LeaseId, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
 };
+use bellwether_formats as formats;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use futures::future::join_all;
 use serde::Deserialize;
@@ -18,7 +19,7 @@ use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
-use crate::cli::{Exit, Failure, cannot, formats};
+use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::text::strip_bom;
 
 const EXAMPLES: &str = "\

@@ -1,6 +1,11 @@
 //! Reads of whole ranges.
 
+use bellwether_base::limits::MAX_ROWS;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
+
+/// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
+/// are as few pages as possible.
+pub const PAGE_ROWS: usize = MAX_ROWS as usize;
 
 /// The number of keys in a range.
 pub async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<u64, Error> {

@@ -11,10 +11,10 @@ use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
 use crate::cli::Failure;
-use crate::cli::formats::{self, Entry, FileFormat, Objects};
 use crate::cli::ui::output;
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text::strip_bom;
+use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
 
 pub struct Source {
     /// The name of the file in errors.
@@ -132,7 +132,9 @@ fn read(
         return formats::properties::read(&text, document).map_err(refused);
     }
     let text = formats::decode_file(bytes).map_err(refused)?;
-    if let Some(entries) = (format == FileFormat::Json).then(|| formats::dumps::read(text)).flatten() {
+    if let Some(entries) =
+        (format == FileFormat::Json).then(|| formats::dumps::read(text, output::note)).flatten()
+    {
         return entries.map_err(refused);
     }
 

@@ -12,8 +12,8 @@ use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, 
 use indicatif::ProgressBar;
 
 use crate::cli::Failure;
-use crate::cli::formats::Entry;
 use crate::cli::ui::output::{self, value_excerpt};
+use bellwether_formats::Entry;
 
 /// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
 const RETRIES: u32 = 3;

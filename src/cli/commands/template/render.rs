@@ -12,11 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bellwether_base::env::disk::directory_of;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
+use bellwether_formats as formats;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
 
-use crate::cli::{Exit, Failure, formats};
+use crate::cli::{Exit, Failure};
 use bellwether_base::text::strip_bom;
 
 type TemplateValue = minijinja::Value;

@@ -6,7 +6,7 @@ use saphyr_parser::{ScalarStyle, ScanError, Tag};
 
 use super::json::{self, Part};
 use super::{is_inexact, unquoted};
-use crate::cli::ui::output;
+use bellwether_base::text;
 
 /// Words that some programs do not read as text.
 const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
@@ -45,7 +45,7 @@ pub fn value(json: &str) -> Result<String, serde_json::Error> {
 /// YAML has no surrogate pairs.
 fn string(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
-    output::cell(&json)
+    text::cell(&json)
         .replace('\u{2028}', "\\u2028")
         .replace('\u{2029}', "\\u2029")
         .replace('\u{feff}', "\\ufeff")
@@ -100,7 +100,7 @@ pub fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value
         "!!float" => decimal(text),
         _ => return Err(unknown(&tag)),
     };
-    value.ok_or_else(|| format!("{:?} is no {tag} that JSON can hold", output::excerpt(text)))
+    value.ok_or_else(|| format!("{:?} is no {tag} that JSON can hold", text::truncated(text)))
 }
 
 fn integer(text: &str) -> Option<Value> {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     fn to_json(text: &str) -> Result<String, String> {
-        crate::cli::formats::yaml_documents::to_json(text, None).map(|(json, _)| json)
+        crate::yaml_documents::to_json(text, None).map(|(json, _)| json)
     }
 
     #[test]

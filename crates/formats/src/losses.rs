@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bellwether_client::{Key, Value};
 
 use super::{FileFormat, Objects, Writer, json, read, read_with};
-use crate::cli::ui::output;
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_base::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {
@@ -81,7 +81,7 @@ impl Losses {
     pub fn notes(&self) -> Vec<String> {
         const EXACT: &str = "--format jsonl keeps";
         let note = |(loss, (count, first)): (&Loss, &(u64, String))| {
-            let keys = format!("{}, such as {:?}", output::keys(*count), output::excerpt(first));
+            let keys = format!("{}, such as {:?}", text::keys(*count), text::truncated(first));
             match loss {
                 Loss::Refused => format!(
                     "an import will refuse this file because of {keys}: a name or a value is too long, is not \

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bellwether_client::Value;
 
-use super::{Entry, Failure, typed, unquoted};
+use super::{Entry, Problem, typed, unquoted};
 
 /// Characters that need no quotes in any shell.
 const PLAIN: &str = "_-./:@%+,=";
@@ -20,20 +20,20 @@ pub struct Names(BTreeMap<String, String>);
 
 impl Names {
     /// The line for a key. `text` is a string without its quotes, or other JSON.
-    pub fn line(&mut self, key: &str, text: &str, is_string: bool) -> Result<String, Failure> {
+    pub fn line(&mut self, key: &str, text: &str, is_string: bool) -> Result<String, Problem> {
         Ok(format!("{}={}\n", self.add(key, text)?, quoted(text, is_string)))
     }
 
     /// The name of the variable for a key with this value.
-    pub fn add(&mut self, key: &str, text: &str) -> Result<String, Failure> {
+    pub fn add(&mut self, key: &str, text: &str) -> Result<String, Problem> {
         let name = name_of(key);
         if text.contains('\0') {
-            return Err(Failure::error(format!(
+            return Err(Problem::error(format!(
                 "the value of {key:?} has a zero byte, which {name} cannot have"
             )));
         }
         if let Some(other) = self.0.insert(name.clone(), key.to_owned()) {
-            let failure = Failure::error(format!("the keys {other:?} and {key:?} would both become {name}"));
+            let failure = Problem::error(format!("the keys {other:?} and {key:?} would both become {name}"));
             return Err(failure.hint("use another format, or export fewer keys"));
         }
         Ok(name)

@@ -9,7 +9,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
 use super::nested::{Lines, duplicate_name, fields_of};
 use super::{json, no_such_document, yaml};
-use crate::cli::ui::output;
+use bellwether_base::text;
 
 /// The most text that anchors and aliases may copy. Each level of aliases can multiply the size of a file.
 const MAX_COPIED_BYTES: usize = 32 << 20;
@@ -123,7 +123,7 @@ impl Converter {
                 if let Some(ambiguity) =
                     yaml::ambiguity(&text).filter(|_| style == ScalarStyle::Plain && tag.is_none())
                 {
-                    let note = || format!("line {line}: {} {ambiguity}", output::excerpt(&text));
+                    let note = || format!("line {line}: {} {ambiguity}", text::truncated(&text));
                     self.notes.entry(ambiguity).or_insert_with(note);
                 }
                 let start = self.write(&yaml::scalar(&text, style, tag.as_deref())?.to_json().0, line);

@@ -12,6 +12,7 @@
 //! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
 //! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
 //! what a format does not keep. An import also reads [`dumps`].
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it runs outside of a node")]
 
 mod docker;
 pub mod dumps;
@@ -34,12 +35,7 @@ use serde_json::value::RawValue;
 pub use self::losses::Losses;
 use self::nested::{Lines, Nested, Style};
 pub use self::yaml_documents::notes as notes_on_yaml;
-use crate::cli::Failure;
-use bellwether_base::limits::MAX_ROWS;
-
-/// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
-/// are as few pages as possible.
-pub const PAGE_ROWS: usize = MAX_ROWS as usize;
+use bellwether_base::problem::Problem;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FileFormat {
@@ -106,7 +102,7 @@ impl Writer {
         value: &Value,
         lease: Option<LeaseId>,
         text: &mut String,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Problem> {
         match self {
             Self::Lines => text.push_str(&to_line(name, value, lease)),
             Self::Nested(nested) => {
@@ -152,9 +148,9 @@ fn to_line(name: &Key, value: &Value, lease: Option<LeaseId>) -> String {
 }
 
 /// The key, and its value as JSON.
-fn as_text<'a>(name: &'a Key, value: &'a Value) -> Result<(&'a str, Cow<'a, str>), Failure> {
+fn as_text<'a>(name: &'a Key, value: &'a Value) -> Result<(&'a str, Cow<'a, str>), Problem> {
     let no_text = |what: &str| {
-        let failure = Failure::error(format!("{what} \"{name}\" is not text"));
+        let failure = Problem::error(format!("{what} \"{name}\" is not text"));
         failure.hint("--format jsonl can hold any bytes")
     };
     match (name.as_str(), value.to_json()) {
@@ -332,7 +328,7 @@ mod tests {
 
     use super::*;
 
-    fn write(format: FileFormat, is_flat: bool, keys: &BTreeMap<String, Value>) -> Result<String, Failure> {
+    fn write(format: FileFormat, is_flat: bool, keys: &BTreeMap<String, Value>) -> Result<String, Problem> {
         let (mut writer, mut text) = (Writer::new(format, is_flat), String::new());
         for (key, value) in keys {
             writer.add(&Key::from(key.as_str()), value, None, &mut text)?;

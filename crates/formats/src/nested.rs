@@ -10,9 +10,9 @@ use bellwether_client::Value;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::{Entry, Failure, Objects, yaml};
-use crate::cli::ui::output;
+use super::{Entry, Objects, Problem, yaml};
 use bellwether_base::limits::MAX_KEY_BYTES;
+use bellwether_base::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
@@ -37,7 +37,7 @@ impl Nested {
         Self { style, is_flat, open: Vec::new(), is_first: true, values: Vec::new() }
     }
 
-    pub fn add(&mut self, key: &str, json: &str, text: &mut String) -> Result<(), Failure> {
+    pub fn add(&mut self, key: &str, json: &str, text: &mut String) -> Result<(), Problem> {
         let mut parts = vec![key];
         if !self.is_flat {
             self.check(key)?;
@@ -56,7 +56,7 @@ impl Nested {
         match self.style {
             Style::Json => text.push_str(json),
             Style::Yaml => text.push_str(&yaml::value(json).map_err(|error| {
-                let failure = Failure::error(format!("the value of {key:?} is not valid text: {error}"));
+                let failure = Problem::error(format!("the value of {key:?} is not valid text: {error}"));
                 failure.hint("--format jsonl can hold it")
             })?),
         }
@@ -64,13 +64,13 @@ impl Nested {
     }
 
     /// Refuses a key below another one that has a value.
-    fn check(&mut self, key: &str) -> Result<(), Failure> {
+    fn check(&mut self, key: &str) -> Result<(), Problem> {
         while self.values.last().is_some_and(|value| !key.starts_with(value.as_str())) {
             self.values.pop();
         }
         if let Some(value) = self.values.iter().find(|value| key[value.len()..].starts_with('/')) {
             let why = format!("{value:?} has a value, and is also the parent of {key:?}");
-            return Err(Failure::error(why).hint("use --format jsonl, or --flat"));
+            return Err(Problem::error(why).hint("use --format jsonl, or --flat"));
         }
         self.values.push(key.to_owned());
         Ok(())
@@ -165,7 +165,7 @@ pub fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
 pub fn duplicate_name(name: &str, first_line: usize) -> String {
     format!(
         "the name {:?} appears twice, first in line {first_line}; merge the two, or remove one",
-        output::excerpt(name)
+        text::truncated(name)
     )
 }
 

@@ -4,12 +4,12 @@
 use bellwether_client::Value;
 
 use super::env::Names;
-use super::{Entry, Failure, is_string, typed};
+use super::{Entry, Problem, is_string, typed};
 
 /// Docker refuses a file with a longer line.
 const MAX_LINE_BYTES: usize = 64 * 1024 - 1;
 
-pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Failure> {
+pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Problem> {
     let text = String::from_utf8_lossy(&value.plain()).into_owned();
     // JSON has line ends only between its parts, where a space means the same.
     let text = if is_string(value) { text } else { text.replace(['\n', '\r'], " ") };
@@ -20,7 +20,7 @@ pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Failu
         () if line.len() > MAX_LINE_BYTES => "is longer than 64 KiB",
         () => return Ok(line + "\n"),
     };
-    let failure = Failure::error(format!("the value of {key:?} {why}, which Docker cannot read from a file"));
+    let failure = Problem::error(format!("the value of {key:?} {why}, which Docker cannot read from a file"));
     Err(failure.hint("use --format env and a shell, or export fewer keys"))
 }
 

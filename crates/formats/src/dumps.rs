@@ -7,10 +7,10 @@ use bellwether_client::Value;
 use serde_json::Value as Json;
 
 use super::Entry;
-use crate::cli::ui::output;
+use bellwether_base::text;
 
-/// `None` if the text is no dump.
-pub fn read(text: &str) -> Option<Result<Vec<Entry>, String>> {
+/// `None` if the text is no dump. `note` gets a line about each kind of data that is left out.
+pub fn read(text: &str, note: fn(String)) -> Option<Result<Vec<Entry>, String>> {
     // Most files are no dumps, and need not be parsed twice.
     ["\"cluster_id\"", "\"create_revision\"", "\"flags\"", "\"Flags\""]
         .iter()
@@ -29,10 +29,7 @@ pub fn read(text: &str) -> Option<Result<Vec<Entry>, String>> {
     {
         let count = rows.iter().filter(|row| !row[field].is_null() && row[field] != 0).count();
         if count > 0 {
-            output::note(format_args!(
-                "note: the import leaves out the {what} of {}",
-                output::keys(count as u64)
-            ));
+            note(format!("note: the import leaves out the {what} of {}", text::keys(count as u64)));
         }
     }
     let numbered = |(number, row)| entry(row, None).map_err(|why| format!("row {number} of the dump: {why}"));
@@ -103,7 +100,7 @@ mod tests {
 
     fn pairs(text: &str) -> Option<Result<Pairs, String>> {
         let pair = |entry: Entry| (entry.key, entry.value.as_bytes().to_vec());
-        Some(read(text)?.map(|entries| entries.into_iter().map(pair).collect()))
+        Some(read(text, drop)?.map(|entries| entries.into_iter().map(pair).collect()))
     }
 
     fn of_etcd(rest: &str) -> String {
