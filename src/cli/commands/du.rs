@@ -11,10 +11,11 @@ use bellwether_base::text::part_end;
 use bellwether_client::{Key, encode_key};
 
 use crate::cli::Failure;
-use crate::cli::backups::{self, FromArgs, KeyFilter, Keys};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::output::{self, FormatArgs};
+use bellwether_backup::{self as backups, KeyFilter, Keys};
 
 /// A smaller history is not worth a compaction, and its estimate is mostly error.
 const MIN_HISTORY_BYTES: u64 = 10_000;

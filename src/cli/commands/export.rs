@@ -8,15 +8,16 @@ use bellwether_client::{Key, ReadOptions};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 
-use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::connect::source::{Pages, Selection, Source};
 use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
 use crate::cli::{Failure, cannot};
+use bellwether_backup::KeyFilter;
 use bellwether_base::env::target::Target;
 use bellwether_formats::{FileFormat, Losses, Writer};
 

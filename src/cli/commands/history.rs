@@ -7,11 +7,12 @@ use bellwether_client::{KeyVersion, ReadOptions, Value};
 use serde_json::value::RawValue;
 
 use crate::cli::Failure;
-use crate::cli::backups::{self, FromArgs};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use bellwether_backup as backups;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,7 +71,7 @@ impl History {
 
     fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
-            return backup.history(&self.key, limit, self.before);
+            return Ok(backup.history(&self.key, limit, self.before)?);
         }
         let client = self.endpoints.client()?;
         endpoints::run(Call::Read, async {

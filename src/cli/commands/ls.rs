@@ -8,13 +8,13 @@ use bellwether_client::{KeyValue, Page, Pages};
 use serde_json::json;
 
 use crate::cli::Failure;
-use crate::cli::backups::KeyFilter;
 use crate::cli::connect::best_effort::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::source::{Selection, Source};
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use bellwether_backup::KeyFilter;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,12 +10,13 @@ use bellwether_client::{Client, Condition, Entry, ReadOptions, Ttl, Value, Write
 use self::from_backup::BackupRevert;
 use self::prefix::PrefixRevert;
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, KeyFilter, Keys};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::{complete, output};
+use bellwether_backup::{History, KeyFilter, Keys};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -119,7 +120,7 @@ impl Revert {
     }
 
     fn read_backup(&self, wanted: KeyFilter<'_>) -> Result<Option<Keys>, Failure> {
-        self.from.open(self.at(), History::Short)?.map(|backup| backup.keys(wanted)).transpose()
+        Ok(self.from.open(self.at(), History::Short)?.map(|backup| backup.keys(wanted)).transpose()?)
     }
 
     fn revert_prefix(&self) -> Result<(), Failure> {

@@ -2,7 +2,6 @@
 
 mod download;
 mod follow;
-mod rotation;
 mod schedule;
 mod status;
 
@@ -13,13 +12,13 @@ use bellwether_client::{Client, Download};
 use clap::{ArgGroup, Subcommand};
 
 use self::download::{Destination, name_of, write_to};
-use crate::cli::backups::{self, History, PARTIAL, POSSIBLY_STALE};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
 use crate::cli::local::restore::Restore;
 use crate::cli::local::stopped;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
+use bellwether_backup::{self as backups, History, PARTIAL, POSSIBLY_STALE};
 use bellwether_base::env::World;
 use bellwether_base::env::disk::directory_of;
 use bellwether_base::env::target::{Target, is_writable};
@@ -249,7 +248,8 @@ impl RestoreFile {
             None => None,
         };
 
-        let backup = backups::open(&path, self.at.at, History::Short, self.check.skip_hash_check)?;
+        let backup =
+            backups::open(&path, self.at.at, History::Short, self.check.skip_hash_check, output::note)?;
         endpoints::run(Call::Write, self.new.bootstrap(&config, self.new.prepare(backup.file)?))?;
         record.map_or(Ok(()), |record| record.save()).map_err(|error| Failure::error(format!("{error:#}")))
     }

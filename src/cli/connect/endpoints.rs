@@ -15,14 +15,15 @@ use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::cli::backups::{FromArgs, KeyFilter};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::context::{Context, Logins, local_cluster_endpoints};
+use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::source::Selection;
 use crate::cli::ui::help::CONNECTION;
 use crate::cli::ui::{complete, findings, input, suggestions};
 use crate::cli::{Exit, Failure};
+use bellwether_backup::KeyFilter;
 use bellwether_base::types::Ack;
 
 /// The name of the user and of the role that may do everything.

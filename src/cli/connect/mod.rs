@@ -6,5 +6,6 @@ pub mod context;
 pub mod endpoints;
 pub mod every_member;
 pub mod follow;
+pub mod from;
 pub mod ranges;
 pub mod source;

@@ -3,10 +3,11 @@
 use bellwether_client::{Client, Entry, KeyRange, Page, ReadOptions};
 
 use crate::cli::Failure;
-use crate::cli::backups::{FromArgs, History, KeyFilter, Keys};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::Endpoints;
+use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges;
+use bellwether_backup::{History, KeyFilter, Keys};
 
 pub enum Source {
     Cluster(Client),

@@ -18,8 +18,8 @@ use serde_json::{Value as Json, json};
 
 use super::prefix::{Difference, PartError, Parts};
 use crate::cli::Failure;
-use crate::cli::backups::Keys;
 use crate::cli::connect::ranges::is_queue_entry;
+use bellwether_backup::Keys;
 
 /// The writes of a transaction, and the bytes of their keys and values: below the limits of a request.
 const PART_KEYS: usize = 100;

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use bellwether_client::{Client, Download};
 
 use super::download::{self, Destination};
-use super::{Save, note_if_auth_off_in_etcd, rotation};
-use crate::cli::backups::POSSIBLY_STALE;
+use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
+use bellwether_backup::{POSSIBLY_STALE, rotation};
 use bellwether_base::env::target::is_writable;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -120,7 +120,7 @@ struct SavedBackup {
 }
 
 async fn save_next(options: &Save, client: &Client) -> Result<SavedBackup, Failure> {
-    let label = rotation::label_of(&rotation::cluster(client).await?);
+    let label = rotation::label_of(&cluster(client).await?);
     let destination = |download: &Download| {
         Ok(Destination {
             path: rotation::next_file(&options.file, &label, download.may_be_older()),
@@ -130,6 +130,25 @@ async fn save_next(options: &Save, client: &Client) -> Result<SavedBackup, Failu
     let received = download::receive(client, options.max_rate, destination).await?;
     let (file, is_possibly_stale) = (received.path.clone(), received.is_possibly_stale);
     Ok(SavedBackup { file, label, is_possibly_stale, report: received.finish()? })
+}
+
+/// The id of the client's cluster. Older nodes do not send it in the response headers of a backup.
+async fn cluster(client: &Client) -> Result<String, Failure> {
+    let mut failure = Failure::error("no node names its cluster");
+    for endpoint in client.endpoints() {
+        match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
+            Ok(status) => {
+                let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
+                if let Some(cluster) = status["clusterId"].as_str() {
+                    return Ok(cluster.to_owned());
+                }
+            }
+            Err(error) => failure = error.into(),
+        }
+    }
+
+    // `/status` does not refuse a bad login, but only leaves the cluster out. A request for a backup gets the reason.
+    Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
 }
 
 #[cfg(test)]

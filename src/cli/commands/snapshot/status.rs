@@ -7,12 +7,12 @@ use bellwether_node::Restored;
 use serde_json::json;
 
 use super::AUTH_OFF_IN_ETCD;
-use crate::cli::backups::changes::Check;
-use crate::cli::backups::coverage::{Coverage, Span};
-use crate::cli::backups::{self, History};
 use crate::cli::local::etcd_data;
 use crate::cli::ui::output::{self, Format};
 use crate::cli::{Failure, cannot};
+use bellwether_backup::changes::Check;
+use bellwether_backup::coverage::{Coverage, Span};
+use bellwether_backup::{self as backups, History};
 
 pub fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
     match path {
@@ -23,7 +23,7 @@ pub fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure>
 }
 
 fn describe_file(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
-    let backup = backups::open(path, None, History::Short, skips_hash)?.file;
+    let backup = backups::open(path, None, History::Short, skips_hash, output::note)?.file;
     let Restored { keys, revision, .. } = backup.look(&Workers::Threads).map_err(cannot("read", path))?;
     let is_open = backup.is_open_in_etcd().map_err(cannot("read", path))?;
     let is_stale = backup.is_possibly_stale().map_err(cannot("read", path))?;
@@ -108,7 +108,7 @@ fn gap(before: &Span, after: &Span) -> String {
     let what = match start.checked_sub(end) {
         _ if before.series.cluster() != after.series.cluster() => "another cluster follows".to_owned(),
         Some(2..) => format!("revisions {} to {} are missing", end + 1, start - 1),
-        Some(_) if before.series == after.series => {
+        Some(_) if before.series.dir == after.series.dir => {
             "the next full backup has the revisions, but not their times".to_owned()
         }
         _ => "the history after it may be another one".to_owned(),

@@ -1,6 +1,6 @@
 //! `snapshot save --follow`: a continuous backup.
 //!
-//! Two loops fill a series (`backups::series`). One asks for the new changes every second and appends them, and the
+//! Two loops fill a series (`bellwether_backup::series`). One asks for the new changes every second and appends them, and the
 //! other saves full backups. So the changes go on while a large backup is received, and are never compacted meanwhile.
 //! The files are the only state, from which a restart continues. Failures end the command as they end a `schedule`.
 
@@ -20,12 +20,12 @@ use self::feed::{Feed, FetchedPage};
 use super::download::{self, Destination};
 use super::schedule::{self, FailureStreak};
 use super::{Save, note_if_auth_off_in_etcd};
-use crate::cli::backups::POSSIBLY_STALE;
-use crate::cli::backups::changes::{Appender, ChangesFile, RecordHeader};
-use crate::cli::backups::series::Series;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
+use bellwether_backup::POSSIBLY_STALE;
+use bellwether_backup::changes::{Appender, ChangesFile, RecordHeader};
+use bellwether_backup::series::Series;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
 /// The pause after a page that had all changes.
@@ -301,5 +301,5 @@ async fn save_full(
     let saved = received.finish()?;
     let pruned = series.prune(&options.file, options.keep as usize);
     report(saved);
-    pruned
+    Ok(pruned?)
 }

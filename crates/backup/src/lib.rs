@@ -2,27 +2,32 @@
 //!
 //! [`open`] selects a state of either kind as one [`Backup`], from which a command restores a node or reads [`Keys`]. A
 //! directory has series (`series`) of full backups and change files (`changes`). `coverage` finds the states that can
-//! be restored from them.
+//! be restored from them. `rotation` keeps the directory of `snapshot save --every`.
+//!
+//! A series reaches its change files through the `Disk` seam, so that tests can cut its power.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it runs outside of a node")]
 
 pub mod changes;
 pub mod coverage;
+mod folder;
 mod keys;
+#[cfg(test)]
+mod power_cuts;
+pub mod rotation;
 pub mod series;
 mod unpack;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use bellwether_base::at::At;
+use bellwether_base::at::{At, describe_revision};
 use bellwether_base::types::Revision;
-use bellwether_node::{BackupFile, RevisionTime};
+use bellwether_store::{BackupFile, RevisionTime};
 
 use self::coverage::Coverage;
 pub use self::keys::{KeyFilter, Keys};
 pub use self::unpack::Unpacked;
-use crate::cli::connect::at;
-use crate::cli::ui::output;
-use crate::cli::{Failure, cannot};
+use bellwether_base::problem::{Problem, cannot};
 
 /// A revision may be this much younger than its recorded time.
 const PRECISION_MS: u64 = 1000;
@@ -34,24 +39,8 @@ pub const POSSIBLY_STALE: &str =
 
 pub const PARTIAL: &str = "it was salvaged from a corrupt directory, and a part of the data is missing";
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct FromArgs {
-    /// Read a backup instead of the cluster: a file of Bellwether or etcd, or the directory of
-    /// `snapshot save --follow`
-    #[arg(long, value_name = "BACKUP")]
-    pub from: Option<PathBuf>,
-
-    /// Accept a backup without a hash, such as a copy of the file member/snap/db of etcd
-    #[arg(long, requires = "from")]
-    skip_hash_check: bool,
-}
-
-impl FromArgs {
-    /// Returns `None` without `--from`.
-    pub fn open(&self, at: Option<At>, history: History) -> Result<Option<Backup>, Failure> {
-        self.from.as_deref().map(|path| open(path, at, history, self.skip_hash_check)).transpose()
-    }
-}
+/// Tells the user something that is no error.
+pub type Note = fn(String);
 
 /// How far back the changes of a continuous backup are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,23 +58,29 @@ pub struct Backup {
 }
 
 /// Selects a state, by default the newest one.
-pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> Result<Backup, Failure> {
+pub fn open(
+    path: &Path,
+    at: Option<At>,
+    history: History,
+    skips_hash: bool,
+    note: Note,
+) -> Result<Backup, Problem> {
     if path.is_dir() {
-        return Coverage::select(path, at.map_or(RestorePoint::Newest, RestorePoint::of), history);
+        return Coverage::select(path, at.map_or(RestorePoint::Newest, RestorePoint::of), history, note);
     }
     let mut file = open_file(path, skips_hash)?;
     if file.is_possibly_stale().map_err(cannot("read", path))? {
-        output::note(format_args!("warning: {}: {POSSIBLY_STALE}", path.display()));
+        note(format!("warning: {}: {POSSIBLY_STALE}", path.display()));
     }
     if file.is_partial().map_err(cannot("read", path))? {
-        output::note(format_args!("warning: {}: {PARTIAL}", path.display()));
+        note(format!("warning: {}: {PARTIAL}", path.display()));
     }
 
     let until = match at.map(RestorePoint::of) {
         None | Some(RestorePoint::Newest) => None,
         Some(RestorePoint::Revision(revision)) => Some(revision),
         Some(RestorePoint::Time(time_ms)) => {
-            revision_in_file(&file.times().map_err(cannot("read", path))?, time_ms)?
+            revision_in_file(&file.times().map_err(cannot("read", path))?, time_ms, note)?
         }
     };
     if let Some(revision) = until {
@@ -94,13 +89,13 @@ pub fn open(path: &Path, at: Option<At>, history: History, skips_hash: bool) -> 
     Ok(Backup { file, path: path.to_owned() })
 }
 
-fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Failure> {
+fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Problem> {
     Unpacked::open(path).and_then(|file| BackupFile::open(file, skips_hash)).map_err(cannot("read", path))
 }
 
 /// The value of `--at`, on this machine's clock.
 #[derive(Clone, Copy)]
-pub enum RestorePoint {
+enum RestorePoint {
     Newest,
     Revision(Revision),
     Time(u64),
@@ -135,9 +130,9 @@ pub fn format_time(time_ms: u64) -> String {
 }
 
 /// Returns `None` for the file's last revision.
-fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revision>, Failure> {
+fn revision_in_file(times: &[RevisionTime], time_ms: u64, note: Note) -> Result<Option<Revision>, Problem> {
     let (Some(first), Some(last)) = (times.first(), times.last()) else {
-        return Err(Failure::usage("the backup has no times, as those of etcd and of older versions")
+        return Err(Problem::usage("the backup has no times, as those of etcd and of older versions")
             .hint("give --at a revision, as `bellwether history KEY --from BACKUP` lists them"));
     };
     if time_ms < first.time_ms {
@@ -146,7 +141,7 @@ fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revis
             format_time(first.time_ms.next_multiple_of(1000)),
             first.revision
         );
-        return Err(Failure::error(format!(
+        return Err(Problem::error(format!(
             "{} is before the backup's history begins",
             format_time(time_ms)
         ))
@@ -155,21 +150,21 @@ fn revision_in_file(times: &[RevisionTime], time_ms: u64) -> Result<Option<Revis
     require_steady_clock(times.iter().map(|it| it.time_ms), time_ms)?;
 
     if time_ms >= last.time_ms {
-        output::note(format_args!(
+        note(format!(
             "note: this is the end of the backup, whose last change is from {}. It has no later ones",
             format_time(last.time_ms)
         ));
         return Ok(None);
     }
-    Ok(Some(revision_at(times, time_ms, last.revision)))
+    Ok(Some(revision_at(times, time_ms, last.revision, note)))
 }
 
 /// Fails if these times, which are in the order of their revisions, pass `time_ms` more than once.
-fn require_steady_clock(times: impl Iterator<Item = u64>, time_ms: u64) -> Result<(), Failure> {
+fn require_steady_clock(times: impl Iterator<Item = u64>, time_ms: u64) -> Result<(), Problem> {
     let mut after = times.skip_while(|time| *time <= time_ms);
     let Some(first) = after.next() else { return Ok(()) };
     if after.any(|time| time <= time_ms && time + SKEW_MS < first) {
-        return Err(Failure::usage("the time is ambiguous, because a clock of the cluster was wrong")
+        return Err(Problem::usage("the time is ambiguous, because a clock of the cluster was wrong")
             .hint("give --at a revision, as `bellwether history KEY --from BACKUP` lists them"));
     }
     Ok(())
@@ -177,14 +172,14 @@ fn require_steady_clock(times: impl Iterator<Item = u64>, time_ms: u64) -> Resul
 
 /// The newest revision up to `last` whose recorded time is not after `time_ms`. Tells the user, who can then see a
 /// mistake such as a wrong time zone.
-fn revision_at(times: &[RevisionTime], time_ms: u64, last: Revision) -> Revision {
+fn revision_at(times: &[RevisionTime], time_ms: u64, last: Revision, note: Note) -> Revision {
     let (before, after) = times.split_at(times.iter().take_while(|it| it.time_ms <= time_ms).count());
     let revision = after.first().map_or(last, |next| next.revision.saturating_sub(1).min(last));
     let is_recent = |it: &&RevisionTime| time_ms < it.time_ms + PRECISION_MS;
     let certain = before.last().filter(is_recent).map_or(revision, |it| it.revision);
 
     let asked = humantime::format_rfc3339_millis(time(time_ms)).to_string().replace(".000Z", "Z");
-    at::note(Some(&asked), revision, before.last().map(|it| format_time(it.time_ms)), certain);
+    note(describe_revision(Some(&asked), revision, before.last().map(|it| format_time(it.time_ms)), certain));
     revision
 }
 
@@ -199,17 +194,18 @@ mod tests {
     #[test]
     fn a_time_selects_the_last_revision_before_it() {
         let times = times(&[(2, 100), (7, 110), (8, 120)]);
-        let at =
-            |seconds: u64| revision_in_file(&times, seconds * 1000).map_err(|failure| failure.to_string());
+        let at = |seconds: u64| {
+            revision_in_file(&times, seconds * 1000, drop).map_err(|failure| failure.to_string())
+        };
         assert_eq!([at(100), at(109), at(110), at(120)], [Ok(Some(6)), Ok(Some(6)), Ok(Some(7)), Ok(None)]);
         assert!(at(99).is_err_and(|why| why.contains("00:01:40Z, revision 2")));
-        assert!(revision_in_file(&[], 1).is_err());
+        assert!(revision_in_file(&[], 1, drop).is_err());
     }
 
     #[test]
     fn a_time_that_a_wrong_clock_has_shown_twice_is_refused() {
         let times = times(&[(2, 100), (3, 200), (4, 150), (5, 300), (6, 298)]);
-        let is_refused = |seconds: u64| revision_in_file(&times, seconds * 1000).is_err();
+        let is_refused = |seconds: u64| revision_in_file(&times, seconds * 1000, drop).is_err();
         assert_eq!([120, 160, 250, 299].map(is_refused), [false, true, false, false]);
     }
 }

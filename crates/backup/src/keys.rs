@@ -9,12 +9,12 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use bellwether_base::env::Workers;
 use bellwether_base::types::Revision;
 use bellwether_client::{History, KeyValue, KeyVersion, LeaseId, Page, Value};
-use bellwether_node::session::ops::Change;
+use bellwether_store::Change;
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
 
 use super::{Backup, time};
-use crate::cli::{Failure, cannot};
+use bellwether_base::problem::{Problem, cannot};
 
 /// The limit of value bytes in memory, above which they spill to a temporary file.
 const SPOOLED_BYTES: usize = 16 << 20;
@@ -70,7 +70,7 @@ fn value_of(bytes: Bytes) -> Value {
 }
 
 impl Backup {
-    pub fn keys(self, wanted: KeyFilter<'_>) -> Result<Keys, Failure> {
+    pub fn keys(self, wanted: KeyFilter<'_>) -> Result<Keys, Problem> {
         let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, KeyMetadata>::new(), 0);
         let mut values = BufWriter::new(SpooledTempFile::new(SPOOLED_BYTES));
         let no_room = |error| io::Error::other(format!("its values do not fit into TMPDIR: {error}"));
@@ -107,7 +107,7 @@ impl Backup {
     }
 
     /// Like [`bellwether_client::Client::history`].
-    pub fn history(self, key: &str, limit: usize, before: Option<u64>) -> Result<Option<History>, Failure> {
+    pub fn history(self, key: &str, limit: usize, before: Option<u64>) -> Result<Option<History>, Problem> {
         let (mut versions, mut more) = (VecDeque::new(), false);
         let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms| {
             let (revision, value, version, create_revision) = match change {
@@ -155,13 +155,13 @@ impl Keys {
     }
 
     /// The next key, with its value as it was stored.
-    pub fn next_raw(&mut self) -> Result<Option<KeyValue>, Failure> {
+    pub fn next_raw(&mut self) -> Result<Option<KeyValue>, Problem> {
         let Some((key, saved)) = self.keys.get(self.next) else { return Ok(None) };
         let mut value = Vec::new();
         if let Some(at) = saved.value_at {
             value.resize(saved.value_bytes, 0);
             let read = self.values.seek(SeekFrom::Start(at)).and_then(|_| self.values.read_exact(&mut value));
-            read.map_err(|error| Failure::error(format!("cannot read a temporary file: {error}")))?;
+            read.map_err(|error| Problem::error(format!("cannot read a temporary file: {error}")))?;
         }
 
         self.next += 1;
@@ -171,7 +171,7 @@ impl Keys {
     }
 
     /// The next keys. The page after the last key is empty.
-    pub fn next_page(&mut self, raw: bool) -> Result<Page, Failure> {
+    pub fn next_page(&mut self, raw: bool) -> Result<Page, Problem> {
         let mut page =
             Page { revision: self.revision, count: self.keys.len() - self.next, entries: Vec::new() };
         let mut bytes = 0;

@@ -8,15 +8,15 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use bellwether_base::types::Revision;
-use bellwether_node::{BackupFile, ChangePage, IncrementalChanges};
+use bellwether_store::{BackupFile, ChangePage, IncrementalChanges};
 
 use super::changes::{ChangesFile, Check, RecordHeader};
 use super::series::{FullBackup, Listing, Series, has_label};
 use super::{
-    Backup, History, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at,
+    Backup, History, Note, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at,
 };
-use crate::cli::ui::output::{self, shell};
-use crate::cli::{Failure, cannot};
+use bellwether_base::problem::{Problem, cannot};
+use bellwether_base::shell;
 
 pub struct Coverage {
     dir: PathBuf,
@@ -88,7 +88,7 @@ impl Span {
     }
 
     /// Returns the revision at a time, and the number of the file that has this time.
-    fn revision_at(&self, time_ms: u64) -> Result<(Revision, u64), Failure> {
+    fn revision_at(&self, time_ms: u64, note: Note) -> Result<(Revision, u64), Problem> {
         let is_after = |header: &RecordHeader| header.known_until_ms() > time_ms;
         let file = self.files.iter().find(|(_, end)| is_after(end)).or(self.files.last());
         let (number, end) = file.copied().expect("a span with times has a file");
@@ -100,17 +100,17 @@ impl Span {
             found = page;
             Ok(())
         });
-        read.map_err(Failure::error)?;
-        let revision = revision_at(&found.times, time_ms, found.last).clamp(found.after, found.last);
+        read.map_err(Problem::error)?;
+        let revision = revision_at(&found.times, time_ms, found.last, note).clamp(found.after, found.last);
         Ok((revision.max(self.first()), number))
     }
 
     /// The state at a point of this span. Its files are verified, so an error means corruption.
-    fn backup(&self, point: RestorePoint, history: History) -> Result<Backup, Failure> {
+    fn backup(&self, point: RestorePoint, history: History, note: Note) -> Result<Backup, Problem> {
         let ((revision, last_file), time_ms) = match point {
             RestorePoint::Newest => ((self.last(), u64::MAX), None),
             RestorePoint::Revision(revision) => ((revision, u64::MAX), None),
-            RestorePoint::Time(time_ms) => (self.revision_at(time_ms)?, Some(time_ms)),
+            RestorePoint::Time(time_ms) => (self.revision_at(time_ms, note)?, Some(time_ms)),
         };
         // A later backup of the same revision may have other users.
         let usable =
@@ -126,11 +126,11 @@ impl Span {
             users = page.users;
             Ok(())
         });
-        read.map_err(Failure::error)?;
+        read.map_err(Problem::error)?;
 
         let (after, is_last) = (full.revision, move |header: &RecordHeader| header.last >= revision);
         let records = self.records(full.first_file, is_last);
-        records.verify(&is_last).map_err(Failure::error)?;
+        records.verify(&is_last).map_err(Problem::error)?;
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
             records.for_each(&|header| header.last > header.after.max(after), &is_last, each)
         });
@@ -141,7 +141,7 @@ impl Span {
     }
 }
 
-fn open_full(series: &Series, full: &FullBackup) -> Result<BackupFile<Unpacked>, Failure> {
+fn open_full(series: &Series, full: &FullBackup) -> Result<BackupFile<Unpacked>, Problem> {
     if !has_label(&full.path, &series.label_of_full(full.revision)).map_err(cannot("read", &full.path))? {
         return Err(cannot("read", &full.path)("it is cut off or corrupt, or belongs to another series"));
     }
@@ -203,10 +203,10 @@ fn fault(file: &ChangesFile, error: &io::Error) -> String {
 }
 
 impl Coverage {
-    pub fn read(dir: &Path, check: Check) -> Result<Self, Failure> {
+    pub fn read(dir: &Path, check: Check) -> Result<Self, Problem> {
         let all = Series::all_in(dir).map_err(cannot("read", dir))?;
         if all.is_empty() {
-            return Err(Failure::error(format!("{} is no directory of `snapshot save --follow`", dir.display())).hint(
+            return Err(Problem::error(format!("{} is no directory of `snapshot save --follow`", dir.display())).hint(
                 "name one backup file, also of those that --every has saved. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
             ));
         }
@@ -216,7 +216,7 @@ impl Coverage {
         Ok(coverage)
     }
 
-    fn add(&mut self, series: &Series, check: Check) -> Result<(), Failure> {
+    fn add(&mut self, series: &Series, check: Check) -> Result<(), Problem> {
         let Listing { mut fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
         if fulls.is_empty() {
             let note =
@@ -294,30 +294,36 @@ impl Coverage {
         self.spans.extend(alone);
     }
 
-    pub fn select(dir: &Path, point: RestorePoint, history: History) -> Result<Backup, Failure> {
+    pub(crate) fn select(
+        dir: &Path,
+        point: RestorePoint,
+        history: History,
+        note: Note,
+    ) -> Result<Backup, Problem> {
         let quick = Self::read(dir, Check::Headers)?;
-        let failure = match quick.span_at(point, history)?.backup(point, history) {
+        let failure = match quick.span_at(point, history, note)?.backup(point, history, note) {
             Ok(backup) => return Ok(backup),
             Err(failure) => failure,
         };
 
         // Other files may provide the same state, as `snapshot status` would report.
-        output::note(format_args!("warning: {failure}. Verifying all files, to find a way around it"));
-        Self::read(dir, Check::Everything)?.span_at(point, history)?.backup(point, history)
+        note(format!("warning: {failure}. Verifying all files, to find a way around it"));
+        Self::read(dir, Check::Everything)?.span_at(point, history, note)?.backup(point, history, note)
     }
 
-    fn span_at(&self, point: RestorePoint, history: History) -> Result<&Span, Failure> {
+    fn span_at(&self, point: RestorePoint, history: History, note: Note) -> Result<&Span, Problem> {
         let span = match point {
-            RestorePoint::Newest => self.newest()?,
-            RestorePoint::Revision(revision) => self
-                .unique_span(&format!("revision {revision}"), |span| {
+            RestorePoint::Newest => self.newest(note)?,
+            RestorePoint::Revision(revision) => {
+                self.unique_span(&format!("revision {revision}"), note, |span| {
                     (span.first()..=span.last()).contains(&revision)
-                })?,
+                })?
+            }
             RestorePoint::Time(time_ms) => {
                 let covers = |span: &Span| {
                     span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
                 };
-                let span = self.unique_span(&format_time(time_ms), covers)?;
+                let span = self.unique_span(&format_time(time_ms), note, covers)?;
                 require_steady_clock(span.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
                 span
             }
@@ -325,7 +331,7 @@ impl Coverage {
 
         let earlier = self.spans.iter().take_while(|it| !std::ptr::eq(*it, span)).last();
         if let Some(earlier) = earlier.filter(|_| history == History::Whole) {
-            output::note(format_args!(
+            note(format!(
                 "note: this history goes back only to a gap or to another cluster. For the one before it, add --at {}",
                 earlier.last()
             ));
@@ -333,32 +339,29 @@ impl Coverage {
         Ok(span)
     }
 
-    fn newest(&self) -> Result<&Span, Failure> {
+    fn newest(&self, note: Note) -> Result<&Span, Problem> {
         let (Some(span), None) = (self.spans.last(), &self.unreachable_end) else {
             let why = self.unreachable_end.as_deref().unwrap_or("there is none");
             return Err(
-                Failure::error(format!("the newest state cannot be read: {why}")).hint(self.choices())
+                Problem::error(format!("the newest state cannot be read: {why}")).hint(self.choices())
             );
         };
-        self.notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
+        self.notes.iter().for_each(|text| note(format!("note: {text}")));
         let time =
             span.times_ms.map(|(_, last)| format!(", as of {}", format_time(last))).unwrap_or_default();
-        output::note(format_args!("note: the backup ends with revision {}{time}", span.last()));
+        note(format!("note: the backup ends with revision {}{time}", span.last()));
         Ok(span)
     }
 
     /// The series of different clusters, or of one that was rolled back, may have the same revisions.
-    fn unique_span(&self, asked: &str, covers: impl Fn(&Span) -> bool) -> Result<&Span, Failure> {
+    fn unique_span(&self, asked: &str, note: Note, covers: impl Fn(&Span) -> bool) -> Result<&Span, Problem> {
         let mut found: Vec<&Span> = self.spans.iter().filter(|span| covers(span)).collect();
-        found.dedup_by_key(|span| &span.series);
+        found.dedup_by_key(|span| &span.series.dir);
         match found[..] {
             [span] => Ok(span),
             [] => {
-                self.faults
-                    .iter()
-                    .chain(&self.notes)
-                    .for_each(|fault| output::note(format_args!("note: {fault}")));
-                Err(Failure::error(format!("{} does not cover {asked}", self.dir.display()))
+                self.faults.iter().chain(&self.notes).for_each(|fault| note(format!("note: {fault}")));
+                Err(Problem::error(format!("{} does not cover {asked}", self.dir.display()))
                     .hint(self.choices()))
             }
             _ => {
@@ -366,7 +369,7 @@ impl Coverage {
                     format!("{} ({})", shell::word(&span.series.dir.to_string_lossy()), span.describe())
                 };
                 let hint = found.iter().map(named).collect::<Vec<_>>().join(" or ");
-                Err(Failure::usage(format!("{asked} is ambiguous, because several histories have it"))
+                Err(Problem::usage(format!("{asked} is ambiguous, because several histories have it"))
                     .hint(format!("name the directory of one: {hint}")))
             }
         }

@@ -11,18 +11,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bellwether_base::env::disk::directory_of;
-use bellwether_client::Client;
-use http::Method;
 
-use super::COMPRESSED;
-use crate::cli::backups::series::{self, has_label};
-use crate::cli::{Failure, cannot};
+use crate::series::{self, has_label};
+use bellwether_base::problem::{Problem, cannot};
 
 /// The form of the names before their ending: the time in UTC. Each 0 stands for any digit.
 const NAME_FORM: &str = "0000-00-00T000000Z";
 
 fn ending(is_stale: bool) -> String {
-    format!("{}.db.{COMPRESSED}", if is_stale { ".stale" } else { "" })
+    format!("{}.db.zst", if is_stale { ".stale" } else { "" })
 }
 
 /// The name of an automatic backup, in the form [`NAME_FORM`].
@@ -42,25 +39,6 @@ pub fn next_file(dir: &Path, label: &[u8], is_stale: bool) -> PathBuf {
     }
 }
 
-/// The id of the client's cluster. Older nodes do not send it in the response headers of a backup.
-pub async fn cluster(client: &Client) -> Result<String, Failure> {
-    let mut failure = Failure::error("no node names its cluster");
-    for endpoint in client.endpoints() {
-        match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
-            Ok(status) => {
-                let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
-                if let Some(cluster) = status["clusterId"].as_str() {
-                    return Ok(cluster.to_owned());
-                }
-            }
-            Err(error) => failure = error.into(),
-        }
-    }
-
-    // `/status` does not refuse a bad login, but only leaves the cluster out. A request for a backup gets the reason.
-    Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
-}
-
 pub fn label_of(cluster: &str) -> Vec<u8> {
     series::label(&format!("automatic backup of the Bellwether cluster {cluster}"))
 }
@@ -74,7 +52,7 @@ fn has_automatic_name(file: &Path, is_stale: bool) -> bool {
 
 /// Deletes the oldest backups with this label beside `newest`. That one stays even if the clock has gone back, so
 /// that its name is not the last. Returns how many files have the name of an automatic backup, but not the label.
-pub fn delete_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Failure> {
+pub fn delete_oldest(newest: &Path, label: &[u8], keep: usize) -> Result<usize, Problem> {
     let dir = directory_of(newest);
     let files = fs::read_dir(dir).map_err(cannot("read", dir))?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_stale = has_automatic_name(newest, true);

@@ -11,24 +11,30 @@
 //! Numbers give the order, because a clock may go back. Other names are ignored.
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use bellwether_base::env::Disk;
 use bellwether_base::env::disk::sync_directory_of;
 use bellwether_base::types::Revision;
 
-use crate::cli::{Failure, cannot};
+use bellwether_base::problem::{Problem, cannot};
+
+use crate::folder::{Folder, names_in};
 
 const FULL: &str = ".db.zst";
 const SKIPPABLE_FRAME: u32 = 0x184D_2A5B;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone)]
 pub struct Series {
     number: u64,
     name: String,
     pub dir: PathBuf,
+    /// Its root is `dir`.
+    pub(crate) disk: Arc<dyn Disk>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,11 +68,6 @@ fn split(name: &str) -> Option<(u64, SystemTime, &str)> {
     Some((number.parse().ok()?, time, rest))
 }
 
-fn names_in(dir: &Path) -> io::Result<Vec<String>> {
-    let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
-    names.filter_map(Result::transpose).collect()
-}
-
 /// A trailer after a compressed backup that says where it belongs. It is a skippable frame of zstd, which every
 /// decompressor ignores (RFC 8878, section 3.1.2).
 pub fn label(text: &str) -> Vec<u8> {
@@ -79,17 +80,22 @@ pub fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
     std::os::unix::fs::FileExt::read_exact_at(&file, &mut end, start).map(|()| end == label)
 }
 
+/// The names of a change file while it is open, and after it is closed.
+pub(crate) fn names_of_changes(number: u64) -> [String; 2] {
+    ["open", "changes"].map(|ending| format!("{number:08}.{ending}"))
+}
+
 impl Series {
     fn at(dir: PathBuf) -> Option<Self> {
         let name = dir.canonicalize().ok()?.file_name()?.to_str()?.to_owned();
         let (number, ..) = split(&name).filter(|_| dir.is_dir())?;
-        Some(Self { number, name, dir })
+        Some(Self { number, name, disk: Arc::new(Folder(dir.clone())), dir })
     }
 
     /// The series in a directory, oldest first, or the directory itself if it is a series.
     pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
         let mut all: Vec<Self> = names_in(dir)?.iter().filter_map(|name| Self::at(dir.join(name))).collect();
-        all.sort();
+        all.sort_by(|one, other| one.rank().cmp(&other.rank()));
         Ok(if all.is_empty() { Vec::from_iter(Self::at(dir.to_owned())) } else { all })
     }
 
@@ -100,7 +106,11 @@ impl Series {
         let dir = dir.join(&name);
         DirBuilder::new().mode(0o700).create(&dir)?;
         sync_directory_of(&dir);
-        Ok(Self { number, name, dir })
+        Ok(Self { number, name, disk: Arc::new(Folder(dir.clone())), dir })
+    }
+
+    fn rank(&self) -> (u64, &str, &Path) {
+        (self.number, &self.name, &self.dir)
     }
 
     pub fn name(&self) -> &str {
@@ -109,11 +119,6 @@ impl Series {
 
     pub fn cluster(&self) -> &str {
         split(&self.name).map_or("", |(_, _, cluster)| cluster)
-    }
-
-    /// The paths of a change file while it is open, and after it is closed.
-    pub fn paths_of_changes(&self, number: u64) -> (PathBuf, PathBuf) {
-        (self.dir.join(format!("{number:08}.open")), self.dir.join(format!("{number:08}.changes")))
     }
 
     pub fn path_of_full(&self, first_file: u64, revision: Revision) -> PathBuf {
@@ -127,7 +132,7 @@ impl Series {
 
     pub fn list(&self) -> io::Result<Listing> {
         let mut listing = Listing::default();
-        for name in names_in(&self.dir)? {
+        for name in self.disk.list("")? {
             let number = name.strip_suffix(".changes").or(name.strip_suffix(".open"));
             listing.changes.extend(number.and_then(|number| number.parse::<u64>().ok()));
             listing.fulls.extend(split(&name).and_then(|(first_file, time, rest)| {
@@ -143,9 +148,10 @@ impl Series {
 
     /// Keeps the newest `keep` full backups of this series' cluster, with the changes after them, and deletes the
     /// cluster's other files. Series of other clusters stay, because this one may have been bootstrapped by mistake.
-    pub fn prune(&self, dir: &Path, keep: usize) -> Result<(), Failure> {
+    pub fn prune(&self, dir: &Path, keep: usize) -> Result<(), Problem> {
         let (all, mut left) = (Self::all_in(dir).map_err(cannot("read", dir))?, keep);
-        for series in all.iter().rev().filter(|it| it.cluster() == self.cluster() && *it <= self) {
+        for series in all.iter().rev().filter(|it| it.cluster() == self.cluster() && it.rank() <= self.rank())
+        {
             let Listing { fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
             // Another program may be moving the full backups elsewhere, and the changes still continue them.
             if fulls.is_empty() && left > 0 {
@@ -157,20 +163,23 @@ impl Series {
                 continue;
             }
 
-            // The full backups go first, and the changes from the oldest on, so that a crash leaves no gap.
             let first_kept = kept.first().map_or(u64::MAX, |full| full.first_file);
-            let changes = changes.into_iter().filter(|number| *number < first_kept);
-            let changes = changes.flat_map(|number| <[_; 2]>::from(series.paths_of_changes(number)));
-            for path in old.iter().map(|full| full.path.clone()).chain(changes) {
-                match fs::remove_file(&path) {
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    removed => removed.map_err(cannot("remove", &path))?,
-                }
-            }
+            series.remove(old, changes.into_iter().filter(|number| *number < first_kept))?;
             // This fails, as it should, if the series has any files left.
             let _ = fs::remove_dir(&series.dir);
         }
         Ok(())
+    }
+
+    /// The full backups go first, and the changes from the oldest on, so that a crash leaves no gap.
+    pub(crate) fn remove(
+        &self,
+        fulls: &[FullBackup],
+        changes: impl Iterator<Item = u64>,
+    ) -> Result<(), Problem> {
+        let fulls = fulls.iter().filter_map(|full| Some(full.path.file_name()?.to_str()?.to_owned()));
+        let mut names = fulls.chain(changes.flat_map(names_of_changes));
+        names.try_for_each(|name| self.disk.remove(&name).map_err(cannot("remove", &self.dir.join(&name))))
     }
 }
 
@@ -184,7 +193,7 @@ mod tests {
         let all = ["aa", "bb", "aa", "aa"].map(|cluster| {
             let series = Series::create(dir.path(), cluster).expect("a series");
             for number in 1..=4 {
-                fs::write(series.paths_of_changes(number).1, "").expect("written");
+                fs::write(series.dir.join(&names_of_changes(number)[1]), "").expect("written");
             }
             for first_file in [1, 3] {
                 fs::write(series.path_of_full(first_file, 10 * first_file), "").expect("written");

@@ -4,17 +4,16 @@
 //! end mark and the name `N.changes`. Every checksum covers the series and the number of the file, so a misplaced file
 //! counts as corrupt.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use bellwether_base::env::disk::{sync_all, sync_data, sync_directory_of};
+use bellwether_base::env::File;
 use bellwether_base::types::Revision;
-use bellwether_node::{ChangePage, RevisionTime};
+use bellwether_store::{ChangePage, RevisionTime};
 use prost::Message;
 
-use super::series::Series;
+use super::series::{Series, names_of_changes};
 
 /// The first bytes of each record. The digit is the format.
 const MAGIC: &[u8; 8] = b"BWPAGE1\n";
@@ -67,7 +66,7 @@ impl ChangesFile {
 
     /// The path under which the file is found now.
     pub fn path(&self) -> PathBuf {
-        let (open, closed) = self.series.paths_of_changes(self.number);
+        let [open, closed] = names_of_changes(self.number).map(|name| self.series.dir.join(name));
         if !closed.exists() && open.exists() { open } else { closed }
     }
 
@@ -77,25 +76,36 @@ impl ChangesFile {
         u64::from_le_bytes(*hasher.finalize().as_bytes().first_chunk().expect("a hash has 32 bytes"))
     }
 
-    pub fn read(&self) -> io::Result<Records> {
-        let (open, closed) = self.series.paths_of_changes(self.number);
+    pub(crate) fn read(&self) -> io::Result<Records> {
+        let [open, closed] = names_of_changes(self.number);
         // A copy may have both. The third attempt is for a file that is closed between the first two.
         let mut found = Err(ErrorKind::NotFound.into());
         for (path, is_closed) in [(&closed, true), (&open, false), (&closed, true)] {
             if found.as_ref().is_err_and(|error: &io::Error| error.kind() == ErrorKind::NotFound) {
-                found = File::open(path).map(|file| (file, is_closed));
+                found = self.series.disk.open(path, false).map(|file| (file, is_closed));
             }
         }
-        let (file, is_closed) = found?;
-        let left = file.metadata()?.len();
-        let (file, reader) = (self.clone(), BufReader::new(file));
-        Ok(Records { file, reader, is_closed, left, unread: None, valid_bytes: 0, is_half_written: false })
+        let (reader, is_closed) = found?;
+        let (file, length) = (self.clone(), reader.len()?);
+        Ok(Records {
+            file,
+            reader,
+            is_closed,
+            length,
+            left: length,
+            unread: None,
+            valid_bytes: 0,
+            is_half_written: false,
+        })
     }
 
     pub fn create(&self) -> io::Result<Appender> {
-        let (open, _) = self.series.paths_of_changes(self.number);
-        let out = File::options().append(true).create_new(true).mode(0o600).open(&open)?;
-        sync_directory_of(&open);
+        let [open, _] = names_of_changes(self.number);
+        let out = self.series.disk.open(&open, true)?;
+        if out.len()? > 0 {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.series.disk.sync_dir("")?;
         Ok(Appender { file: self.clone(), out, bytes: 0 })
     }
 
@@ -113,11 +123,11 @@ impl ChangesFile {
             }
         }
 
-        let (open, _) = self.series.paths_of_changes(self.number);
+        let [open, _] = names_of_changes(self.number);
         if !records.is_closed && last.is_none() {
-            fs::remove_file(open)?;
+            self.series.disk.remove(&open)?;
         } else if !records.is_closed {
-            let out = File::options().append(true).open(open)?;
+            let out = self.series.disk.open(&open, true)?;
             out.set_len(records.valid_bytes)?;
             Appender { file: self.clone(), out, bytes: records.valid_bytes }.close()?;
         }
@@ -126,9 +136,10 @@ impl ChangesFile {
 }
 
 /// A reader for the records of one file.
-pub struct Records {
+pub(crate) struct Records {
     file: ChangesFile,
-    reader: BufReader<File>,
+    reader: Arc<dyn File>,
+    length: u64,
     is_closed: bool,
     /// The bytes that have not been read.
     left: u64,
@@ -146,9 +157,8 @@ fn corrupt(why: &str) -> io::Error {
 
 impl Records {
     /// Returns the next header, or `None` at the end.
-    pub fn next(&mut self, check: Check) -> io::Result<Option<RecordHeader>> {
+    pub(crate) fn next(&mut self, check: Check) -> io::Result<Option<RecordHeader>> {
         if let Some(skipped) = self.unread.take() {
-            self.reader.seek_relative(skipped.body_bytes.cast_signed())?;
             self.left -= skipped.body_bytes;
         }
         let bytes = self.take(self.left.min(HEADER_BYTES as u64))?;
@@ -175,7 +185,7 @@ impl Records {
 
     fn take(&mut self, bytes: u64) -> io::Result<Vec<u8>> {
         let mut taken = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
-        self.reader.read_exact(&mut taken)?;
+        self.reader.read_at(self.length - self.left, &mut taken)?;
         self.left -= bytes;
         Ok(taken)
     }
@@ -212,7 +222,7 @@ impl Records {
     }
 
     /// The page of the header that [`Records::next`] has just returned, with [`Check::Headers`].
-    pub fn page(&mut self) -> io::Result<ChangePage> {
+    pub(crate) fn page(&mut self) -> io::Result<ChangePage> {
         Ok(ChangePage::decode(zstd::decode_all(self.body()?.as_slice())?.as_slice())?)
     }
 }
@@ -220,7 +230,7 @@ impl Records {
 /// The open file of a series.
 pub struct Appender {
     pub file: ChangesFile,
-    out: File,
+    out: Arc<dyn File>,
     pub bytes: u64,
 }
 
@@ -239,26 +249,27 @@ impl Appender {
         assert_eq!(record.len(), HEADER_BYTES);
         record.extend(body);
 
-        self.out.write_all(&record)?;
+        self.out.write_at(self.bytes, &record)?;
         self.bytes += record.len() as u64;
         if last > after || has_users {
-            sync_data(&self.out)?;
+            self.out.sync()?;
         }
         Ok(RecordHeader { after, last, last_time_ms, complete_at_ms, has_users, body_bytes, body_checksum })
     }
 
-    pub fn close(mut self) -> io::Result<()> {
-        self.out.write_all(END_MARK)?;
-        sync_all(&self.out)?;
-        let (open, closed) = self.file.series.paths_of_changes(self.file.number);
-        fs::rename(open, &closed)?;
-        sync_directory_of(&closed);
-        Ok(())
+    pub fn close(self) -> io::Result<()> {
+        self.out.write_at(self.bytes, END_MARK)?;
+        self.out.sync()?;
+        let [open, closed] = names_of_changes(self.file.number);
+        self.file.series.disk.rename(&open, &closed)?;
+        self.file.series.disk.sync_dir("")
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// A file with three records, and where each of them ends.
@@ -305,7 +316,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let series = Series::create(dir.path(), "ab").expect("a series");
         let (file, (_, ends)) = (ChangesFile::of(&series, 1), written(&series));
-        let (open, closed) = series.paths_of_changes(1);
+        let [open, closed] = names_of_changes(1).map(|name| series.dir.join(name));
         let all = [&fs::read(&open).expect("a file")[..], END_MARK].concat();
 
         for length in (0..=all.len()).step_by(7).chain(ends) {

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
 use bellwether_base::env::disk::directory_of;
-use bellwether_node::ReadAt;
+use bellwether_bolt::ReadAt;
 use flate2::bufread::MultiGzDecoder;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use zip::ZipArchive;
