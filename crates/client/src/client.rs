@@ -179,21 +179,27 @@ impl Client {
         let request = RawRequest::json(method, path, body);
         self.check_endpoints().await?;
         let mut unreachable = Vec::new();
-        let mut unanswered = None;
+        let (mut unanswered, mut unready) = (None, None);
         for endpoint in self.responsive_first() {
             match self.send(endpoint, &request, CALL_TIMEOUT).await {
+                Ok(response) if response.status() == 503 && request.method == Method::GET => {
+                    unready.get_or_insert(response);
+                }
                 Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
                 Err(error) if request.method == Method::GET => unanswered = Some(error.why(endpoint)),
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
             }
         }
+        if let Some(refusal) = unready {
+            return reply::call_result(&refusal);
+        }
         Err(unanswered
             .map_or_else(|| Error::Unreachable { why: unreachable.join("; ") }, |why| Error::Timeout { why }))
     }
 
     /// All endpoints, starting with the one that responded last.
-    fn responsive_first(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn responsive_first(&self) -> impl Iterator<Item = &String> {
         let endpoints = &self.inner.endpoints;
         endpoints.iter().cycle().skip(self.inner.reader.load(Ordering::Relaxed)).take(endpoints.len())
     }

@@ -10,6 +10,7 @@ use hyper::body::{Body, Incoming};
 use tokio::time::{Instant, sleep};
 
 use crate::Error;
+use crate::jitter::jittered;
 use crate::reply::CLUSTER;
 use crate::transport::{RawRequest, Transport, root_cause};
 
@@ -108,7 +109,7 @@ impl Download {
                 Ok(rest) if rest.status() == StatusCode::PARTIAL_CONTENT => return Ok(rest.into_body()),
                 // The reply would start from the beginning.
                 Ok(_) => return Err(broke()),
-                Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                Err(_) if Instant::now() < deadline => sleep(jittered(RETRY_INTERVAL)).await,
                 Err(_) => return Err(broke()),
             }
         }

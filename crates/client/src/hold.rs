@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::boot_clock::{BootInstant, sleep_until};
 use crate::client::lock;
+use crate::jitter::jittered;
 use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{found, parse, unexpected_reply};
@@ -410,7 +411,7 @@ impl Client {
                 return Err(error);
             }
             if !is_busy {
-                sleep(RETRY_INTERVAL).await;
+                sleep(jittered(RETRY_INTERVAL)).await;
             }
         }
     }
@@ -418,12 +419,8 @@ impl Client {
     /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
     async fn until_deleted(&self, key: KeyRange) {
         while let Err(error) = self.watch_for_deletion(&key).await {
-            sleep(if matches!(error, Error::Unauthenticated { .. }) {
-                DENIED_RETRY_INTERVAL
-            } else {
-                RETRY_INTERVAL
-            })
-            .await;
+            let is_denied = matches!(error, Error::Unauthenticated { .. });
+            sleep(jittered(if is_denied { DENIED_RETRY_INTERVAL } else { RETRY_INTERVAL })).await;
         }
     }
 
@@ -485,7 +482,7 @@ async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<BootInstan
                     Err(error) => why = format!("the lease could not be renewed: {error}"),
                 },
             }
-            sleep_until(lost_at.min(BootInstant::now() + RETRY_INTERVAL)).await;
+            sleep_until(lost_at.min(BootInstant::now() + jittered(RETRY_INTERVAL))).await;
         };
         *lock(safe_until) = renewed_until;
     }

@@ -4,13 +4,16 @@
 // and retries the request where that is safe. `transport` sends it over a pooled HTTP/1.1 connection. `reply`
 // classifies the response: done, refused without effect, or unknown.
 
+mod admin;
 mod boot_clock;
 mod client;
+mod deletions;
 mod download;
 mod endpoint;
 mod error;
 mod hold;
 mod idempotency;
+mod jitter;
 mod key;
 mod kv;
 mod leader;
@@ -55,3 +58,11 @@ pub use upgrade::LogFormat;
 pub use value::{InvalidJson, Value};
 pub use view::{Observer, View};
 pub use watch::{Changes, Watch};
+
+/// For the commands of the program. Any version may change this.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::admin::Admin;
+    pub use crate::deletions::Deletions;
+    pub use crate::jitter::jittered;
+}

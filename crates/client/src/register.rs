@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::jitter::jittered;
 use crate::{Client, Error, KeptLease, KeyRange, LeaseId, Ttl, Value, WriteOptions};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -81,7 +82,7 @@ impl Entry {
                     Ok(lease) => break lease,
                     Err(error) => notify(&report, Some(error)),
                 };
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
             };
             report.send_replace(None);
         }
@@ -92,7 +93,7 @@ impl Entry {
         let mut view = loop {
             match self.client.view(&KeyRange::key(&self.key)).await {
                 Ok(view) => break view,
-                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(_) => tokio::time::sleep(jittered(RETRY_INTERVAL)).await,
             }
         };
         while let Some(entry) = view.get(&self.key) {
@@ -101,7 +102,7 @@ impl Entry {
             notify(report, (entry.lease != Some(lease)).then(conflict));
             // Errors are ignored here, because the lease renewals report why the cluster is unreachable.
             while view.changed().await.is_err() {
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
             }
         }
     }

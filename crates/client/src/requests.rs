@@ -15,6 +15,7 @@ use http::{Method, Response, StatusCode};
 use tokio::time::Instant;
 
 use crate::client::lock;
+use crate::jitter::jittered;
 use crate::leader::Route;
 use crate::reply::{self, Refusal, ReplyKind};
 use crate::target::Target;
@@ -126,7 +127,7 @@ impl Deadline {
 
     /// Pauses at least as long as the server asked for. Returns false if the deadline comes first.
     pub async fn pause(&mut self, asked: Option<Duration>) -> bool {
-        let pause = self.pause.max(asked.unwrap_or_default());
+        let pause = jittered(self.pause).max(asked.unwrap_or_default());
         self.pause = (self.pause * 2).min(MAX_BACKOFF);
         if pause >= self.remaining() {
             return false;
@@ -236,7 +237,10 @@ impl Client {
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
         let mut last: Option<Error> = None;
         loop {
+            let is_cut_short = deadline.remaining() < MIN_READ_TIMEOUT;
             match self.read_round(&read, &deadline).await {
+                // The deadline has ended this round, so it says less than the one before.
+                Round::Retryable(Some(Error::Timeout { .. })) if is_cut_short && last.is_some() => {}
                 Round::Answered(response) => return Ok(response),
                 Round::Final(error) => return Err(error),
                 Round::Retryable(error) => last = error.or(last),

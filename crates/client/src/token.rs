@@ -12,6 +12,7 @@ use serde::Deserialize;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::client::lock;
+use crate::jitter::jittered;
 use crate::transport::{RawRequest, Transport};
 use crate::{Error, reply};
 
@@ -88,7 +89,7 @@ impl Token {
             }
             return Duration::from_millis(renew_after_ms.max(1));
         }
-        if answers > endpoints.len() / 2 { IDLE_INTERVAL } else { RETRY_INTERVAL }
+        if answers > endpoints.len() / 2 { IDLE_INTERVAL } else { jittered(RETRY_INTERVAL) }
     }
 }
 

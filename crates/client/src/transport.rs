@@ -10,8 +10,8 @@ use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Client as HttpClient, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
 
@@ -187,8 +187,14 @@ impl Transport {
         request
     }
 
+    /// Neither `async` nor inline, or each crate that awaits a request would compile hyper's client again.
+    #[inline(never)]
+    fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        self.pool.connections().request(request)
+    }
+
     async fn request(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, SendError> {
-        self.pool.connections().request(request).await.map_err(|error| match error.is_connect() {
+        self.start(request).await.map_err(|error| match error.is_connect() {
             true => SendError::NotSent(root_cause(&error)),
             false => SendError::Broken(root_cause(&error)),
         })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::hold::Queue;
+use crate::jitter::jittered;
 use crate::{Change, Client, Error, KeyRange, KeyValue, Leader, ReadOptions, Watch};
 
 /// A view reports an error if no node has answered for this long. It is longer than an election.
@@ -96,7 +97,7 @@ impl View {
                 }
             }
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
         self.load().await
     }
 

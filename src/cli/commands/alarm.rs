@@ -5,12 +5,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use bellwether_client::Client;
+use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output::{self, FormatArgs};
-
-const PATH: &str = "/v3/maintenance/alarm";
 
 #[derive(Debug, clap::Args)]
 pub struct Alarm {
@@ -80,7 +79,7 @@ impl Alarm {
         for AlarmMember { member, alarm } in &active {
             let body =
                 json!({"action": "DEACTIVATE", "memberID": member.as_deref().unwrap_or("0"), "alarm": alarm});
-            endpoints::request(Call::Write, client.call(PATH, body.to_string()))?;
+            endpoints::request(Call::Write, Admin::Alarm(&body).perform(&client))?;
         }
         match list(&client)?.first() {
             None => output::done("no alarm is active"),
@@ -93,6 +92,6 @@ impl Alarm {
 }
 
 fn list(client: &Client) -> Result<Vec<AlarmMember>, Failure> {
-    let reply = endpoints::request(Call::Read, client.call(PATH, json!({"action": "GET"}).to_string()))?;
-    Ok(serde_json::from_slice::<AlarmResponse>(&reply).map_err(Failure::error)?.alarms)
+    let request = json!({"action": "GET"});
+    Ok(endpoints::request(Call::Read, Admin::Alarm(&request).send::<AlarmResponse>(client))?.alarms)
 }

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use bellwether_base::at::At;
-use bellwether_client::{Client, Error};
-use serde::Deserialize;
+use bellwether_client::internal::Admin;
+use bellwether_client::{Client, Error, KeyRange, ReadOptions};
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
@@ -21,7 +21,6 @@ Current values stay. Earlier states can no longer be read or reverted to, and a 
 from one must read its keys again. `bellwether du` shows how much the history takes.";
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const FIRST_KEY: &str = "/v1/keys?limit=1&keys_only=true&consistency=linearizable";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE, mut_arg("at", |at| at.help(
@@ -39,11 +38,6 @@ pub struct Compact {
     endpoints: Endpoints,
 }
 
-#[derive(Deserialize)]
-struct RevisionResponse {
-    revision: u64,
-}
-
 impl Compact {
     pub fn run(self) -> Result<(), Failure> {
         if !self.yes && !io::stdin().is_terminal() {
@@ -54,8 +48,7 @@ impl Compact {
             let Some(revision) = endpoints::until_signal(Call::Read, self.choose(&client)).await? else {
                 return Ok("the history before that is already gone".to_owned());
             };
-            let path = format!("/v1/compact?revision={revision}");
-            let compact = async { Ok(client.call_leader(&path, String::new()).await) };
+            let compact = async { Ok(Admin::Compact { revision }.perform(&client).await) };
             match endpoints::until_signal(Call::Write, compact).await? {
                 Ok(_) => Ok(format!("the history before revision {revision} is deleted")),
                 Err(Error::Invalid { .. }) if is_compacted(&client, revision).await => {
@@ -72,7 +65,7 @@ impl Compact {
     /// The revision to which the user has agreed. `None` if the time is older than the history.
     async fn choose(&self, client: &Client) -> Result<Option<u64>, Failure> {
         let revision = match self.at.at {
-            None => newest_revision(client).await?,
+            None => revision_of_read(client, None).await?,
             Some(At::Revision(revision)) => revision,
             Some(time) => match client.revision_at(&time.to_string(), TIMEOUT).await {
                 // Recorded times are not exact, and keeping too much does no harm.
@@ -90,13 +83,13 @@ impl Compact {
 
 /// The node refuses to compact the same history twice, which is no failure for this command.
 async fn is_compacted(client: &Client, revision: u64) -> bool {
-    let path = format!("{FIRST_KEY}&revision={}", revision.saturating_sub(1).max(1));
-    let read = client.request(http::Method::GET, &path, String::new()).await;
+    let read = revision_of_read(client, Some(revision.saturating_sub(1).max(1))).await;
     // Revision 1 has no history before it.
     revision <= 1 || matches!(read, Err(Error::Compacted { .. }))
 }
 
-async fn newest_revision(client: &Client) -> Result<u64, Failure> {
-    let page = client.request(http::Method::GET, FIRST_KEY, String::new()).await?;
-    Ok(serde_json::from_slice::<RevisionResponse>(&page).map_err(Failure::error)?.revision)
+async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
+    let options = ReadOptions { linearizable: true, revision, ..ReadOptions::default() };
+    let page = client.pages(&KeyRange::All, &options).with_rows(1).keys_only().next().await?;
+    Ok(page.expect("even an empty range has a first page").revision)
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use http::Method;
 use serde::{Deserialize, Serialize};
 
 use bellwether_base::size::size;
 use bellwether_base::text::part_end;
-use bellwether_client::{Key, encode_key};
+use bellwether_client::Key;
+use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
@@ -98,12 +98,7 @@ impl Du {
 
     fn fetch_usage(&self) -> Result<Usage, Failure> {
         let client = self.endpoints.client()?;
-        let path = match self.prefix.as_str() {
-            "" => "/v1/usage".to_owned(),
-            prefix => format!("/v1/usage?prefix={}", encode_key(prefix).map_err(Failure::usage)?),
-        };
-        let body = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
-        serde_json::from_slice(&body).map_err(Failure::error)
+        endpoints::request(Call::Read, Admin::Usage { prefix: &self.prefix }.send(&client))
     }
 
     fn usage_of_backup(&self, keys: &Keys) -> Usage {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::Value;
 
-use bellwether_client::encode_key;
+use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -32,12 +32,8 @@ impl Leader {
     pub fn run(self) -> Result<(), Failure> {
         let LeaderAction::Move { to } = self.action;
         let client = self.endpoints.client()?;
-        let path = match to {
-            Some(name) => format!("/v1/leader?to={}", encode_key(&name).map_err(Failure::usage)?),
-            None => "/v1/leader".to_owned(),
-        };
-        let response = endpoints::request(Call::Write, client.call_leader(&path, String::new()))?;
-        let response: Value = serde_json::from_slice(&response).map_err(Failure::error)?;
+        let response: Value =
+            endpoints::request(Call::Write, Admin::MoveLeader { to: to.as_deref() }.send(&client))?;
         output::done(format_args!("{} leads now", response["leaderId"].as_str().unwrap_or("nobody")))
     }
 }

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Holder, LeaseId, LockStatus};
-use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -149,9 +149,8 @@ struct Contender {
 }
 
 fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let path = format!("/v1/locks?limit={PAGE_ROWS}&consistency=linearizable");
-    let reply = endpoints::request(Call::Read, client.request(Method::GET, &path, String::new()))?;
-    let Listing { locks, more } = serde_json::from_slice(&reply).map_err(Failure::error)?;
+    let Listing { locks, more } =
+        endpoints::request(Call::Read, Admin::Locks { limit: PAGE_ROWS }.send(client))?;
     if more {
         output::note(format_args!("note: these are only the first {PAGE_ROWS} locks"));
     }

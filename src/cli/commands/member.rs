@@ -1,10 +1,10 @@
 //! `bellwether member`: lists the members, and changes them while clients write.
 
 use clap::Subcommand;
-use http::Method;
 use serde::{Deserialize, Serialize};
 
-use bellwether_client::{Client, encode_key, parse_endpoint};
+use bellwether_client::internal::Admin;
+use bellwether_client::{Client, parse_endpoint};
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -113,26 +113,15 @@ impl Member {
             let is_secure = access.urls.iter().any(|url| url.starts_with("https:"));
             *url = parse_endpoint(url, is_secure)?;
         }
-        let encoded = |text: &str| encode_key(text).map_err(Failure::usage);
-        let path = |member: &str, query: String| {
-            Ok::<_, Failure>(format!("/v1/members/{}{query}", encoded(member)?))
-        };
-        let (method, path) = match &action {
+        let request = match &action {
             MemberAction::List { format } => return list(&client, format.format()),
-            MemberAction::Add { url: at, learner } => {
-                (Method::POST, format!("/v1/members?url={}&learner={learner}", encoded(at)?))
-            }
-            MemberAction::Promote { member } => (Method::PUT, path(member, "?voter=true".to_owned())?),
-            MemberAction::Remove { member } => (Method::DELETE, path(member, String::new())?),
-            MemberAction::Replace { member, url: at } => {
-                let (url, member) = (encoded(at)?, encoded(member)?);
-                (Method::POST, format!("/v1/members?url={url}&replaces={member}"))
-            }
-            MemberAction::Update { member, url: at } => {
-                (Method::PUT, path(member, format!("?url={}", encoded(at)?))?)
-            }
+            MemberAction::Add { url, learner } => Admin::AddMember { url, is_learner: *learner },
+            MemberAction::Promote { member } => Admin::PromoteMember(member),
+            MemberAction::Remove { member } => Admin::RemoveMember(member),
+            MemberAction::Replace { member, url } => Admin::ReplaceMember { member, url },
+            MemberAction::Update { member, url } => Admin::UpdateMember { member, url },
         };
-        let response = request_members(&client, method, &path)?;
+        let response: MembersResponse = endpoints::request(Call::Write, request.send(&client))?;
         let done = match &action {
             MemberAction::List { .. } => return Ok(()),
             MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
@@ -167,13 +156,8 @@ fn how_to_start(url: &str, member: &str) -> String {
     format!("Start it there with: {command}")
 }
 
-fn request_members(client: &Client, method: Method, path: &str) -> Result<MembersResponse, Failure> {
-    let response = endpoints::request(Call::Write, client.request(method, path, String::new()))?;
-    serde_json::from_slice(&response).map_err(Failure::error)
-}
-
 fn list(client: &Client, format: Format) -> Result<(), Failure> {
-    let response = request_members(client, Method::GET, "/v1/members")?;
+    let response: MembersResponse = endpoints::request(Call::Read, Admin::Members.send(client))?;
     let head = ["NODE", "MEMBER", "VOTES", "VERSION", "URL"];
     let line = |member: &MemberInfo| {
         let votes = match (member.voter, member.started) {

@@ -6,10 +6,10 @@
 use std::io::{self, IsTerminal};
 
 use bellwether_base::advice;
-use bellwether_client::{Client, encode_key};
+use bellwether_client::Client;
+use bellwether_client::internal::Admin;
 use bellwether_doctor::{Conflict, Facts, Side, SideNode};
 use futures::future::join_all;
-use http::Method;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -96,9 +96,8 @@ impl Resolve {
         for (index, node) in nodes.iter().enumerate() {
             let name = cell(&node.facts.node_id);
             let known = node.facts.conflict.as_ref().filter(|_| !recovers).and_then(|it| it.translate(kept));
-            let keep = encode_key(known.as_ref().unwrap_or(&self.keep)).map_err(Failure::usage)?;
-            let path = format!("/v1/resolve?keep={keep}&recover={recovers}");
-            let reply = match node.client.call(&path, String::new()).await {
+            let request = Admin::Resolve { keep: known.as_ref().unwrap_or(&self.keep), recovers };
+            let reply: serde_json::Value = match request.send(&node.client).await {
                 Ok(reply) => reply,
                 // No node must give up its data for a cluster that has not started.
                 Err(error) if recovers && index == 0 => return Err(error.into()),
@@ -110,7 +109,6 @@ impl Resolve {
                     continue;
                 }
             };
-            let reply: serde_json::Value = serde_json::from_slice(&reply).map_err(Failure::error)?;
             let step = match (reply["setsAside"] == true, recovers && index == 0) {
                 (false, _) => "continues",
                 (true, true) => "starts a new cluster",
@@ -186,8 +184,7 @@ fn plan<'a>(
 async fn fetch_all_facts(client: &Client) -> Result<(Vec<Node>, Vec<(String, Failure)>), Failure> {
     let ask = async |url: &String| -> Result<Node, Failure> {
         let client = client.of([url])?;
-        let facts = client.request(Method::GET, "/v1/facts", String::new()).await?;
-        Ok(Node { client, facts: serde_json::from_slice(&facts).map_err(Failure::error)? })
+        Ok(Node { facts: Admin::Facts.send(&client).await?, client })
     };
     let urls = client.endpoints();
     let mut nodes = Vec::new();

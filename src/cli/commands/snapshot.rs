@@ -8,6 +8,7 @@ mod status;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Download};
 use clap::{ArgGroup, Subcommand};
 
@@ -227,10 +228,9 @@ async fn note_if_auth_off_in_etcd(access: &Access, client: &Client) {
         return;
     }
     // The request needs a quorum, which a backup does not. Without a response, the credentials decide.
-    let status =
-        tokio::time::timeout(FAILOVER_TIMEOUT, client.call("/v3/auth/status", "{}".to_owned())).await;
-    let status =
-        status.ok().and_then(|status| serde_json::from_slice::<serde_json::Value>(&status.ok()?).ok());
+    let request = serde_json::json!({});
+    let status = Admin::Auth("status", &request).send::<serde_json::Value>(client);
+    let status = tokio::time::timeout(FAILOVER_TIMEOUT, status).await.ok().and_then(Result::ok);
     if status.is_none_or(|status| status["enabled"] == true) {
         output::note(AUTH_OFF_IN_ETCD);
     }

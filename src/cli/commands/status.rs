@@ -9,6 +9,7 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
 
 use bellwether_base::advice::{AWAIT_PEERS, CHOOSE_A_HISTORY, IS_LEARNER};
@@ -184,9 +185,8 @@ async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
 }
 
 /// `None` if the node does not respond in time, or runs a version without this route.
-async fn get<T: DeserializeOwned>(node: &Client, path: &str) -> Option<T> {
-    let asking = tokio::time::timeout(VERDICT_TIMEOUT, node.request(Method::GET, path, String::new()));
-    serde_json::from_slice(&asking.await.ok()?.ok()?).ok()
+async fn get<T: DeserializeOwned>(node: &Client, request: Admin<'_>) -> Option<T> {
+    tokio::time::timeout(VERDICT_TIMEOUT, request.send(node)).await.ok()?.ok()
 }
 
 async fn hidden_silent(node: &Client) -> Vec<String> {
@@ -195,7 +195,7 @@ async fn hidden_silent(node: &Client) -> Vec<String> {
     struct Reply {
         silent_members: Vec<String>,
     }
-    get::<Reply>(node, "/status?limit=0").await.map(|reply| reply.silent_members).unwrap_or_default()
+    get::<Reply>(node, Admin::Status).await.map(|reply| reply.silent_members).unwrap_or_default()
 }
 
 /// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
@@ -205,7 +205,7 @@ async fn health(rows: &[Row]) -> Option<Health> {
     candidates.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
     // A node of an older version has no verdict.
     for candidate in candidates {
-        if let Some(health) = get(&candidate.client, "/v1/diagnosis").await {
+        if let Some(health) = get(&candidate.client, Admin::Diagnosis).await {
             return Some(health);
         }
     }

@@ -9,6 +9,7 @@ use std::future::pending;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bellwether_client::internal::jittered;
 use bellwether_client::{Client, Error, Watch};
 use futures::future::{select_all, try_join_all};
 use tokio::time::sleep;
@@ -115,7 +116,7 @@ impl Template {
                     Err(error) if error.is_temporary() => report_once(RenderError::Cluster(error), &mut problem),
                     Err(error) => return Err(error.into()),
                 },
-                () = sleep(RETRY_INTERVAL), if !has_response => {}
+                () = sleep(jittered(RETRY_INTERVAL)), if !has_response => {}
                 end = signals.terminated() => return Err(end),
             }
         }

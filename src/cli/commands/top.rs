@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use http::Method;
 use serde::{Deserialize, Serialize};
 
 use bellwether_base::size::size;
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Error};
 
 use crate::cli::Failure;
@@ -151,8 +151,7 @@ fn silent() -> Error {
 }
 
 async fn fetch_top(node: Option<&Client>) -> Result<NodeTop, Error> {
-    let body = node.ok_or_else(silent)?.request(Method::GET, "/v1/top", String::new()).await?;
-    serde_json::from_slice(&body).map_err(|error| Error::Refused { message: error.to_string(), hint: None })
+    Admin::Top.send(node.ok_or_else(silent)?).await
 }
 
 /// Adds up one list of all nodes. Returns the rows with the most requests.

@@ -5,6 +5,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use bellwether_client::Client;
+use bellwether_client::internal::Admin;
 use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -179,10 +180,7 @@ impl Keys {
 
 /// Sends a call to the Auth service.
 fn call(client: &Client, path: &str, body: &Value) -> Result<Value, Failure> {
-    let (path, body) = (format!("/v3/auth/{path}"), body.to_string());
-    let response = endpoints::request(Call::Write, client.call(&path, body))?;
-    serde_json::from_slice(&response)
-        .map_err(|error| Failure::error(format!("the reply is not valid JSON: {error}")))
+    endpoints::request(Call::Write, Admin::Auth(path, body).send(client))
 }
 
 /// Sends a call that changes something, and prints what was done.
@@ -216,7 +214,7 @@ impl Auth {
             }
             AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
             AuthAction::RotateKey => {
-                endpoints::request(Call::Write, client.call("/v1/token/rotate-key", String::new()))?;
+                endpoints::request(Call::Write, Admin::RotateKey.perform(client))?;
                 output::done(
                     "A new key signs tokens. Earlier tokens and saved logins are invalid for new requests, but open watches continue",
                 )

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bellwether_base::duration::parse_unambiguous;
+use bellwether_client::internal::Admin;
 use bellwether_client::{
     Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
 };
@@ -112,9 +113,8 @@ impl Access {
     pub async fn log_in(&self) -> Result<Option<(String, String)>, Failure> {
         let Some((user, password)) = &self.password else { return Ok(None) };
         let nobody = Client::with(&self.urls, None, &self.tls)?;
-        let body = json!({"name": user, "password": password}).to_string();
-        let response: Value = serde_json::from_slice(&nobody.call("/v3/auth/authenticate", body).await?)
-            .map_err(Failure::error)?;
+        let body = json!({"name": user, "password": password});
+        let response: Value = Admin::Auth("authenticate", &body).send(&nobody).await?;
         let token =
             response["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
         Ok(Some((user.clone(), token.to_owned())))

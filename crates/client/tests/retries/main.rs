@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Condition, Error, ReadOptions, Value, WriteOptions, Written};
 use mock::{Behavior, MockNode, closed_port};
 
@@ -42,6 +43,29 @@ async fn put(client: &Client, timeout: Duration) -> Result<Written, Error> {
 const LONG: Duration = Duration::from_secs(20);
 /// A timeout for tests that wait for the deadline itself.
 const SHORT: Duration = Duration::from_millis(300);
+
+#[tokio::test]
+async fn a_read_reports_a_refusal_rather_than_a_retry_that_its_deadline_has_cut_short() {
+    let reads = AtomicUsize::new(0);
+    let mock = MockNode::start(move |line| match line.starts_with("GET /key") {
+        true if reads.fetch_add(1, Ordering::SeqCst) == 0 => refusal(None),
+        true => Behavior::Hang,
+        false => status("follower"),
+    })
+    .await;
+    let options = ReadOptions { timeout: Duration::from_millis(250), ..ReadOptions::default() };
+    let outcome = Client::new([&mock.url]).expect("valid").get("k", &options).await;
+    assert!(matches!(outcome, Err(Error::NoLeader { .. })), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn an_operator_s_read_moves_on_from_a_node_that_is_not_ready() {
+    let (joining, ready) = (leader(refusal(None)).await, leader(Behavior::Reply(200, "{}".to_owned())).await);
+    let client = Client::new([&joining.url, &ready.url]).expect("valid");
+    Admin::Members.perform(&client).await.expect("the second node answers");
+    let alone = Admin::Members.perform(&Client::new([&joining.url]).expect("valid")).await;
+    assert!(matches!(alone, Err(Error::NoLeader { .. })), "{alone:?}");
+}
 
 #[tokio::test]
 async fn a_write_goes_to_the_node_that_says_it_leads() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bellwether_base::text::{excerpt, excerpts};
+use bellwether_client::internal::jittered;
 use bellwether_client::{
     Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction, Value,
 };
@@ -170,7 +171,7 @@ impl BackupRevert {
                 return Err(uncertainty.unwrap_or(error).into());
             }
             attempts += 1;
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
         };
 
         for (place, change) in part.iter_mut().filter(|it| it.is_written()).enumerate() {

@@ -9,6 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Download};
 
 use super::download::{self, Destination};
@@ -136,9 +137,8 @@ async fn save_next(options: &Save, client: &Client) -> Result<SavedBackup, Failu
 async fn cluster(client: &Client) -> Result<String, Failure> {
     let mut failure = Failure::error("no node names its cluster");
     for endpoint in client.endpoints() {
-        match client.of([endpoint])?.request(Method::GET, "/status", String::new()).await {
+        match Admin::Status.send::<serde_json::Value>(&client.of([endpoint])?).await {
             Ok(status) => {
-                let status: serde_json::Value = serde_json::from_slice(&status).unwrap_or_default();
                 if let Some(cluster) = status["clusterId"].as_str() {
                     return Ok(cluster.to_owned());
                 }

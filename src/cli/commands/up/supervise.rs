@@ -9,8 +9,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Tls};
-use http::Method;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -361,8 +361,7 @@ impl Supervisor {
 
     async fn remove(&mut self, index: usize) -> Reply {
         let name = self.slots[index].spec.name.clone();
-        let path = format!("/v1/members/{name}");
-        let removed = self.client.request(Method::DELETE, &path, String::new()).await;
+        let removed = Admin::RemoveMember(&name).perform(&self.client).await;
         removed.map_err(|error| error.to_string())?;
         self.plan.forget(&name).map_err(|failure| failure.to_string())?;
         let slot = &mut self.slots[index];

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bellwether_base::env::dial::dial;
 use bellwether_base::env::tls::ConnectFault;
+use bellwether_client::internal::jittered;
 use bellwether_etcd_api::etcdserverpb::auth_client::AuthClient;
 use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::lease_client::LeaseClient;
@@ -104,7 +105,7 @@ impl Cluster {
                 describe(status)
             ));
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
         self.urls.rotate_left(1);
         // If this fails, so does the next call, which then moves on to another node.
         if let Ok(channel) = connect(&self.urls[0], self.tls.clone()).await {

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bellwether_base::types::Revision;
+use bellwether_client::internal::jittered;
 use bellwether_client::{Client, Error};
 use bellwether_node::ChangePage;
 use prost::Message;
@@ -68,7 +69,7 @@ impl<'a> Feed<'a> {
                     self.dir.display()
                 ));
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(jittered(RETRY_INTERVAL)).await;
         }
     }
 

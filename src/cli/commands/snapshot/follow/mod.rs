@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bellwether_base::proto::log::Users;
+use bellwether_client::internal::jittered;
 use bellwether_client::{Client, Download};
 use bellwether_node::{ChangePage, RevisionTime};
 use tokio::sync::watch;
@@ -264,7 +265,7 @@ async fn save_fulls(
             Err(Ok(failure)) => {
                 output::note(format_args!("{}: the full backup failed: {failure}", series.dir.display()));
                 let next = (2 * backoff).min(MAX_BACKOFF);
-                std::mem::replace(&mut backoff, next).min(interval)
+                jittered(std::mem::replace(&mut backoff, next)).min(interval)
             }
             Err(Err(fatal)) => return fatal,
         };
