@@ -157,6 +157,29 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_revert_brings_back_no_key_that_was_deleted_meanwhile() {
+    /// `app/` and the byte 255.
+    const NO_TEXT: &str = r#"{"key":"YXBwL/8="}"#;
+    for is_from_backup in [false, true] {
+        let (node, dir) = (filled().await, tempfile::tempdir().expect("a directory"));
+        let revision =
+            async || node.put(0, "/key/other", "1").await.expect(200).store_revision().expect("a revision");
+        node.post(0, "/v3/kv/put", NO_TEXT).await.expect(200);
+        let (at, file) = (revision().await, save(&node, dir.path(), "backup.db"));
+        out(&node, "del --prefix app/ --yes");
+        let source = if is_from_backup { format!("--from {file}") } else { format!("--at {at}") };
+        let revert = format!("revert --prefix app/ {source} --since {}", revision().await);
+        out(&node, &revert);
+
+        out(&node, "del app/color");
+        node.post(0, "/v3/kv/deleterange", NO_TEXT).await.expect(200);
+        let before = out(&node, "export app/ --format jsonl");
+        expect_failure(&run(&node, &revert), 4, "2 keys changed meanwhile");
+        assert_eq!(out(&node, "export app/ --format jsonl"), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_a_cut_off_member_is_avoided_or_says_so() {
     let lab = Lab::started_with(&[("REQUEST_TIMEOUT_MS", "1000")]).await;
     let (cluster, dir) = (&lab.cluster, tempfile::tempdir().expect("a directory"));

@@ -58,7 +58,7 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry};
 pub use self::login::{Credentials, Logins, hash_of as password_hash};
-pub use self::revert::{Difference, RevertAction, RevertPart, RevertQuery};
+pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};
 pub use self::timeline::Timeline;
 pub use self::usage::ClientUsage;

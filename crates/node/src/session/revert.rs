@@ -78,6 +78,32 @@ pub enum RevertAction {
     Conflict,
 }
 
+/// All that decides what happens to a key that differs. `revert --from` has the old keys in a backup, and finds the same
+/// facts as a client.
+#[doc(hidden)]
+pub struct RevertFacts {
+    pub is_at_target: bool,
+    pub is_at_since: bool,
+    /// Whether the lease of its old value has ended.
+    pub has_lost_lease: bool,
+    /// A key that was created and deleted after `since` is missing as it was then, so no condition can notice that.
+    /// Most often an earlier attempt has restored it, and a consumer has taken it.
+    pub is_deleted_after_since: bool,
+}
+
+impl RevertFacts {
+    pub fn action(self) -> RevertAction {
+        assert!(self.is_at_target || self.is_at_since, "a key that differs exists at one revision");
+        match self {
+            Self { is_at_target: false, .. } => RevertAction::Delete,
+            Self { has_lost_lease: true, .. } => RevertAction::LeaseGone,
+            Self { is_at_since: true, .. } => RevertAction::Change,
+            Self { is_deleted_after_since: true, .. } => RevertAction::Conflict,
+            _ => RevertAction::Restore,
+        }
+    }
+}
+
 impl Session {
     /// Returns what [`Session::revert`] would write.
     pub async fn plan_revert(
@@ -132,20 +158,20 @@ impl Session {
                 places += 1;
             } else if differs {
                 bytes += written_bytes;
-                let action = self.action(at_target.as_ref(), at_since.as_ref());
+                let action = self.revert_facts(at_target.as_ref(), at_since.as_ref()).action();
                 part.differences.push(Difference { key, at_target, at_since, action });
             }
         }
     }
 
-    fn action(&self, at_target: Option<&KeyValue>, at_since: Option<&KeyValue>) -> RevertAction {
-        match (at_target, at_since) {
-            (None, _) => RevertAction::Delete,
-            (Some(old), _) if old.lease != 0 && self.store().lease(old.lease).is_none() => {
-                RevertAction::LeaseGone
-            }
-            (Some(_), None) => RevertAction::Restore,
-            (Some(_), Some(_)) => RevertAction::Change,
+    /// A preview does not look beyond `since`.
+    fn revert_facts(&self, at_target: Option<&KeyValue>, at_since: Option<&KeyValue>) -> RevertFacts {
+        RevertFacts {
+            is_at_target: at_target.is_some(),
+            is_at_since: at_since.is_some(),
+            has_lost_lease: at_target
+                .is_some_and(|old| old.lease != 0 && self.store().lease(old.lease).is_none()),
+            is_deleted_after_since: false,
         }
     }
 
@@ -186,16 +212,14 @@ impl Session {
         })
     }
 
-    /// A key that was created and deleted after `since` is missing as it was then, so no condition can notice that.
-    /// Most often an earlier attempt has restored it, and a consumer has taken it.
     fn mark_deleted_again(&self, part: &mut RevertPart) -> Result<()> {
         let (since, newest) = (part.since, PageLimit { rows: 1, bytes: 0 });
         for difference in part.writes().filter(|difference| difference.at_since.is_none()) {
             let history = self.store().key_history(&difference.key, None, newest);
             let last = history.map_err(|error| error.at(None))?.versions.pop();
-            if last.is_some_and(|last| last.revision > since && last.kv.is_none()) {
-                difference.action = RevertAction::Conflict;
-            }
+            let is_deleted_after_since = last.is_some_and(|last| last.revision > since && last.kv.is_none());
+            let facts = self.revert_facts(difference.at_target.as_ref(), None);
+            difference.action = RevertFacts { is_deleted_after_since, ..facts }.action();
         }
         // Compaction forgets deletions, so it must not have passed `since` meanwhile.
         match self.store().revisions() {

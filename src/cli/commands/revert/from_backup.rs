@@ -1,6 +1,6 @@
 //! `bellwether revert --prefix --from`: the difference between a backup and the cluster.
 //!
-//! The rules are those of a node's revert (`session::revert`), but only this process has the old keys. It compares
+//! The rules are those of a node's revert ([`RevertFacts`]), but only this process has the old keys. It compares
 //! them with the cluster's keys at one revision, `since`, and writes each on the condition that it is still as it was
 //! then. So a part can be repeated after an unknown outcome. The writes use etcd's API, which takes keys that are not
 //! text, and a condition for each of them.
@@ -11,14 +11,14 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bellwether_base::text::{excerpt, excerpts};
-use bellwether_client::internal::jittered;
+use bellwether_client::internal::{Admin, Deletions, jittered};
 use bellwether_client::{
     Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction, Value,
 };
+use bellwether_node::session::{self, RevertFacts};
 use serde_json::{Value as Json, json};
 
 use super::prefix::{Difference, PartError, Parts};
-use crate::cli::Failure;
 use crate::cli::connect::ranges::is_queue_entry;
 use bellwether_backup::Keys;
 
@@ -43,6 +43,8 @@ pub struct BackupRevert {
     waiting: Option<Change>,
     /// Whether each lease still exists.
     leases: BTreeMap<LeaseId, bool>,
+    /// Set once the preview has ended.
+    deletions: Option<Deletions>,
     places: u64,
 }
 
@@ -66,6 +68,7 @@ impl BackupRevert {
             pages: None,
             waiting: None,
             leases,
+            deletions: None,
             places: 0,
         }
     }
@@ -106,14 +109,31 @@ impl BackupRevert {
                 self.places += u64::from(!self.writes);
                 continue;
             }
-            let action = match (&old, &present) {
-                (None, _) => RevertAction::Delete,
-                (Some(old), _) if !self.lease_exists(old.lease).await? => RevertAction::LeaseGone,
-                (Some(_), None) => RevertAction::Restore,
-                (Some(_), Some(_)) => RevertAction::Change,
-            };
+            let action = self.action(old.as_ref(), present.as_ref()).await?;
             return Ok(Some(Change { old, present, action }));
         }
+    }
+
+    async fn action(
+        &mut self,
+        old: Option<&KeyValue>,
+        present: Option<&KeyValue>,
+    ) -> Result<RevertAction, Error> {
+        let facts = RevertFacts {
+            is_at_target: old.is_some(),
+            is_at_since: present.is_some(),
+            has_lost_lease: !self.lease_exists(old.and_then(|old| old.lease)).await?,
+            is_deleted_after_since: old
+                .zip(self.deletions.as_ref())
+                .is_some_and(|(old, all)| all.contains(old.key.as_bytes())),
+        };
+        Ok(match facts.action() {
+            session::RevertAction::Restore => RevertAction::Restore,
+            session::RevertAction::Change => RevertAction::Change,
+            session::RevertAction::Delete => RevertAction::Delete,
+            session::RevertAction::LeaseGone => RevertAction::LeaseGone,
+            session::RevertAction::Conflict => RevertAction::Conflict,
+        })
     }
 
     async fn is_same(&self, old: Option<&KeyValue>, present: Option<&KeyValue>) -> Result<bool, Error> {
@@ -149,31 +169,38 @@ impl BackupRevert {
     }
 
     /// Writes a part in one transaction, and marks the keys that stay as they are.
-    async fn write(&mut self, part: &mut [Change]) -> Result<(), Failure> {
+    async fn write(&mut self, part: &mut [Change]) -> Result<(), Error> {
         let (mut attempts, mut uncertainty) = (1, None);
-        let reply = loop {
-            let operations: Vec<Json> =
-                part.iter().filter(|it| it.is_written()).map(Change::operation).collect();
-            if operations.is_empty() {
-                return Ok(());
-            }
-            let error = match self.client.call("/v3/kv/txn", json!({"success": operations}).to_string()).await
-            {
-                Ok(reply) => break serde_json::from_slice::<Json>(&reply).map_err(Failure::error)?,
-                Err(error) => error,
-            };
+        loop {
+            let Err(error) = self.attempt(part).await else { return Ok(()) };
             // A later refusal does not undo an attempt that may have been applied.
             uncertainty =
                 uncertainty.or(Some(error.clone()).filter(|error| matches!(error, Error::Unknown { .. })));
             let should_retry =
                 attempts < ATTEMPTS && (error.is_temporary() || self.mark_ended_leases(part).await?);
             if !should_retry {
-                return Err(uncertainty.unwrap_or(error).into());
+                return Err(uncertainty.unwrap_or(error));
             }
             attempts += 1;
             tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
-        };
+        }
+    }
 
+    async fn attempt(&mut self, part: &mut [Change]) -> Result<(), Error> {
+        // A consumer may have taken a key that an earlier run has restored, or the last attempt.
+        if let Some(first) = part.iter().find(|it| it.action == RevertAction::Restore) {
+            let deletions = self.deletions.as_mut().expect("the preview has ended");
+            deletions.catch_up(&self.client, first.entry().key.as_bytes()).await?;
+        }
+        for change in part.iter_mut().filter(|it| it.is_written()) {
+            change.action = self.action(change.old.as_ref(), change.present.as_ref()).await?;
+        }
+
+        let operations: Vec<Json> = part.iter().filter(|it| it.is_written()).map(Change::operation).collect();
+        if operations.is_empty() {
+            return Ok(());
+        }
+        let reply: Json = Admin::Txn(&json!({"success": operations})).send(&self.client).await?;
         for (place, change) in part.iter_mut().filter(|it| it.is_written()).enumerate() {
             if !change.is_applied(&reply["responses"][place]["response_txn"]) {
                 change.action = RevertAction::Conflict;
@@ -196,6 +223,8 @@ impl BackupRevert {
 }
 
 impl Parts for BackupRevert {
+    const AFTER_COMPACTION: &str = "to finish, run the command without --since. That also reverts the changes since this run began, so check it with --dry-run first";
+
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while part.len() < PART_KEYS {
@@ -232,7 +261,8 @@ impl Parts for BackupRevert {
             "the preview has ended"
         );
         self.old.rewind();
-        Self { writes: true, pages: None, ..self }
+        let deletions = self.since.map(|since| Deletions::after(since, &self.prefix));
+        Self { writes: true, deletions, pages: None, ..self }
     }
 }
 

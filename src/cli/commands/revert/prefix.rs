@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
 use anstyle::AnsiColor;
+use bellwether_base::problem::Problem;
 use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
 
 use crate::cli::child::Signals;
@@ -33,6 +34,9 @@ pub struct Difference {
 
 /// A revert, one transaction after the other, with the methods of [`Revert`].
 pub trait Parts {
+    /// The way to revert the remaining keys after a compaction has overtaken this revert.
+    const AFTER_COMPACTION: &str;
+
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError>;
     fn since(&self) -> Option<u64>;
     fn places(&self) -> u64;
@@ -42,22 +46,26 @@ pub trait Parts {
 /// The failure of one part.
 pub struct PartError {
     failure: Failure,
-    /// The old values were compacted, so a retry cannot succeed.
+    /// The history was compacted, so a retry cannot succeed.
     has_lost_history: bool,
 }
 
-impl<E: Into<Failure>> From<E> for PartError {
-    fn from(error: E) -> Self {
-        Self { failure: error.into(), has_lost_history: false }
+impl From<Error> for PartError {
+    fn from(error: Error) -> Self {
+        Self { has_lost_history: matches!(error, Error::Compacted { .. }), failure: error.into() }
+    }
+}
+
+impl From<Problem> for PartError {
+    fn from(problem: Problem) -> Self {
+        Self { failure: problem.into(), has_lost_history: false }
     }
 }
 
 impl Parts for Revert {
+    const AFTER_COMPACTION: &str = "the old values of the others are only in backups now; see --from";
+
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
-        let stopped = |error| PartError {
-            has_lost_history: matches!(error, Error::Compacted { .. }),
-            failure: error.into(),
-        };
         let own = |bellwether_client::Difference { key, action, from, to, lease, .. }| Difference {
             key,
             action,
@@ -65,7 +73,7 @@ impl Parts for Revert {
             to,
             lease,
         };
-        Ok(Revert::next(self).await.map_err(stopped)?.map(|part| part.into_iter().map(own).collect()))
+        Ok(Revert::next(self).await?.map(|part| part.into_iter().map(own).collect()))
     }
 
     fn since(&self) -> Option<u64> {
@@ -173,8 +181,8 @@ impl PrefixRevert {
 }
 
 /// Writes all parts. `same` has the flags that repeat this revert.
-async fn write(
-    mut revert: impl Parts,
+async fn write<P: Parts>(
+    mut revert: P,
     planned: Tally,
     same: &str,
     signals: &mut Signals,
@@ -207,7 +215,7 @@ async fn write(
         let uncertainty =
             if is_unknown { ", and the next transaction may or may not have been applied" } else { "" };
         let rest = match is_compacted {
-            true => "the old values of the others are only in backups now; see --from".to_owned(),
+            true => P::AFTER_COMPACTION.to_owned(),
             false => format!("to finish, run the command again with {same}"),
         };
         return Err(
