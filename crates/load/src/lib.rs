@@ -10,6 +10,7 @@
 //! Everything runs on one thread. The generator shares its cores with the servers that it measures, so it
 //! must be small, and it reports its own cost.
 
+mod any_target;
 mod client;
 mod keys;
 mod load;
@@ -23,6 +24,7 @@ pub mod target;
 pub mod watch;
 mod window;
 
+pub use any_target::AnyTarget;
 pub use keys::{Distribution, KEY_BYTES, Values};
 pub use load::{Extent, Load, Pace, RESPONSE_TIMEOUT, Workload};
 pub use outcome::Outcome;

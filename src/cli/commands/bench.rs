@@ -6,8 +6,8 @@ use bellwether_client::Error;
 use bellwether_load::report::{self, Format};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::{Body, HttpTarget, NO_LEASES};
-use bellwether_load::target::{Address, Freshness, Route, Target};
-use bellwether_load::{Distribution, Extent, Load, Outcome, Pace, Workload, watch};
+use bellwether_load::target::{Address, Freshness, Route};
+use bellwether_load::{AnyTarget, Distribution, Extent, Load, Outcome, Pace, Workload};
 use http::HeaderValue;
 
 use crate::cli::connect::endpoints::{self, Access, Call, Identity};
@@ -182,44 +182,32 @@ impl Bench {
         if self.target.etcd.is_none() {
             access.client()?.check_endpoints().await?;
         }
-        match &self.target.etcd {
-            Some(_) => {
-                let target = EtcdTarget::of(nodes, connections);
-                self.prepare(&target, &access).await?;
-                match self.workload {
-                    Workload::Watch => map_load_error(watch::run(&target, &load, &self.pids, "watch").await),
-                    _ => self.run_load(&target, &load).await,
-                }
-            }
-            None => {
-                let target = HttpTarget::of(nodes, self.target.body, connections);
-                self.prepare(&target, &access).await?;
-                self.run_load(&target, &load).await
-            }
-        }
+        let target = match &self.target.etcd {
+            Some(_) => AnyTarget::Etcd(EtcdTarget::of(nodes, connections)),
+            None => AnyTarget::Http(HttpTarget::of(nodes, self.target.body, connections)),
+        };
+        self.prepare(&target, &access).await?;
+
+        let title = format!("{:?}, {} clients", self.workload, self.clients);
+        map_load_error(target.run(&load, &self.pids, &title).await)
     }
 
     /// Waits for the leader, so that a cluster without a leader has its own exit code. Then writes the keys
     /// if `--fill` is set.
-    async fn prepare<T: Target>(&self, target: &T, access: &Access) -> Result<(), Failure> {
+    async fn prepare(&self, target: &AnyTarget, access: &Access) -> Result<(), Failure> {
         let for_the_leader = self.fill || matches!(self.load().route(), Route::Leader);
         // If only one node is named, the load goes to this node, leader or not.
         if for_the_leader
-            && target.nodes() > 1
+            && access.urls.len() > 1
             && let Err(error) = target.leader().await
         {
             return Err(without_leader(access, &error).await);
         }
         if self.fill {
             let (keys, bytes, clients) = (self.keys, self.value_size as usize, self.clients.into());
-            map_load_error(bellwether_load::fill(target, keys, bytes, clients).await)?;
+            map_load_error(target.fill(keys, bytes, clients).await)?;
         }
         Ok(())
-    }
-
-    async fn run_load<T: Target>(&self, target: &T, load: &Load) -> Result<Outcome, Failure> {
-        let title = format!("{:?}, {} clients", self.workload, self.clients);
-        map_load_error(bellwether_load::run(target, load, &self.pids, &title).await)
     }
 
     fn load(&self) -> Load {
