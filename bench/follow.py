@@ -20,7 +20,8 @@ import urllib.request
 from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests/testkit/python"))
-from testkit import eventually, free_ports
+from launcher import Launcher
+from testkit import eventually
 
 TURN_SECONDS = 1.5
 # The archiver first reads what was written during the turn without it.
@@ -62,14 +63,11 @@ def writes_per_second(url: str) -> float:
 
 def measure(program: str, place: pathlib.Path) -> Iterator[tuple[float, float, float]]:
     """For each turn: the rate without the archiver, the rate with it, and its share of the machine's CPU time."""
-    ports = free_ports(3)
-    urls = [f"http://127.0.0.1:{port}" for port in ports]
+    nodes = Launcher(program, place, "--advertise-url={url}")
+    urls = list(nodes.urls.values())
     endpoints = f"--endpoint={','.join(urls)}"
-    with contextlib.ExitStack() as processes:
-        for port, url in zip(ports, urls, strict=True):
-            flags = [f"--node-id=n{port}", f"--port={port}", f"--advertise-url={url}", f"--data-dir={place}/{port}"]
-            processes.enter_context(running(program, "serve", f"--peers={','.join(urls)}", *flags))
-        eventually(lambda: all(status(url)["leaderId"] for url in urls), ignoring=(OSError,))
+    with contextlib.closing(nodes), contextlib.ExitStack() as processes:
+        nodes.start()
 
         archiver = (program, "snapshot", "save", "--follow", place / "backups", endpoints)
         with running(*archiver):
@@ -88,6 +86,7 @@ def measure(program: str, place: pathlib.Path) -> Iterator[tuple[float, float, f
             after = writes_per_second(urls[0])
             yield (before + after) / 2, followed, share
             before = after
+        nodes.check_running()
 
 
 def main() -> None:

@@ -1,12 +1,13 @@
 """The Cluster screen: the leader, the state of each member, and the last events."""
 
 import re
-import subprocess
+from contextlib import closing
 
 import pytest
+from launcher import Launcher, tail
 from playwright.sync_api import expect
 from support import BELLWETHER
-from testkit import eventually, free_ports
+from testkit import eventually
 
 
 def cells(page, label):
@@ -175,18 +176,11 @@ def test_charts_show_reads_and_timeouts_and_survive_a_reload(page, plain):
 @pytest.fixture
 def pods(tmp_path):
     """The URL of a cluster whose members are named like the pods of a StatefulSet."""
-    first = free_ports(3)[0]
-    urls = [f"http://127.0.0.1:{first + index}" for index in range(3)]
-    processes = []
-    for index in range(3):
-        flags = ["--node-id", f"production-bellwether-{index}", "--port", str(first + index), "--peers", ",".join(urls)]
-        command = [BELLWETHER, "serve", *flags, "--advertise-url", urls[index], "--data-dir", tmp_path / str(index)]
-        processes.append(subprocess.Popen(command))
-    eventually(lambda: subprocess.run([BELLWETHER, "status", "--endpoint", urls[0]], check=False).returncode == 0)
-    yield urls[0]
-    for process in processes:
-        process.kill()
-        process.wait()
+    names = [f"production-bellwether-{index}" for index in range(3)]
+    with closing(Launcher(BELLWETHER, tmp_path, "--advertise-url={url}", names=names)) as nodes:
+        nodes.start()
+        yield nodes.urls[1]
+    print(tail(*tmp_path.glob("*.log")))
 
 
 @pytest.mark.expects("net::ERR_")

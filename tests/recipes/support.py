@@ -10,12 +10,11 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from testkit import eventually, free_ports
+from launcher import Launcher, spawn_logged, tail
+from testkit import eventually
 
 PROGRAM = os.environ["BELLWETHER"]
 GUIDE = Path("docs/guides/applications.md").read_text()
-# Enough to show why a process failed.
-LOG_LINES = 40
 
 
 class Recipe:
@@ -45,6 +44,7 @@ class Processes(contextlib.ExitStack):
         self.directory = directory
         # The caller's variables, such as VAULT_ADDR or PGHOST, would override the recipes.
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(directory)}
+        self.callback(lambda: print(tail(*directory.glob("*.log"))))
 
     def write(self, name: str, text: str) -> Path:
         path = self.directory / name
@@ -52,46 +52,24 @@ class Processes(contextlib.ExitStack):
         return path
 
     def start(self, name: str, *command: str | Path, **variables: str) -> subprocess.Popen:
-        log = self.directory / f"{name}.log"
-        with log.open("w") as output:
-            process = subprocess.Popen(
-                command,
-                cwd=self.directory,
-                env=self.environment | variables,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-            )
-        self.callback(print_end, log)
+        process = spawn_logged(command, self.directory / f"{name}.log", self.environment | variables)
         self.callback(kill, process)
         return process
 
 
-class Cluster:
-    """Three nodes on loopback, numbered from 0. `third` holds further variables for the last one."""
+class Cluster(Launcher):
+    """Three nodes on loopback. `third` holds further variables for the last one."""
 
     def __init__(self, processes: Processes, third: dict[str, str] | None = None) -> None:
-        self.processes = processes
-        self.addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-        self.replacements = {f"node-{node + 1}:4000": address for node, address in enumerate(self.addresses)}
-        self.running = {node: self.start(node, third if third and node == 2 else {}) for node in range(3)}
-        for address in self.addresses:
-            eventually(lambda at=address: request(f"http://{at}/readyz"), what="a node is ready", ignoring=(OSError,))
-
-    def start(self, node: int, variables: dict[str, str]) -> subprocess.Popen:
-        name = f"node-{node + 1}"
-        flags = {
-            "node-id": name,
-            "port": self.addresses[node].split(":")[1],
-            "advertise-url": f"http://{self.addresses[node]}",
-            "peers": ",".join(f"http://{address}" for address in self.addresses),
-            "data-dir": name,
-        }
-        arguments = [f"--{flag}={value}" for flag, value in flags.items()]
-        return self.processes.start(name, PROGRAM, "serve", *arguments, **variables)
+        super().__init__(PROGRAM, processes.directory, "--advertise-url={url}", env=processes.environment)
+        processes.callback(self.close)
+        self.replacements = {f"node-{node}:4000": f"127.0.0.1:{port}" for node, port in self.ports.items()}
+        for node in self.names:
+            self.spawn(node, **(third if third and node == 3 else {}))
+        self.start()
 
     def status(self, node: int) -> dict[str, Any]:
-        return json.loads(request(f"http://{self.addresses[node]}/status"))
+        return json.loads(request(f"{self.urls[node]}/status"))
 
     def leader(self) -> int:
         def leaders() -> list[int]:
@@ -99,22 +77,15 @@ class Cluster:
 
         return eventually(leaders)[0]
 
-    def kill(self, node: int) -> None:
-        kill(self.running.pop(node))
-
     def run(self, arguments: str) -> None:
         """Runs the command line against this cluster."""
-        command = [PROGRAM, *shlex.split(arguments), "--endpoint", ",".join(self.addresses)]
-        subprocess.run(command, env=self.processes.environment, check=True)
+        command = [PROGRAM, *shlex.split(arguments), "--endpoint", ",".join(self.replacements.values())]
+        subprocess.run(command, env=self.env, check=True)
 
 
 def kill(process: subprocess.Popen) -> None:
     process.kill()
     process.wait()
-
-
-def print_end(log: Path) -> None:
-    print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-LOG_LINES:], sep="\n")
 
 
 def request(url: str, body: object = None, headers: dict[str, str] | None = None) -> bytes:

@@ -22,11 +22,11 @@ class Database:
     """Patroni and its PostgreSQL on the machine of one node."""
 
     def __init__(self, processes: Processes, cluster: Cluster, node: int) -> None:
-        name = f"patroni-{node + 1}"
+        name = f"patroni-{node}"
         self.api_port, self.port = free_ports(2)
         self.data = processes.directory / name
         replacements = {
-            "name: node-1": f"name: node-{node + 1}",
+            "name: node-1": f"name: node-{node}",
             "node-1:8008": f"127.0.0.1:{self.api_port}",
             "node-1:5432": f"127.0.0.1:{self.port}",
             "/var/lib/postgresql/orders": str(self.data),
@@ -62,11 +62,11 @@ def test_the_replica_is_promoted_after_the_machine_of_the_primary_is_lost(proces
     if AS_USER and subprocess.run([*AS_USER, "true"], check=False).returncode != 0:
         pytest.skip("PostgreSQL refuses to run as root, and there are no user namespaces")
     cluster = Cluster(processes, third=dict(re.findall(r"`(BELLWETHER_\w+)=(\w+)`", RECIPE.text)))
-    eventually(lambda: cluster.leader() != 2, what="a database machine leads")
+    eventually(lambda: cluster.leader() != 3, what="a database machine leads")
 
     # The worst case: one machine has both the primary and the leader.
     lost = cluster.leader()
-    survivor = 1 - lost
+    survivor = 2 if lost == 1 else 1
     primary = Database(processes, cluster, lost)
     primary.expect_role("primary")
     replica = Database(processes, cluster, survivor)

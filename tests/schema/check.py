@@ -6,13 +6,12 @@ that is only a string, so each parameter and body field also gets every value of
 
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -21,7 +20,8 @@ import extremes
 import hypothesis
 import requests
 import schemathesis
-from testkit import eventually, free_ports
+from launcher import Launcher
+from testkit import eventually
 
 SEED = int(os.environ.get("TEST_SEED", "1"))
 EXAMPLES = int(os.environ.get("EXAMPLES", "100"))
@@ -51,8 +51,8 @@ class Fault(Exception):
 class Cluster:
     """Three nodes. Requests go to the leader, where they find a key, a lease, a lock and an election."""
 
-    def __init__(self, urls: list[str], nodes: list[subprocess.Popen[bytes]], log: Path) -> None:
-        self.urls, self.nodes, self.log = urls, nodes, log
+    def __init__(self, nodes: Launcher) -> None:
+        self.urls, self.nodes = list(nodes.urls.values()), nodes
         self.session = requests.Session()
         self.session.trust_env = False
         self.url = self.lease = self.follower = ""
@@ -76,7 +76,7 @@ class Cluster:
 
     def refill(self) -> None:
         def fills() -> bool:
-            self.check_nodes()
+            self.nodes.check_running(Fault)
             self.fill()
             return True
 
@@ -84,11 +84,6 @@ class Cluster:
             eventually(fills, DEADLINE_SECONDS, ignoring=(requests.RequestException, StopIteration))
         except AssertionError as error:
             raise Fault("the cluster takes no writes") from error
-
-    def check_nodes(self) -> None:
-        for node in self.nodes:
-            if node.poll() is not None:
-                raise Fault(f"a node exited with {node.returncode}:\n{self.log.read_text()[-1000:]}")
 
     def send(self, case: schemathesis.Case, text: str | None = None) -> int | str:
         """Returns the status. `text` replaces the body. Placeholders become the current lease and follower."""
@@ -107,7 +102,7 @@ class Cluster:
         waits = isinstance(case.query, dict) and not WAITING.isdisjoint(case.query)
         try:
             status = self.exchange(request, waits)
-            self.check_nodes()
+            self.nodes.check_running(Fault)
             if status == 500:
                 raise Fault("status 500")
             if status == 200 and (request.method == "DELETE" or case.path == "/v1/leader"):
@@ -129,30 +124,24 @@ class Cluster:
                 return "waits"
             # A node that aborts closes its connections just before it exits.
             time.sleep(1)
-            self.check_nodes()
+            self.nodes.check_running(Fault)
             raise Fault(f"no response: {error!s:.300}") from None
 
 
 @contextmanager
 def new_cluster() -> Iterator[Cluster]:
-    ports = free_ports(3)
-    urls = [f"http://127.0.0.1:{port}" for port in ports]
+    flags = ["--lab", f"--request-timeout-ms={REQUEST_TIMEOUT_MS}"]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        log = stack.enter_context((directory / "log").open("a"))
-        nodes = []
-        for port, url in zip(ports, urls, strict=True):
-            peers = ",".join(other for other in urls if other != url)
-            flags = ["--lab", f"--node-id=node-{port}", f"--port={port}", f"--peers={peers}"]
-            flags += [f"--data-dir={directory}/{port}", f"--request-timeout-ms={REQUEST_TIMEOUT_MS}"]
-            nodes.append(stack.enter_context(subprocess.Popen([os.environ["BELLWETHER"], "serve", *flags], stderr=log)))
-            stack.callback(nodes[-1].kill)
-        cluster = Cluster(urls, nodes, directory / "log")
+        nodes = stack.enter_context(closing(Launcher(os.environ["BELLWETHER"], directory, *flags)))
+        for node in nodes.names:
+            nodes.spawn(node)
+        cluster = Cluster(nodes)
         stack.enter_context(cluster.session)
         yield cluster
         # A write may have been accepted that ends a node only when it is applied.
         cluster.refill()
-        cluster.check_nodes()
+        cluster.nodes.check_running(Fault)
 
 
 def send_extremes(cluster: Cluster, operation: schemathesis.APIOperation) -> Iterator[int | str]:

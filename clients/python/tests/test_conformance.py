@@ -20,7 +20,8 @@ from pathlib import Path
 import bellwether
 import httpx
 import pytest
-from testkit import DEADLINE_SECONDS, eventually, free_ports
+from launcher import Launcher
+from testkit import DEADLINE_SECONDS, eventually
 
 CLIENTS = ("cli", "rust", "blocking", "asyncio")
 PROMISED_SECONDS = 5
@@ -35,9 +36,13 @@ class Stage:
     """Three nodes with TLS and authentication, and the last thing that each client has said."""
 
     def __init__(self, directory):
-        self.directory, self.program, self.ports = directory, os.environ["BELLWETHER"], free_ports(3)
-        self.endpoints = ",".join(f"https://127.0.0.1:{port}" for port in self.ports)
-        self.nodes, self.clients, self.said, self.value = {}, [], {}, 0
+        flags = """--listen 127.0.0.1 --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt
+            --peer-cert-file {name}.peer.crt --peer-key-file {name}.peer.key --peer-trusted-ca-file peer-ca.crt"""
+        self.directory, self.program = directory, os.environ["BELLWETHER"]
+        ttl = f"--auth-token-ttl={TOKEN_SECONDS}"
+        self.nodes = Launcher(self.program, directory, *flags.split(), ttl, scheme="https")
+        self.endpoints = ",".join(self.nodes.urls.values())
+        self.clients, self.said, self.value = [], {}, 0
         files = {"CACERT": "ca.crt", "CERT": "root.crt", "KEY": "root.key", "ENDPOINT": self.endpoints}
         self.env = os.environ | {f"BELLWETHER_{name}": it for name, it in files.items()}
         self.env["XDG_CONFIG_HOME"] = str(directory)
@@ -45,35 +50,24 @@ class Stage:
     def cli(self, *words):
         subprocess.run([self.program, *words], cwd=self.directory, env=self.env, input=b"secret", check=True)
 
-    def http(self):
+    def tls(self):
         context = ssl.create_default_context(cafile=self.directory / "ca.crt")
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         context.load_cert_chain(self.directory / "root.crt", self.directory / "root.key")
-        return httpx.Client(verify=context, trust_env=False)
+        return context
 
     def operator(self):
         files = {"cacert": "ca.crt", "cert": "root.crt", "key": "root.key"}
         files = {name: self.directory / file for name, file in files.items()}
         return bellwether.Client(self.endpoints, user="root", password="secret", timeout=DEADLINE_SECONDS, **files)
 
-    def start_node(self, number, program):
-        name, port = f"node-{number}", self.ports[number - 1]
-        peers = ",".join(f"https://127.0.0.1:{other}" for other in self.ports if other != port)
-        flags = f"""--node-id {name} --port {port} --listen 127.0.0.1 --peers {peers} --data-dir {name}
-            --cert-file {name}.crt --key-file {name}.key --trusted-ca-file ca.crt --peer-trusted-ca-file peer-ca.crt
-            --peer-cert-file {name}.peer.crt --peer-key-file {name}.peer.key --auth-token-ttl {TOKEN_SECONDS}"""
-        self.nodes[number] = subprocess.Popen([program, "serve", *flags.split()], cwd=self.directory)
-
     def await_ready(self):
-        with self.http() as http:
-            for url in self.endpoints.split(","):
-                eventually(lambda url=url: http.get(f"{url}/readyz").is_success, ignoring=(httpx.TransportError,))
+        self.nodes.start(tls=self.tls())
 
     def restart_all(self, program=None):
-        for number, node in self.nodes.items():
-            node.terminate()
-            node.wait(DEADLINE_SECONDS)
-            self.start_node(number, program or self.program)
+        for number in self.nodes.names:
+            self.nodes.stop(number)
+            self.nodes.spawn(number, program)
             self.await_ready()
 
     def follow(self, client, *command, part=None, **variables):
@@ -122,9 +116,11 @@ class Stage:
 def stage(tmp_path):
     stage = Stage(tmp_path)
     yield stage
-    for process in [*stage.clients, *stage.nodes.values()]:
+    for process in stage.clients:
         process.kill()
         process.wait()
+    stage.nodes.close()
+    print(*(log.read_text() for log in sorted(tmp_path.glob("*.log"))), sep="\n")
 
 
 def start_cluster(stage):
@@ -132,7 +128,7 @@ def start_cluster(stage):
     # A new cluster uses the newest format at once, so only an upgraded one can be rolled back.
     previous = os.environ.get("TEST_PREVIOUS_RELEASE")
     for number in (1, 2, 3):
-        stage.start_node(number, previous or stage.program)
+        stage.nodes.spawn(number, previous)
     stage.await_ready()
     if previous:
         stage.restart_all()
@@ -163,7 +159,7 @@ def compact(stage):
     """Compacts changes that no client follows, and breaks every connection before they follow another."""
     with stage.operator() as operator:
         revision = [operator.put("other", number) for number in range(3)][-1]
-    with stage.http() as http:
+    with httpx.Client(verify=stage.tls(), trust_env=False) as http:
         url = f"{stage.endpoints.split(',')[0]}/v1/compact?revision={revision}&forward=true"
         http.post(url, auth=("root", "secret")).raise_for_status()
     stage.restart_all()
@@ -171,7 +167,7 @@ def compact(stage):
 
 def pause_each(stage):
     """Every client is connected to one of them."""
-    for node in stage.nodes.values():
+    for node in stage.nodes.running.values():
         node.send_signal(signal.SIGSTOP)
         stage.expect("a pause", others=("error",))
         node.send_signal(signal.SIGCONT)
