@@ -1,5 +1,5 @@
 //! The paths that the library exports. This file compiles as long as all of them resolve.
-#![expect(unused_imports, reason = "the imports are the test")]
+#![expect(unused_imports, deprecated, reason = "the imports are the test")]
 
 use bellwether::api::etcd::{
     Direct as _, ETCD_CLUSTER_VERSION as _, ETCD_VERSION as _, MAX_TXN_OPS as _, Refused as _,
