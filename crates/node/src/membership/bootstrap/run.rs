@@ -38,13 +38,7 @@ pub type Hellos = [(String, Result<Hello, NoResponse>)];
 
 /// Runs one round: sends a hello to all URLs concurrently.
 pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<Hello, NoResponse>)> {
-    let ask = |url: &String| {
-        let url = url.clone();
-        async move {
-            let hello = refused::ask(local, &url).await;
-            (url, hello)
-        }
-    };
+    let ask = async |url: &String| (url.clone(), refused::ask(local, url).await);
     let hellos = join_all(urls.iter().map(ask)).await;
 
     let mut discovered_peers = local.discovered_peers.lock();
