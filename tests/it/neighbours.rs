@@ -203,3 +203,17 @@ async fn stand_ins_are_found_however_they_spell_each_other() {
         machines.send_until(2, Request::put("/key/a?forward=true", "3"), 200).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_node_whose_join_is_down_does_not_take_its_own_cluster_for_a_neighbour() {
+    let site = Site::new(false, false).await;
+    let machines = &site.machines;
+    site.write(0, "owner", "production").await;
+    run_ok(&["member", "add", &machines.url(3), "--learner", "--endpoint", &machines.url(0)]);
+    site.spawn_as(3, 3, "JOIN", &[2]);
+
+    // The reason is logged after a second, in which the cluster has called.
+    machines.wait_logged(3, "waiting for a cluster to join at").await;
+    let reason = machines.get(3, "/readyz").await.text().to_owned();
+    assert!(!reason.contains("had this address"), "{reason}");
+}

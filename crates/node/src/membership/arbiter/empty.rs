@@ -85,7 +85,7 @@ impl Arbiter {
         match (
             obstacle(empty_node, found),
             decide::decide(me, &peers),
-            found.iter().find_map(describe_caller),
+            found.iter().filter(|it| !me.joins || !is_inside(it, found)).find_map(describe_caller),
         ) {
             (Some(why), ..) => Step::Wait(why),
             (None, Step::Wait(why), Some(caller)) => Step::Wait(format!("{why}. Note that {caller}")),
@@ -157,23 +157,23 @@ fn obstacle(empty_node: &EmptyNode, found: &[ProbeResult]) -> Option<String> {
         return Some(format!("waiting: {} still belongs to the cluster that this node has left", peer.url));
     }
 
-    if empty_node.me.recorded.is_some() {
+    if empty_node.me.recorded.is_some() || empty_node.me.joins {
         return None;
     }
-    // These nodes would stand in for members of the caller (see `rivals`).
-    let is_inside = |caller: &&ProbeResult| {
-        let urls =
-            caller.report.as_ref().map(|it| &it.member_urls).filter(|_| caller.link.called_as.is_some());
-        peers.clone().all(|peer| urls.is_some_and(|urls| urls.contains(&peer.url)))
-    };
     let caller = found
         .iter()
-        .filter(is_inside)
+        .filter(|it| is_inside(it, found))
         .find_map(describe_caller)
         .filter(|_| !is_planted(PlantedBug::CallersIgnored));
     // A node that only this machine can reach should start at once.
     let may_be_called = peers.count() == 0 && empty_node.is_exposed && empty_node.uptime < CALL_TIMEOUT;
     caller.map(|caller| format!("waiting: {caller}")).or_else(|| may_be_called.then(|| "starting".to_owned()))
+}
+
+/// Whether this node and all that it names have addresses of the caller's members, like stand-ins (see `rivals`).
+fn is_inside(caller: &ProbeResult, found: &[ProbeResult]) -> bool {
+    let urls = caller.report.as_ref().map(|it| &it.member_urls).filter(|_| caller.link.called_as.is_some());
+    found.iter().all(|it| !it.link.is_in_settings || urls.is_some_and(|urls| urls.contains(&it.url)))
 }
 
 /// Explains why a cluster with data calls this address, if it does.
