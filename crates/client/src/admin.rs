@@ -20,6 +20,10 @@ pub enum Admin<'a> {
     Locks {
         limit: usize,
     },
+    /// A linearizable read that shows the store's revision, or that an earlier one is compacted.
+    FirstKey {
+        revision: Option<u64>,
+    },
     Members,
     AddMember {
         url: &'a str,
@@ -89,6 +93,11 @@ impl Admin<'_> {
             Self::Locks { limit } => {
                 (Method::GET, at("/v1/locks?consistency=linearizable").with("limit", limit))
             }
+            Self::FirstKey { revision } => (
+                Method::GET,
+                at("/v1/keys?limit=1&keys_only=true&consistency=linearizable")
+                    .with_some("revision", revision),
+            ),
             Self::Members => (Method::GET, at("/v1/members")),
             Self::AddMember { url, is_learner } => {
                 (Method::POST, at("/v1/members").with("url", url).with("learner", is_learner))

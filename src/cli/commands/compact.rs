@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bellwether_base::at::At;
 use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Error, KeyRange, ReadOptions};
+use bellwether_client::{Client, Error};
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
@@ -89,7 +89,9 @@ async fn is_compacted(client: &Client, revision: u64) -> bool {
 }
 
 async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
-    let options = ReadOptions { linearizable: true, revision, ..ReadOptions::default() };
-    let page = client.pages(&KeyRange::All, &options).with_rows(1).keys_only().next().await?;
-    Ok(page.expect("even an empty range has a first page").revision)
+    #[derive(serde::Deserialize)]
+    struct Page {
+        revision: u64,
+    }
+    Ok(Admin::FirstKey { revision }.send::<Page>(client).await?.revision)
 }
