@@ -181,7 +181,7 @@ impl Client {
         let mut unreachable = Vec::new();
         let (mut unanswered, mut unready) = (None, None);
         for endpoint in self.responsive_first() {
-            match self.send(endpoint, &request, CALL_TIMEOUT).await {
+            match self.send(endpoint, &request, CALL_TIMEOUT).await.inspect_err(|_| self.ask_last(endpoint)) {
                 Ok(response) if response.status() == 503 && request.method == Method::GET => {
                     unready.get_or_insert(response);
                 }
@@ -196,6 +196,13 @@ impl Client {
         }
         Err(unanswered
             .map_or_else(|| Error::Unreachable { why: unreachable.join("; ") }, |why| Error::Timeout { why }))
+    }
+
+    /// Otherwise a caller's retries would all wait for the same frozen node.
+    pub(crate) fn ask_last(&self, endpoint: &str) {
+        let endpoints = &self.inner.endpoints;
+        let index = endpoints.iter().position(|it| it == endpoint).expect("one of the endpoints");
+        self.inner.reader.store((index + 1) % endpoints.len(), Ordering::Relaxed);
     }
 
     /// All endpoints, starting with the one that responded last.

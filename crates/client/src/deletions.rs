@@ -48,6 +48,7 @@ impl Deletions {
             if !result.as_ref().is_err_and(Error::is_temporary) {
                 break;
             }
+            client.ask_last(endpoint);
         }
         self.keys = self.keys.split_off(first);
         result

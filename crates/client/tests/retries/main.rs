@@ -45,6 +45,18 @@ const LONG: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(300);
 
 #[tokio::test]
+async fn after_an_unanswered_call_the_next_one_goes_to_another_node() {
+    let (broken, ready) =
+        (leader(Behavior::Break).await, leader(Behavior::Reply(200, "{}".to_owned())).await);
+    let client = Client::new([&broken.url, &ready.url]).expect("valid");
+    for _ in 0..3 {
+        let outcome = Admin::RotateKey.perform(&client).await;
+        assert!(matches!(outcome, Ok(()) | Err(Error::Unknown { .. })), "{outcome:?}");
+    }
+    assert!(ready.count("POST") >= 2, "{:?}", broken.seen());
+}
+
+#[tokio::test]
 async fn a_read_reports_a_refusal_rather_than_a_retry_that_its_deadline_has_cut_short() {
     let reads = AtomicUsize::new(0);
     let mock = MockNode::start(move |line| match line.starts_with("GET /key") {
