@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use self::requests::{Attempt, Caller, LEASE, Response, VICTIM, all_attempts};
 use crate::support::{
-    Cluster, ProxiedCluster, Request, Route, WAIT_TIMEOUT, as_user, basic_login, bellwether, eventually,
-    free_ports, output_text,
+    Cluster, Etcd, ProxiedCluster, Request, Route, WAIT_TIMEOUT, as_user, basic_login, bellwether,
+    eventually, free_ports, output_text,
 };
 use crate::users::{base64, call, enable_auth, log_in};
 
@@ -207,6 +207,16 @@ async fn a_joining_node_asks_for_a_later_login_and_shows_its_progress() {
     call(cluster, NODE, "", "auth/authenticate", login).await.expect(503);
     let refusal = cluster.ask(NODE, as_root(Request::get("/v1/facts"))).await.expect(503).text();
     assert!(refusal.contains("receives its data"), "{refusal}");
+
+    // `isSafeRetryMutableRPC` of etcd's Go client wants this code and message.
+    let etcd = Etcd::at(cluster, NODE);
+    for refusal in [etcd.log_in("root", "root").await.err(), etcd.put("a", "1", 0).await.err()] {
+        let refusal = refusal.expect("it does not know the users");
+        assert_eq!(
+            (refusal.code(), refusal.message()),
+            (tonic::Code::Unavailable, "there is no connection available")
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use tonic::{Code, Request, Status};
 
+use super::error::TRY_ANOTHER_NODE;
 use super::{Api, Result, RpcResult};
 use bellwether_etcd_api::authpb;
 use bellwether_etcd_api::etcdserverpb::auth_server::Auth as Service;
@@ -67,12 +68,14 @@ impl Service for Auth {
 
     async fn authenticate(&self, request: Request<AuthenticateRequest>) -> RpcResult<AuthenticateResponse> {
         let login = async |api: Api, AuthenticateRequest { name, password }| {
-            let token = api.session.login(&name, &password, api.timeout()).await?;
+            let token = api.session.login(&name, &password, api.timeout()).await;
+            let token = token.map_err(|error| api.send_elsewhere(error))?;
             Ok(AuthenticateResponse { header: api.header_now(), token })
         };
         // etcd's Go client logs in before it opens a stream again. An error with one of etcd's own messages would end
         // all its watches, although the code says "try again".
         self.0.unary(request, login).await.map_err(|status| match status.code() {
+            _ if status.message() == TRY_ANOTHER_NODE => status,
             // Without a leader, a member accepts the passwords that it knows.
             Code::Unavailable if status.message().ends_with("no leader") => Status::unavailable(
                 "no login now: this member does not know that password, and has no leader to ask",

@@ -5,6 +5,9 @@ use tonic::{Code, Status};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
+/// After any other message, etcd's Go client either gives up a write or a login, or ends its watches.
+pub const TRY_ANOTHER_NODE: &str = "there is no connection available";
+
 /// The reason for which a call is refused. The messages are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
@@ -188,6 +191,7 @@ fn code_and_message(error: &Error) -> (Code, &'static str) {
         Error::NoQuorum { .. } => (Code::Unavailable, "etcdserver: no leader"),
         Error::DiskFull => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
         Error::Overloaded { .. } => (Code::ResourceExhausted, "etcdserver: too many requests"),
+        Error::NotReady { why } if why == TRY_ANOTHER_NODE => (Code::Unavailable, TRY_ANOTHER_NODE),
         // The node has just started. With one of etcd's own messages, clientv3 would end watches.
         Error::NotReady { .. } => (Code::Unavailable, ""),
         Error::Stopping => (Code::Unavailable, "etcdserver: server stopped"),

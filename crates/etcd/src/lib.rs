@@ -56,7 +56,8 @@ use tonic::{Request, Response, Status};
 use bellwether_api::admission::{Admission, LongCalls, Permit};
 use bellwether_api::credentials::{self, Head, OwnedHead};
 use bellwether_api::long_reads::LongReadQueue;
-use bellwether_api::policy::Call;
+use bellwether_api::policy::{AccessLevel, Call};
+use bellwether_base::error::Error;
 use bellwether_base::metrics::RequestLabels;
 use bellwether_etcd_api::etcdserverpb::auth_server::AuthServer;
 use bellwether_etcd_api::etcdserverpb::cluster_server::ClusterServer;
@@ -248,8 +249,11 @@ impl Api {
 
     /// Authenticates the request, and returns the services as its user sees them.
     async fn identify(&self, call: &Call, head: Head<'_>) -> Result<Api> {
-        let session =
-            credentials::identify(&self.session, head, call.terms.right, ("gRPC", call.name)).await?;
+        let session = credentials::identify(&self.session, head, call.terms.right, ("gRPC", call.name)).await;
+        let session = match session {
+            Err(error) if call.terms.right == AccessLevel::Write => Err(self.send_elsewhere(error)),
+            session => session,
+        }?;
         let api = Self { session, common: self.common.clone() };
         let is_of_our_tools =
             self.common.over_json && FOR_OUR_TOOLS.iter().any(|known| call.label().starts_with(known));
@@ -257,6 +261,16 @@ impl Api {
             api.refuse_as_learner()?;
         }
         Ok(api)
+    }
+
+    /// Makes a client repeat its call at another node if this one is not ready. Only for a call that has not begun.
+    fn send_elsewhere(&self, error: Error) -> Error {
+        match error {
+            Error::NotReady { .. } if !self.common.over_json => {
+                Error::NotReady { why: error::TRY_ANOTHER_NODE.to_owned() }
+            }
+            error => error,
+        }
     }
 
     /// Authenticates again for each further request on an open stream. The client's token may have expired since the

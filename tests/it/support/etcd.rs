@@ -42,6 +42,11 @@ impl Etcd {
         ElectionClient::new(self.0.clone())
     }
 
+    pub async fn log_in(&self, name: &str, password: &str) -> Result<String, Status> {
+        let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+        Ok(auth_client::AuthClient::new(self.0.clone()).authenticate(request).await?.into_inner().token)
+    }
+
     pub async fn put(&self, key: &str, value: &str, lease: i64) -> Result<PutResponse, Status> {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         let request = PutRequest { key, value, lease, ..PutRequest::default() };
