@@ -34,6 +34,8 @@ pub struct Observer {
     rolled_back: Option<usize>,
     /// Members that reported themselves as the leader in `/status`, by term.
     leaders: BTreeMap<u64, BTreeSet<String>>,
+    /// The same by their names, because a node that does not know the users yet hides its member id.
+    leading_nodes: BTreeMap<u64, BTreeSet<String>>,
     logs: BTreeMap<String, Log>,
     /// Losses of entries that a member had applied, as text.
     losses: Vec<String>,
@@ -41,12 +43,13 @@ pub struct Observer {
 
 impl Observer {
     pub fn new(plan: &Plan) -> Self {
-        let (leaders, logs, losses) = Default::default();
+        let (leaders, leading_nodes, logs, losses) = Default::default();
         Self {
             nodes: plan.nodes(),
             convergence_timeout: plan.convergence_timeout,
             rolled_back: plan.rolled_back(),
             leaders,
+            leading_nodes,
             logs,
             losses,
         }
@@ -71,8 +74,9 @@ impl Observer {
         let reply = send(node, Request::get("/status?limit=0"), RESPONSE_TIMEOUT).await.ok()?;
         let status = reply.json_or_null();
         if status["role"] == "leader" {
-            let member = status["memberId"].as_str().unwrap_or("?").to_owned();
-            self.leaders.entry(status["term"].as_u64()?).or_default().insert(member);
+            let term = status["term"].as_u64()?;
+            self.leaders.entry(term).or_default().extend(status["memberId"].as_str().map(str::to_owned));
+            self.leading_nodes.entry(term).or_default().insert(status["nodeId"].to_string());
         }
         self.check_log(node, &status);
         Some(status)
@@ -154,7 +158,9 @@ impl Observer {
         if by_term.is_empty() {
             failures.borrow_mut().push("no node's log said that it became leader".to_owned());
         }
-        for (source, by_term) in [("logged", &by_term), ("in /status", &self.leaders)] {
+        for (source, by_term) in
+            [("logged", &by_term), ("in /status", &self.leaders), ("by name", &self.leading_nodes)]
+        {
             for (term, leaders) in by_term.iter().filter(|(_, leaders)| leaders.len() > 1) {
                 failures
                     .borrow_mut()
