@@ -192,12 +192,8 @@ async fn stand_ins_are_found_however_they_spell_each_other() {
             let mut env = machines.env_alone(i);
             env.push(("PEERS".to_owned(), format!("http://localhost:{}", machines.port(1 - i))));
             machines.spawn_with(i, &env);
-            wait_unready(
-                &machines,
-                i,
-                if is_restored { "different clusters" } else { "waiting: the cluster of" },
-            )
-            .await;
+            wait_unready(&machines, i, if is_restored { "different clusters" } else { "had this address" })
+                .await;
         }
         machines.put(0, "/key/a?forward=true", "2").await.expect(503);
         machines.send_until(2, Request::put("/key/a?forward=true", "3"), 200).await;
