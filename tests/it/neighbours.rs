@@ -192,8 +192,13 @@ async fn stand_ins_are_found_however_they_spell_each_other() {
             let mut env = machines.env_alone(i);
             env.push(("PEERS".to_owned(), format!("http://localhost:{}", machines.port(1 - i))));
             machines.spawn_with(i, &env);
-            wait_unready(&machines, i, if is_restored { "different clusters" } else { "had this address" })
-                .await;
+            let reason = match (is_restored, i) {
+                (true, _) => "different clusters",
+                (false, 0) => "waiting: the cluster of",
+                // It may agree to bootstrap before it is called, and then waits for the first node.
+                (false, _) => "had this address",
+            };
+            wait_unready(&machines, i, reason).await;
         }
         machines.put(0, "/key/a?forward=true", "2").await.expect(503);
         machines.send_until(2, Request::put("/key/a?forward=true", "3"), 200).await;

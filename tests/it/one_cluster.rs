@@ -186,8 +186,8 @@ async fn a_stray_cluster_with_writes_gives_way_to_the_quorum() {
     expect_everywhere(&cluster, "name", "Alice").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
+/// node-1 serves a restored backup, and the other two are held with their old data.
+async fn old_nodes_beside_a_restored_one() -> Cluster {
     let cluster = Cluster::started(3, &[]).await;
     put(&cluster, 0, "config", "good").await;
     let backup = save(&cluster, "backup.db");
@@ -201,6 +201,12 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
         cluster.start(i).await;
         wait_unready(&cluster, i, IN_CONFLICT).await;
     }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
+    let cluster = old_nodes_beside_a_restored_one().await;
     put(&cluster, 0, "meanwhile", "yes").await;
 
     // Not even while the restored node is down, and after a restart of their own.
@@ -220,17 +226,7 @@ async fn the_old_cluster_does_not_revive_beside_a_restored_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_choice_counts_before_the_node_has_noticed_that_the_winner_is_back() {
-    let cluster = Cluster::started(3, &[]).await;
-    put(&cluster, 0, "config", "good").await;
-    let backup = save(&cluster, "backup.db");
-    ALL.iter().for_each(|i| cluster.kill9(*i));
-    restore(&cluster, 0, &backup);
-    cluster.start_alone(0).await;
-    put(&cluster, 0, "after", "yes").await;
-    for i in [1, 2] {
-        cluster.start(i).await;
-        wait_unready(&cluster, i, IN_CONFLICT).await;
-    }
+    let cluster = old_nodes_beside_a_restored_one().await;
     ALL.iter().for_each(|i| cluster.kill9(*i));
     for i in [1, 2] {
         cluster.start(i).await;

@@ -274,6 +274,11 @@ mod tests {
     #[tokio::test]
     async fn all_entries_after_a_purge_are_sent() {
         let held: Vec<u64> = (PURGED_UPTO + 1..END).collect();
+        for purged in 0..=PURGED_UPTO {
+            // The log itself returns the entries that it has.
+            let read = purged_log().await.read(purged..END, usize::MAX).expect("an intact log");
+            assert_eq!(read.iter().map(|entry| entry.id.index).collect::<Vec<_>>(), held);
+        }
         assert_eq!(sent_from(PURGED_UPTO + 1).await, held);
         assert_eq!(sent_from(END).await, [0; 0]);
     }
