@@ -135,6 +135,18 @@ impl ChangesFile {
     }
 }
 
+/// Recovers the last of these files that has a record. Returns its number and its last header. An error names the file.
+pub fn recover_end(series: &Series, numbers: &[u64]) -> io::Result<Option<(u64, RecordHeader)>> {
+    for number in numbers.iter().rev() {
+        let file = ChangesFile::of(series, *number);
+        let named = |error| io::Error::other(format!("{}: {error}", file.path().display()));
+        if let Some(header) = file.recover().map_err(named)? {
+            return Ok(Some((*number, header)));
+        }
+    }
+    Ok(None)
+}
+
 /// A reader for the records of one file.
 pub(crate) struct Records {
     file: ChangesFile,

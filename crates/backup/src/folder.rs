@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_base::env::disk::{sync_data, sync_directory_of};
+use bellwether_base::env::disk::{sync_data, sync_directory};
 use bellwether_base::env::{Disk, File};
 
 pub struct Folder(pub PathBuf);
@@ -47,7 +47,7 @@ impl Disk for Folder {
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
-        sync_directory_of(&self.0.join(dir).join("any file"));
+        sync_directory(&self.0.join(dir));
         Ok(())
     }
 

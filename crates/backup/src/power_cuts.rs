@@ -10,7 +10,7 @@ use bellwether_store::ChangePage;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::changes::{ChangesFile, Check};
+use crate::changes::{ChangesFile, Check, RecordHeader, recover_end};
 use crate::series::Series;
 
 const SEEDS: u64 = 500;
@@ -27,13 +27,8 @@ fn new_series() -> Series {
 
 /// Continues the series with two files, as `snapshot save --follow` does. `saved` is the last durable revision.
 fn follow(series: &Series, saved: &mut Revision) -> io::Result<()> {
-    let (mut file, mut last) = (0, 0);
-    for number in series.list()?.changes.into_iter().rev() {
-        if let Some(header) = ChangesFile::of(series, number).recover()? {
-            (file, last) = (number, header.last);
-            break;
-        }
-    }
+    let (file, RecordHeader { mut last, .. }) =
+        recover_end(series, &series.list()?.changes)?.unwrap_or_default();
     if last < *saved {
         return Err(io::Error::other(format!("revision {saved} is lost")));
     }

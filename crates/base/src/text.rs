@@ -39,10 +39,7 @@ pub fn strip_bom(text: Bytes) -> Bytes {
 /// The beginning of a value in one line, for people.
 pub fn excerpt(bytes: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else { return format!("({} bytes, not text)", bytes.len()) };
-    let mut letters = text.chars().map(|letter| if matches!(letter, '\n' | '\r') { ' ' } else { letter });
-    let mut excerpt: String = letters.by_ref().take(EXCERPT_CHARS).collect();
-    excerpt.extend(letters.next().map(|_| '…'));
-    excerpt
+    truncated(text).replace(['\n', '\r'], " ")
 }
 
 /// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones

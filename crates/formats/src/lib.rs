@@ -28,6 +28,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 use std::path::Path;
 
+use bellwether_base::text::has_utf16_bom;
 use bellwether_client::{Key, KeyValue, LeaseId, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
@@ -195,9 +196,7 @@ pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
     // No format allows a zero byte, and most UTF-16 has many.
     match std::str::from_utf8(bytes) {
         Ok(text) if !bytes.contains(&0) => Ok(text.strip_prefix('\u{feff}').unwrap_or(text)),
-        _ if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") => {
-            Err("it is UTF-16 with missing bytes")
-        }
+        _ if has_utf16_bom(bytes) => Err("it is UTF-16 with missing bytes"),
         _ if bytes.contains(&0) => Err("it seems to be UTF-16 without a byte-order mark; save it as UTF-8"),
         _ => Err("it is not UTF-8; save it as UTF-8"),
     }

@@ -83,9 +83,14 @@ pub fn sync_all(file: &std::fs::File) -> io::Result<()> {
 
 /// Makes the name of a file durable.
 pub fn sync_directory_of(path: &Path) {
+    sync_directory(directory_of(path));
+}
+
+/// Makes the names in a directory durable.
+pub fn sync_directory(dir: &Path) {
     // Some file systems cannot sync a directory. They keep names in another way. And a directory may be writable
     // without being readable.
-    let _ = std::fs::File::open(directory_of(path)).and_then(|dir| sync_all(&dir));
+    let _ = std::fs::File::open(dir).and_then(|dir| sync_all(&dir));
 }
 
 /// A file without a directory in its path is in the current one.

@@ -35,7 +35,6 @@ pub struct BackupRevert {
     prefix: String,
     old: Keys,
     since: Option<u64>,
-    writes: bool,
     /// The cluster's keys that were read and not compared yet, and the pages after them.
     present: VecDeque<KeyValue>,
     pages: Option<Pages>,
@@ -63,7 +62,6 @@ impl BackupRevert {
             prefix,
             old,
             since,
-            writes: false,
             present,
             pages: None,
             waiting: None,
@@ -71,6 +69,10 @@ impl BackupRevert {
             deletions: None,
             places: 0,
         }
+    }
+
+    fn is_preview(&self) -> bool {
+        self.deletions.is_none()
     }
 
     async fn read_present(&mut self) -> Result<(), Error> {
@@ -106,7 +108,7 @@ impl BackupRevert {
                 continue;
             }
             if old.iter().chain(&present).any(is_queue_entry) {
-                self.places += u64::from(!self.writes);
+                self.places += u64::from(self.is_preview());
                 continue;
             }
             let action = self.action(old.as_ref(), present.as_ref()).await?;
@@ -241,7 +243,7 @@ impl Parts for BackupRevert {
             part.push(change);
         }
 
-        if self.writes {
+        if !self.is_preview() {
             self.write(&mut part).await?;
         }
         Ok((!part.is_empty()).then(|| part.iter().map(Change::difference).collect()))
@@ -262,7 +264,7 @@ impl Parts for BackupRevert {
         );
         self.old.rewind();
         let deletions = self.since.map(|since| Deletions::after(since, &self.prefix));
-        Self { writes: true, deletions, pages: None, ..self }
+        Self { deletions, pages: None, ..self }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_backup::POSSIBLY_STALE;
-use bellwether_backup::changes::{Appender, ChangesFile, RecordHeader};
+use bellwether_backup::changes::{Appender, ChangesFile, RecordHeader, recover_end};
 use bellwether_backup::series::Series;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_hours(1);
@@ -98,23 +98,11 @@ fn last_series(dir: &Path) -> Result<Option<(Series, SeriesEnd)>, Failure> {
         );
     }
     let listing = series.list().map_err(cannot("read", &series.dir))?;
-    for number in listing.changes.into_iter().rev() {
-        let file = ChangesFile::of(&series, number);
-        match file.recover() {
-            Ok(Some(header)) => {
-                return Ok(Some((series, SeriesEnd { file: number, header, requested_at: Instant::now() })));
-            }
-            Ok(None) => {}
-            Err(error) => {
-                output::note(format_args!(
-                    "warning: {}: {error}; a new series begins",
-                    file.path().display()
-                ));
-                break;
-            }
-        }
-    }
-    Ok(None)
+    let end = recover_end(&series, &listing.changes).unwrap_or_else(|error| {
+        output::note(format_args!("warning: {error}; a new series begins"));
+        None
+    });
+    Ok(end.map(|(file, header)| (series, SeriesEnd { file, header, requested_at: Instant::now() })))
 }
 
 /// Returns the reason why a page does not continue a series.
