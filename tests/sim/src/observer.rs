@@ -34,7 +34,7 @@ pub struct Observer {
     rolled_back: Option<usize>,
     /// Members that reported themselves as the leader in `/status`, by term.
     leaders: BTreeMap<u64, BTreeSet<String>>,
-    /// The same by their names, because a node that does not know the users yet hides its member id.
+    /// The names of those leaders, because a node that does not know the users yet hides its member id.
     leading_nodes: BTreeMap<u64, BTreeSet<String>>,
     logs: BTreeMap<String, Log>,
     /// Losses of entries that a member had applied, as text.
