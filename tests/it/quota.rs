@@ -1,6 +1,6 @@
 //! A full store reports that it is full, accepts requests that make it smaller, and then recovers by itself.
 
-use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually};
+use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually, run_ok};
 
 const QUOTA: &str = "2000000";
 
@@ -22,12 +22,10 @@ async fn a_full_store_heals_without_a_command() {
     assert_eq!((&refused["code"], &refused["outcome"]), (&"disk-full".into(), &"not_applied".into()));
     cluster.get(1, "/key/big/1?consistency=linearizable").await.expect(200);
     for n in 1..written {
-        cluster.delete(1, &format!("/key/big/{n}?forward=true")).await;
+        cluster.delete(1, &format!("/key/big/{n}?forward=true")).await.expect(200);
     }
-    let leader = cluster.wait_leader().await;
-    let revision = cluster.status(leader).await.expect("a status")["revision"].clone();
-    let compact = Request::post(format!("/v1/compact?revision={revision}&forward=true"), "");
-    cluster.ask(leader, compact).await.expect(200);
+    // The leader compacts a full store by itself, and may come first. Unlike the route, the command accepts that.
+    run_ok(&["compact", "--yes", "--endpoint", &cluster.urls().join(",")]);
     cluster.ask_until(0, Request::put("/key/again?forward=true", value.clone()), 200).await;
     cluster.wait_equal_hashes().await;
 }
