@@ -89,7 +89,7 @@ impl Api {
     /// lease may conclude that the lease was alive at revision n.
     async fn lease_keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         let header = self.header_now();
-        let ttl = match self.session.renew_lease(id, self.timeout()).await {
+        let ttl = match self.session.keep_lease_alive(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,
         };

@@ -49,8 +49,8 @@ const TICK_INTERVAL_MS: u64 = 2_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Leases that one command ends at most, so that no log entry takes long to apply.
 const MAX_EXPIRED_AT_ONCE: usize = 256;
-/// Timeout of one command of the leader. The next poll shows whether the command was applied.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of one command of the leader. It is long, because repeating a command only adds to the work of a slow disk.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The command that the leases need from the leader now.
 #[derive(Debug, PartialEq)]

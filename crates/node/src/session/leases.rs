@@ -7,9 +7,9 @@ use rand::Rng;
 use tokio::time::Instant;
 
 use bellwether_base::env::random::rng;
-use bellwether_base::error::Result;
+use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{LeaseGrant, LeaseRenew, LeaseRevoke, command::Op};
-use bellwether_base::types::Revision;
+use bellwether_base::types::{Revision, Role};
 use bellwether_store::{Access, Lease, implicit_lease_id};
 
 use super::ops::{Done, Granted, KeyRange, Pace};
@@ -18,10 +18,10 @@ use super::{ReadOptions, Session, WriteOptions, Written};
 const MS_PER_SECOND: u64 = 1000;
 /// Leases, or keys of one lease, that are read in one step. A step takes some ten microseconds.
 const ITEMS_PER_STEP: usize = 1000;
-/// A renewal is tried again after this many election timeouts without a response.
-const RENEWAL_TIMEOUTS: u32 = 2;
 /// Pause before the next attempt: an overloaded leader refuses at once.
 const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest timeout that a request over HTTP can have.
+const MAX_RENEWAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The state of a lease.
 #[derive(Clone, Debug)]
@@ -79,27 +79,44 @@ impl Session {
 
     /// Resets the lease to its full TTL. Returns that TTL in seconds.
     ///
-    /// If the leader does not answer or is busy, the renewal is tried again, perhaps by then with
-    /// another leader. A renewal is the only write that is repeated although the first one may have
-    /// been applied: a second one does no harm.
+    /// Like any write, an attempt has all of the remaining time, and ends early if the leader changes or cannot be
+    /// reached. A renewal is the only write that is then repeated, because a second one does no harm.
     pub async fn renew_lease(&self, id: i64, timeout: Duration) -> Result<i64> {
         let deadline = Instant::now() + timeout;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            // A renewal travels to the leader, and from there to a quorum.
-            let timing =
-                self.running().map_or_else(|| self.node().local.timing(), |it| it.consensus.timing());
-            let attempt = left.min(timing.plus_rtts(timing.lease() * RENEWAL_TIMEOUTS, 2));
-            let renewing = self.write::<Granted>(
-                Op::LeaseRenew(LeaseRenew { id }),
-                None,
-                WriteOptions::committed(attempt),
-            );
+            let renewing =
+                self.write::<Granted>(Op::LeaseRenew(LeaseRenew { id }), None, WriteOptions::committed(left));
             match renewing.await.and_then(Written::applied) {
                 Ok((Granted { ttl_s, .. }, _)) => return Ok(ttl_s),
-                Err(error) if attempt == left || !error.is_temporary() => return Err(error),
+                Err(error)
+                    if !error.is_temporary() || Instant::now() + RENEWAL_RETRY_INTERVAL >= deadline =>
+                {
+                    return Err(error);
+                }
                 Err(_) => tokio::time::sleep(RENEWAL_RETRY_INTERVAL).await,
             }
+        }
+    }
+
+    /// Renews a lease for a client that has set no deadline. An error sends such a client to another node, which cannot
+    /// be faster than the leader. So the leader goes on after `timeout`, for as long as the response is of any use.
+    pub async fn keep_lease_alive(&self, id: i64, timeout: Duration) -> Result<i64> {
+        let leads = || self.running().is_some_and(|it| it.consensus.role() == Role::Leader);
+        let ttl = self.node().store.lease(id).map(|lease| Duration::from_secs(lease.ttl_s.unsigned_abs()));
+        let Some(ttl) = ttl.filter(|ttl| *ttl > timeout && leads()) else {
+            return self.renew_lease(id, timeout).await;
+        };
+
+        let deposed = async {
+            tokio::time::sleep(timeout).await;
+            while leads() {
+                tokio::time::sleep(RENEWAL_RETRY_INTERVAL).await;
+            }
+        };
+        tokio::select! { biased;
+            renewed = self.renew_lease(id, ttl.min(MAX_RENEWAL_TIMEOUT.max(timeout))) => renewed,
+            () = deposed => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),
         }
     }
 

@@ -197,7 +197,7 @@ impl Cluster {
     async fn call<Q: Clone, R>(
         &mut self,
         message: Q,
-        timeout: Duration,
+        mut timeout: Duration,
         send: impl AsyncFn(Channel, Request<Q>) -> Result<Response<R>, Status>,
     ) -> Result<R, Failure> {
         let mut attempts = 0;
@@ -208,6 +208,8 @@ impl Cluster {
                 Err(status) if attempts == MAX_ATTEMPTS => return Err(self.failure(&status)),
                 Err(status) => self.recover_from(&status).await?,
             }
+            // The cluster may be slow rather than frozen.
+            timeout = (timeout * 2).min(RESPONSE_TIMEOUT);
         }
     }
 

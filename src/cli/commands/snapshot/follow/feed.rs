@@ -18,6 +18,8 @@ use crate::cli::ui::output;
 /// that a slow link or a huge revision gets through in the end.
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 const MAX_TIMEOUT: Duration = Duration::from_mins(2);
+/// The longest `timeout` that a node accepts.
+const MAX_NODE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause after all nodes have failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -106,7 +108,10 @@ impl<'a> Feed<'a> {
         let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {idle_timeout:?}") };
         let odd = |what: &str| Error::Server { status: 200, message: format!("{endpoint} has sent {what}") };
         // The node times out first, so that a missing leader is reported as such.
-        let mut path = format!("/v1/snapshot/changes?timeout={}ms", (INITIAL_TIMEOUT * 2 / 3).as_millis());
+        let mut path = format!(
+            "/v1/snapshot/changes?timeout={}ms",
+            (idle_timeout * 2 / 3).min(MAX_NODE_TIMEOUT).as_millis()
+        );
         path.extend(since.map(|since| format!("&since={since}")));
 
         let requested_at = Instant::now();
