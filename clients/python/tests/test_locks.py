@@ -166,3 +166,40 @@ def test_an_operator_sees_the_holder_and_releases_its_lock(cluster):
 
     with pytest.raises(bellwether.LockLostError):
         asyncio.run(main())
+
+
+def test_a_cancelled_holder_does_not_wait_for_an_outage_and_its_lock_is_free_after_it(cluster):
+    def all_nodes(action):
+        for node in (1, 2, 3):
+            cluster.cli("node", action, f"node-{node}")
+
+    async def hold(client, holds):
+        async with client.lock("a", ttl=600):
+            holds.set()
+            await asyncio.Event().wait()
+
+    async def main():
+        async with bellwether.AsyncClient(timeout=600) as client:
+            holds = asyncio.Event()
+            holder = asyncio.create_task(hold(client, holds))
+            await holds.wait()
+            all_nodes("kill")
+            holder.cancel()
+            await asyncio.wait([holder], timeout=DEADLINE_SECONDS)
+            assert holder.cancelled()
+
+            all_nodes("start")
+            async with client.lock("a", wait=DEADLINE_SECONDS) as lock:
+                lock.check()
+
+    asyncio.run(main())
+
+
+def test_a_release_that_fails_goes_on_in_the_background(cluster, client):
+    with bellwether.Client(timeout=2) as own:
+        with own.lock("a", ttl=600):
+            for node in (1, 2, 3):
+                cluster.cli("node", "kill", f"node-{node}")
+        for node in (1, 2, 3):
+            cluster.cli("node", "start", f"node-{node}")
+        eventually(lambda: client.list("locks/") == {})

@@ -103,6 +103,53 @@ def test_a_child_has_its_parents_views_but_not_its_locks(client):
         assert client.get("me") == 1
 
 
+DAEMON = """
+import os, sys, time
+import bellwether
+
+client, seen = bellwether.Client(), []
+view = client.view("c/", on_change=(lambda view: seen.append(view["a"])) if sys.argv[2] == "callback" else None)
+if os.fork():
+    sys.exit(os.wait()[1] != 0)
+
+def change(value):
+    with bellwether.Client() as other:
+        other.put("c/a", value)
+    while sys.argv[2] == "callback" and value not in seen:
+        time.sleep(0.01)
+
+change(1)
+os.closerange(3, 1024)
+files = [open(f"{sys.argv[1]}/{number}.journal", "w") for number in range(12)]
+change(2)
+change(3)
+while view.get("a") != 3:
+    time.sleep(0.01)
+for file in files:
+    with file:
+        file.write("intact")
+"""
+
+
+@pytest.mark.parametrize("kind", ["plain", "callback"])
+def test_a_view_leaves_the_files_of_a_daemon_alone(client, tmp_path, kind):
+    subprocess.run([sys.executable, "-c", DAEMON, tmp_path, kind], check=True, timeout=DEADLINE_SECONDS)
+    assert [file.read_text() for file in tmp_path.glob("*.journal")] == ["intact"] * 12
+
+
+def test_a_registration_keeps_its_new_value_and_still_ends(cluster, client):
+    with client.register("me", 1, ttl=60) as registration:
+        client.put("me", 2)
+        eventually(lambda: "outlive" in str(registration.error))
+        registration.update(3)
+        eventually(lambda: registration.error is None)
+        client.delete("me")
+        assert eventually(lambda: client.get("me")) == 3
+    assert client.list() == {}
+    with pytest.raises(bellwether.ClosedError):
+        registration.update(4)
+
+
 def test_a_callback_that_forks_does_not_run_in_its_child(client):
     calls, ended = [], []
 

@@ -11,6 +11,7 @@ import httpx
 
 from . import _keys, _locks, _register, _settings, _view, _watch
 from ._errors import ClosedError
+from ._leases import URGENT_SECONDS
 from ._session import Session
 from ._steps import Job, Sleep, Steps, T, describe
 from ._tls import File
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
+
+# A cancelled task waits this long for its release, which is enough unless the cluster is in trouble.
+CANCELLED_SECONDS = 0.25
 
 # The connections and tasks of parent processes. They are kept, because their cleanup would act on the parent's selector.
 _INHERITED: list[object] = []
@@ -93,18 +97,22 @@ class _Driver:
             await asyncio.sleep(step.seconds)
             return None
         if isinstance(step, Job):
-            return _Task(self, step)
+            task = _Task(self, step)
+            if self._is_closed:
+                task.cancel()
+            return task
         try:
             return await self._http.send(step)
         except (httpx.RequestError, OSError) as error:
             return error
 
-    async def run_shielded(self, steps: Steps[T]) -> T:
-        """A cancel scope of anyio cancels every await, which must not keep a lock."""
+    async def run_shielded(self, steps: Steps[T], *, is_cancelled: bool = False) -> T | None:
+        """Finishes a release in the background if the caller is cancelled, which must neither wait nor keep a lock."""
         task = asyncio.create_task(self.run(steps, outlives_close=not self._is_closed))
         self._releases.add(task)
         task.add_done_callback(self._releases.discard)
-        return await asyncio.shield(task)
+        await asyncio.wait([task], timeout=CANCELLED_SECONDS if is_cancelled else None)
+        return task.result() if task.done() and not task.cancelled() else None
 
     def follow_loop(self) -> None:
         """In a new process or after the end of an event loop, opens new connections and starts the jobs again."""
@@ -143,7 +151,9 @@ class _Driver:
         for task in tasks:
             task.cancel()
         endings = [self.run(task.job.on_close(), outlives_close=True) for task in tasks if task.job.on_close]
-        await asyncio.gather(*endings, *self._releases, *(task.running for task in tasks), return_exceptions=True)
+        ending = asyncio.gather(*endings, *self._releases, *(task.running for task in tasks), return_exceptions=True)
+        with suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(ending, URGENT_SECONDS)
         await self._http.aclose()
 
 
@@ -194,11 +204,13 @@ class AsyncRegistration(_register.RegistrationState):
         super().__init__(presence)
         self._driver = driver
 
+    update = _method(_register.Presence.update)
+
     async def __aenter__(self) -> "Self":
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, *exception: object) -> None:
+        await self._driver.run_shielded(self._core.end(), is_cancelled=asyncio.CancelledError in exception)
 
     async def close(self) -> None:
         """Deletes the key, unless somebody else has written it since."""
@@ -312,14 +324,17 @@ class AsyncClient:
         contender = _locks.Contender(self._core, kind, name, value(), ttl, wait)
         canceller = _Canceller()
         callbacks = [it for it in (on_lost, canceller.cancel if cancel_on_loss else None) if it]
+        is_cancelled = False
         try:
             yield AsyncLock(self._driver, await self._driver.run(contender.acquire(callbacks)))
         except asyncio.CancelledError:
+            is_cancelled = True
             if not canceller.take_back():
                 raise
         finally:
             canceller.disarm()
-            loss = await self._driver.run_shielded(contender.release())
+            known = contender.loss()
+            loss = await self._driver.run_shielded(contender.release(), is_cancelled=is_cancelled) or known
         if loss:
             raise loss
 

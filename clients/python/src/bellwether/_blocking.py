@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Concatenate, ParamSpec, Protocol, TypeVar
 
 import httpx
 
-from . import _keys, _locks, _register, _settings, _view, _watch
+from . import _keys, _locks, _register, _settings, _sockets, _view, _watch
 from ._errors import ClosedError
 from ._session import Session
 from ._steps import Job, Sleep, Steps, T, describe, now, until
@@ -26,6 +26,8 @@ Core_co = TypeVar("Core_co", covariant=True)
 
 # The time for which the first reads in a new process wait for a view that is stale.
 CATCH_UP_SECONDS = 1.0
+# A daemon closes its descriptors right after its fork, so no connection is opened unasked in this time.
+AFTER_FORK_SECONDS = 0.5
 
 
 class _Task:
@@ -55,7 +57,6 @@ class _Task:
 
     def resume(self, is_ready: Callable[[], bool] = lambda: True) -> bool:
         self._driver.follow_fork()
-        # uWSGI forks without telling Python, so a worker's first request may be the first to notice.
         while now() < self._driver.adopted_at + CATCH_UP_SECONDS and not is_ready():
             time.sleep(0.005)
         return not self._cancelled.is_set()
@@ -102,6 +103,7 @@ class _Driver:
             if self._closed.is_set():
                 task.cancel()
             return task
+        step.extensions = {**step.extensions, "trace": _sockets.trace}
         try:
             return self._http.send(step)
         except (httpx.RequestError, OSError) as error:
@@ -147,9 +149,12 @@ _INHERITED: list[httpx.Client] = []
 
 def _follow_fork() -> None:
     """A callback must run in the child even if it never calls the client. Other clients can wait for their next use."""
+    _sockets.forget_inherited()
     for driver in list(_DRIVERS):
-        if any(task.job.is_inherited for task in driver.tasks):
-            driver.follow_fork()
+        if any(task.job.is_eager for task in driver.tasks):
+            timer = threading.Timer(AFTER_FORK_SECONDS, driver.follow_fork)
+            timer.daemon = True
+            timer.start()
 
 
 if hasattr(os, "register_at_fork"):
@@ -199,6 +204,8 @@ class Registration(_register.RegistrationState):
         super().__init__(presence)
         self._driver = driver
         atexit.register(self.close)
+
+    update = _method(_register.Presence.update)
 
     def __enter__(self) -> "Self":
         return self

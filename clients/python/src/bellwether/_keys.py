@@ -1,12 +1,13 @@
 """The operations on keys. Their docstrings are those of the clients' methods."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any
 
 import httpx
 
 from ._errors import RefusedError
-from ._session import CLUSTER, Call, Session, parse
+from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, parse
 from ._steps import Steps
 from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, value_of
 
@@ -44,22 +45,44 @@ def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Ste
 def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str | None]]:
     """Also returns the id of the cluster to which the revision belongs, if the node names it."""
     listing = Listing()
+    listing.revision, cluster = yield from scan(
+        session,
+        Call("GET", "/v1/keys", {"prefix": prefix}),
+        stale,
+        lambda row: listing.update({key_of(row): value_of(row)}),
+    )
+    return listing, cluster
+
+
+def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None]) -> Steps[tuple[int, str | None]]:
+    """Visits the rows of all pages of a list. Returns their revision and their cluster."""
+    revision = 0
     headers: dict[str, str] = {}
     place: Json = _consistency(stale)
     while True:
         response = yield from session.call(
-            Call("GET", "/v1/keys", {"prefix": prefix, "limit": PAGE_ROWS, **place}, headers=headers)
+            replace(call, params={**call.params, "limit": PAGE_ROWS, **place}, headers=headers)
         )
         page, cluster = parse(response), response.headers.get(CLUSTER)
         headers = {CLUSTER: cluster} if cluster else {}
-        listing.revision = listing.revision or page["revision"]
-        listing.update((key_of(row), value_of(row)) for row in page["keys"])
+        revision = revision or page["revision"]
+        for row in page["keys"]:
+            visit(row)
         if not page["more"]:
-            return listing, cluster
+            return revision, cluster
 
         # The next page may come from another node, which must first reach the revision.
         place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}
-        place |= {"revision": listing.revision, "min_revision": listing.revision}
+        place |= {"revision": revision, "min_revision": revision}
+
+
+def row_of(session: Session, key: str) -> Steps[Json | None]:
+    """Reads a key with its lease and its create revision."""
+    params = {"start": key, "end": key + "\0", **_consistency(stale=False)}
+    rows: list[Json] = parse((yield from session.call(Call("GET", "/v1/keys", params, patience=PROMPT_SECONDS))))[
+        "keys"
+    ]
+    return rows[0] if rows else None
 
 
 def put(

@@ -10,6 +10,8 @@ that time is still left, so that the holder can stop before the next one begins:
     confirmed      renewed      again      is_lost      the lease ends
     0              10 s         ...        24 s         30 s or later
 
+A waiter has no work to stop, so it keeps its place until the cluster says that its lease has ended.
+
 A holder also watches its own key, so it learns at once that somebody has deleted that or revoked the lease.
 """
 
@@ -30,16 +32,18 @@ from ._errors import (
     RefusedError,
     UnavailableError,
 )
-from ._freshness import POLL_SECONDS, log
-from ._keys import raw_txn, result_of
+from ._freshness import log
+from ._keys import raw_txn, result_of, row_of, scan
 from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
-from ._session import Call, Session, parse
-from ._steps import Job, Sleep, Steps, Task, now
+from ._session import GRACE_SECONDS, PROMPT_SECONDS, Call, Session, parse
+from ._steps import Job, Sleep, Steps, Task, now, until
 from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
 from ._watch import Cursor
 
 # The longest name and label that the other clients accept.
 MAX_NAME_BYTES, MAX_LABEL_BYTES = 255, 256
+# A waiter notices a paused node soon after this time, and must learn of its turn within five seconds.
+POLL_SECONDS = 1.5
 RECHECK_SECONDS = 0.02
 RETRY_SECONDS = 0.2
 # A lock that is held for a shorter time needs no watch, because its key is checked at the release.
@@ -70,7 +74,7 @@ class Place:
         self._ends_at = granted_at + ttl
         self._loss: str | None = None
         self._process = os.getpid()
-        self._is_abandoned = False
+        self._is_abandoned = self._has_joined = self._has_warned = False
         self.on_lost: list[Callable[[], object]] = []
         self.tasks: list[Task] = []
 
@@ -78,7 +82,7 @@ class Place:
         """The reason why the lock may be lost. It follows from the clock, so a stuck renewal cannot hide it."""
         if os.getpid() != self._process:
             return "it belongs to the process before the fork"
-        if self._loss is None and now() >= self._ends_at - self._ttl / 5:
+        if self._loss is None and self.token and now() >= self._ends_at - self._ttl / 5:
             self._loss = "its lease was not renewed in time"
         return self._loss
 
@@ -101,26 +105,39 @@ class Place:
         return Compare({"key": self.key, "createRevision": self.token})
 
     def keep(self) -> Steps[None]:
-        while True:
-            yield Sleep(max(self.time_left() - self._ttl * 2 / 3, RETRY_SECONDS))
-            if self.loss():
-                return
+        """A silent node may be paused, or only slow. So a late renewal goes on, and the next one runs beside it."""
+        while not self.loss():
+            ends_at = self._ends_at
+            yield Sleep(max(self.time_left() - self._ttl * 2 / 3, 0))
+            yield Job(lambda: until(lambda: self.loss() is not None, self._try_to_renew()))
+            yield Sleep(self._ttl / 9 + GRACE_SECONDS)
+            if self._ends_at == ends_at:
+                self.session.suspect_node()
 
-            # A holder renews through the lock, which also tells whether somebody has deleted its key.
-            path, params = (self._path, {"lease": self.lease}) if self.token else (f"/v1/leases/{self.lease}", {})
-            asked_at = now()
-            try:
-                yield from self.session.call(Call("PUT", path, params, effect="harmless"), self._ttl / 3)
-            except RefusedError as error:
-                if error.code in ("not-held", "lease-not-found"):
-                    self._take_away()
+    def _try_to_renew(self) -> Steps[None]:
+        try:
+            yield from self._renew(self._ttl / 2, is_hedged=True)
+        except Exception as error:  # noqa: BLE001 - whatever it is, the next attempt may succeed
+            if not self._has_warned:
                 log.warning("cannot renew %s: %s", self.key, error)
-            except Exception as error:  # noqa: BLE001 - whatever it is, the next attempt may succeed
-                log.warning("cannot renew %s: %s", self.key, error)
-            else:
-                # A loss is final, even if this late renewal has saved the lease.
-                if not self.loss():
-                    self._ends_at = asked_at + self._ttl
+            self._has_warned = True
+        else:
+            self._has_warned = False
+
+    def _renew(self, timeout: float | None = None, *, is_hedged: bool = False) -> Steps[None]:
+        # A holder renews through the lock, which also tells whether somebody has deleted its key.
+        path, params = (self._path, {"lease": self.lease}) if self.token else (f"/v1/leases/{self.lease}", {})
+        asked_at = now()
+        try:
+            yield from self.session.call(Call("PUT", path, params, effect="harmless", is_hedged=is_hedged), timeout)
+        except RefusedError as error:
+            if error.code in ("not-held", "lease-not-found"):
+                self._take_away()
+            raise
+
+        # A loss is final, even if this late renewal has saved the lease.
+        if not self.loss():
+            self._ends_at = max(self._ends_at, asked_at + self._ttl)
 
     def watch_key(self, description: Json | None) -> Steps[None]:
         yield Sleep(WATCH_AFTER_SECONDS)
@@ -163,19 +180,34 @@ class Place:
 
     def line_up(self, value: object) -> Steps[Cursor | None]:
         """Joins the queue unless this place is in it. Returns a watch of the place before it, if there is one."""
-        queue = Op({"getPrefix": self.key.rpartition("/")[0] + "/"})
-        join = Op({"put": self.key, "lease": self.lease, **to_fields(value)})
-        # The condition makes a repetition harmless. With an idempotency key, a long queue would not fit the stored reply.
-        reply = yield from raw_txn(self.session, [Compare.missing(self.key)], [join, queue], [queue], is_harmless=True)
-        if reply["results"][-1]["more"]:
-            raise RefusedError("too many clients are waiting for this lock")
+        prefix = self.key.rpartition("/")[0] + "/"
+        listing = Call("GET", "/v1/keys", {"prefix": prefix, "keys_only": "true"}, patience=PROMPT_SECONDS)
+        own = None
+        while own is None:
+            # A full store refuses even a put that its condition skips, and the queue must move there, too.
+            if not self._has_joined:
+                join = Op({"put": self.key, "lease": self.lease, **to_fields(value)})
+                yield from raw_txn(self.session, [Compare.missing(self.key)], [join], [], is_harmless=True)
+                self._has_joined = True
+            queue: list[Json] = []
+            revision, cluster = yield from scan(self.session, listing, False, queue.append)
+            own = next((row for row in queue if row["key"] == self.key), None)
+            self._has_joined = own is not None
 
-        created = {row["key"]: row["createRevision"] for row in reply["results"][-1]["keys"]}
-        ahead = [key for key in created if created[key] < created[self.key]]
-        if ahead:
-            return Cursor(self.session, {"key": max(ahead, key=created.__getitem__)}, reply["revision"])
-        self.token = created[self.key]
+        if ahead := [row for row in queue if row["createRevision"] < own["createRevision"]]:
+            before = max(ahead, key=lambda row: row["createRevision"])
+            keys = {"prefix": prefix} if before.get("keyEncoding") else {"key": before["key"]}
+            return Cursor(self.session, keys, revision, cluster)
+
+        if self.time_left() < self._ttl / 2:
+            yield from self._renew()
+        if not self.loss():
+            self.token = own["createRevision"]
         return None
+
+    def has_moved(self, before: Cursor, wait: float) -> Steps[bool]:
+        """Waits for a change of the place before this one. The loss of this one's own key counts, too."""
+        return bool((yield from before.poll(wait))) or not (yield from row_of(self.session, self.key))
 
     def abandon(self) -> Steps[None]:
         """Gives the place up because the client is being closed. The holder's block may still be running."""
@@ -236,15 +268,17 @@ class Contender:
         while True:
             try:
                 if self._place and self._place.loss():
-                    # This process was paused, or the cluster was down, so it lines up again.
+                    # The lease has ended, for example while this process was paused, so it lines up again.
                     yield from self.release()
                 place = self._place or (yield from self._new_place())
-                before = yield from place.line_up(self._value)
-                if before is None and not place.loss():
-                    return place
                 is_waiting = True
+                before = yield from place.line_up(self._value)
+                if place.token:
+                    # A lease whose renewal takes most of its time is of no use, and another one would be no better.
+                    place.check()
+                    return place
                 while before and now() < deadline and not place.loss():
-                    if (yield from before.poll(min(POLL_SECONDS, max(deadline - now(), 0.001)))):
+                    if (yield from place.has_moved(before, min(POLL_SECONDS, max(deadline - now(), 0.001)))):
                         break
                 if before and now() >= deadline:
                     raise LockTimeoutError(f"another client holds {self._kind}/{self._name}")
@@ -267,10 +301,16 @@ class Contender:
         place.tasks.append((yield Job(place.keep, on_close=place.abandon)))
         return place
 
+    def loss(self) -> LockLostError | None:
+        """The loss that is known without a request."""
+        return self._as_error(self._place.loss() if self._place else None)
+
     def release(self) -> Steps[LockLostError | None]:
         """Returns the error for a holder whose work may not have been protected to its end."""
         place, self._place = self._place, None
-        loss = (yield from place.leave()) if place else None
+        return self._as_error((yield from place.leave()) if place else None)
+
+    def _as_error(self, loss: str | None) -> LockLostError | None:
         return LockLostError(f"{self._kind}/{self._name} may have been lost: {loss}") if loss else None
 
 

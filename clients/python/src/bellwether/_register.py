@@ -1,18 +1,19 @@
 """A key that lives as long as this process, for the registration of a service.
 
 The key has a lease, whose renewals wake no watcher. If the key is gone all the same, after an outage or because somebody
-has deleted it, it is written again.
+has deleted it, it is written again, with the last value that it had under this lease.
 """
 
 import os
+from copy import deepcopy
 
-from ._errors import ClosedError, CompactedError, Error, UnavailableError
+from ._errors import ClosedError, CompactedError, Error, RefusedError, UnavailableError
 from ._freshness import POLL_SECONDS, as_error, log
-from ._keys import raw_txn
+from ._keys import raw_txn, row_of
 from ._leases import check_ttl, grant, revoke
 from ._session import Call, Session
 from ._steps import Job, Sleep, Steps, Task, now
-from ._values import Op, to_fields
+from ._values import Compare, Op, to_fields, value_of
 from ._watch import Cursor
 
 RETRY_SECONDS = 0.5
@@ -21,14 +22,18 @@ RETRY_SECONDS = 0.5
 class Presence:
     def __init__(self, session: Session, key: str, value: object, ttl: float) -> None:
         check_ttl(ttl)
-        self._session, self._key, self._fields, self._ttl = session, key, to_fields(value), ttl
+        self._session, self._key, self._ttl = session, key, ttl
+        # The last value, and its revision. A copy, because the caller may go on changing its own.
+        self._latest = (deepcopy(value), 0)
         self._process = os.getpid()
         self._lease: str | None = None
         # Counted from the request, because nobody knows when the cluster has acted on it.
         self._renewed_at = 0.0
         # Watches the key. `None` while it is not known to exist.
         self._cursor: Cursor | None = None
-        self._is_overwritten = False
+        self._has_changed = False
+        # The error while the key has another lease, or none.
+        self._conflict: str | None = None
         self._failure: Error | None = None
         self._task: Task | None = None
 
@@ -37,8 +42,8 @@ class Presence:
             return Error("the registration belongs to the process before the fork")
         if self._task and not self._task.resume():
             return ClosedError("the registration is closed")
-        if self._cursor and self._is_overwritten:
-            return Error(f"somebody else has written {self._key}")
+        if self._cursor and self._conflict:
+            return Error(self._conflict)
         if self._cursor and now() < self._renewed_at + self._ttl:
             return None
         return self._failure or UnavailableError(f"{self._key} may be missing, and is about to be written again")
@@ -61,14 +66,57 @@ class Presence:
         if lease:
             yield from revoke(self._session, lease, self._key, is_urgent=True)
 
+    def update(self, value: object) -> Steps[None]:
+        """Changes the value. Unlike after a plain `put`, the key still ends with this process."""
+        if os.getpid() != self._process or not (self._task and self._task.resume()):
+            raise ClosedError("the registration is closed, or belongs to the process before the fork")
+        ended = UnavailableError(f"the lease of {self._key} has ended, and the key is about to be written again")
+        if (lease := self._lease) is None:
+            raise ended
+
+        try:
+            reply = yield from raw_txn(self._session, [], [self._put(value, lease)], [])
+        except RefusedError as error:
+            if error.code == "lease-not-found":
+                raise ended from None
+            raise
+        self._remember(deepcopy(value), reply["revision"])
+
+    def _put(self, value: object, lease: str) -> Op:
+        return Op({"put": self._key, "lease": lease, **to_fields(value)})
+
+    def _remember(self, value: object, revision: int) -> None:
+        if revision > self._latest[1]:
+            self._latest = (value, revision)
+
+    def _inspect(self) -> Steps[None]:
+        """Two processes with one key must not fight for it. This one takes it back when the other has gone."""
+        row = yield from row_of(self._session, self._key)
+        self._has_changed = False
+        if row is None:
+            self._cursor = None
+        elif row.get("lease") == self._lease:
+            self._conflict = None
+            self._remember(value_of(row), row["revision"])
+        else:
+            outlook = "" if row.get("lease") else " without its lease, so it will outlive this process; use `update`"
+            self._conflict = f"somebody else has written {self._key}{outlook}"
+
     def _write(self) -> Steps[None]:
         if self._lease is None:
             asked_at = now()
             self._lease, self._ttl = yield from grant(self._session, self._ttl)
             self._renewed_at = asked_at
-        put = Op({"put": self._key, "lease": self._lease, **self._fields})
-        reply = yield from raw_txn(self._session, [], [put], [], is_harmless=True)
-        self._cursor, self._is_overwritten = Cursor(self._session, {"key": self._key}, reply["revision"]), False
+            # The cluster may be another one, with lower revisions.
+            self._latest = (self._latest[0], 0)
+
+        # An `update` on another thread may come first, and its value is newer.
+        is_own = Compare({"key": self._key, "lease": self._lease})
+        reply = yield from raw_txn(
+            self._session, [is_own], [], [self._put(self._latest[0], self._lease)], is_harmless=True
+        )
+        self._conflict, self._has_changed = None, reply["succeeded"]
+        self._cursor = Cursor(self._session, {"key": self._key}, reply["revision"])
 
     def _keep(self) -> Steps[None]:
         while True:
@@ -88,17 +136,19 @@ class Presence:
     def _take_step(self) -> Steps[None]:
         period, asked_at = self._ttl / 3, now()
         until_renewal = self._renewed_at + period - asked_at
-        if self._lease and until_renewal < 0.001:
-            yield from self._session.call(Call("PUT", f"/v1/leases/{self._lease}", effect="harmless"), period)
+        if self._lease and until_renewal < 0.01:
+            renewal = Call("PUT", f"/v1/leases/{self._lease}", effect="harmless")
+            yield from self._session.call(renewal, 2 * period)
             self._renewed_at = asked_at
-        elif self._cursor is None:
+
+        # On a slow disk, the next renewal is always due, and the key needs its turn, too.
+        if self._cursor is None:
             yield from self._write()
+        elif self._has_changed:
+            yield from self._inspect()
         else:
-            changes = yield from self._cursor.poll(min(until_renewal, POLL_SECONDS), period)
-            if changes and changes[-1].deleted:
-                self._cursor = None
-            # Two processes with one key must not fight for it. This one takes it back when the other has gone.
-            self._is_overwritten |= bool(changes)
+            wait = min(max(self._renewed_at + period - now(), 0), POLL_SECONDS)
+            self._has_changed = bool((yield from self._cursor.poll(wait, period)))
 
 
 class RegistrationState:

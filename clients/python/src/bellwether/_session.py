@@ -11,9 +11,10 @@ begun, it stays with its cluster and skips strangers, unless another cluster has
 """
 
 import hashlib
+import math
 import uuid
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import httpx
@@ -30,6 +31,8 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
 STATUS_SECONDS = 2.0
 # The client waits longer than the node does, because the node's response says more than a timeout.
 GRACE_SECONDS = 0.25
+# The `patience` of a small request on which a waiter or a view depends.
+PROMPT_SECONDS = 1.0
 # The longest `timeout` that a node accepts.
 LONGEST_ATTEMPT = 60.0
 # A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
@@ -62,6 +65,10 @@ class Call:
     """A harmless write, such as a renewal, may be applied twice."""
     wait: float = 0
     """The seconds for which the node may hold the request back, in addition to the timeout."""
+    patience: float = math.inf
+    """The seconds of silence after which another node is tried, if that is less than a third of the timeout."""
+    is_hedged: bool = False
+    """The caller sends another call if this one is slow, so an attempt gets all of the time."""
 
 
 class _NoAnswerError(Error):
@@ -95,26 +102,34 @@ class Session:
         deadline, pause = now() + call.wait + timeout, FIRST_PAUSE
         key: str | None = None
         doubt: Error | None = None
+        wait_until, patience = now() + call.wait, min(timeout / 3, call.patience)
+        # The node that has used up the time of an attempt.
+        silent: str | None = None
 
         if not self._has_keys and now() > self._found_at + UPGRADE_SECONDS:
             self._node = None
 
         while True:
-            node = None
+            node, due = None, math.inf
             try:
                 node = self._node or (yield from self._find_node(deadline))
                 if call.effect == "once" and key is None and self._has_keys:
                     key = uuid.uuid4().hex
                 can_repeat = call.effect != "once" or key is not None
-                # An attempt that can be repeated leaves time for another node, in case this one is paused.
-                limit = min(deadline - now(), timeout / 3 if can_repeat else timeout, LONGEST_ATTEMPT)
-                return (yield from self._attempt(node, call, key, max(limit, 0.001)))
+                # An attempt that can be repeated leaves time for another node, in case this one is paused. If the
+                # search leads to the same node again, that one is alive and only slow.
+                is_short = can_repeat and not call.is_hedged and node != silent
+                rest = replace(call, wait=max(round(wait_until - now(), 2), 0)) if call.wait else call
+                limit = min(deadline - now() - rest.wait, patience if is_short else timeout, LONGEST_ATTEMPT)
+                due = now() + rest.wait + limit - FIRST_PAUSE
+                return (yield from self._attempt(node, rest, key, max(limit, 0.001)))
             except RefusedError as error:
                 if doubt is None or error.code in RESULTS:
                     raise
                 raise OutcomeUnknownError(f"{doubt}; then: {error}") from None
             except (UnavailableError, _NoAnswerError) as error:
                 self._leave(node)
+                silent = node if now() >= due else None
                 if isinstance(error, _NoAnswerError) and call.effect == "once":
                     doubt = doubt or error
                 if doubt and (key is None or now() + pause >= deadline):
@@ -124,6 +139,10 @@ class Session:
 
             yield Sleep(pause)
             pause = min(pause * 2, LONGEST_PAUSE)
+
+    def suspect_node(self) -> None:
+        """Lets the next call look for the leader again."""
+        self._leave(self._node)
 
     def _leave(self, node: str | None) -> None:
         self._node = None

@@ -28,6 +28,8 @@ class Job:
     """Runs if the client is closed before the job has ended."""
     is_inherited: bool = False
     """Whether the job goes on in the child after a fork, too."""
+    is_eager: bool = False
+    """Whether it does so even if the child never uses the client."""
 
 
 class Task(Protocol):

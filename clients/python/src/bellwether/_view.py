@@ -1,6 +1,7 @@
 """A mapping that a watch keeps current."""
 
 import inspect
+import os
 import threading
 from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any
@@ -34,6 +35,8 @@ class View(Mapping[str, Any]):
         self._cursor: Cursor | None = None
         self._freshness = Freshness(f"the view of {prefix!r}")
         self._task: Task | None = None
+        # The process that has last asked the cluster. Nothing follows the cluster between a fork and the first read.
+        self._process = os.getpid()
         self.revision = 0
 
     def __getitem__(self, key: str) -> Any:
@@ -71,7 +74,7 @@ class View(Mapping[str, Any]):
             self._task.cancel()
 
     def _is_current(self) -> bool:
-        return self._freshness.error is None
+        return self._freshness.error is None and self._process == os.getpid()
 
     def _current(self) -> dict[str, Any]:
         if self._task:
@@ -86,7 +89,11 @@ class View(Mapping[str, Any]):
             self._values = values
         self.revision = listing.revision
         self._cursor = Cursor(self._session, {"prefix": self._prefix}, listing.revision, cluster)
+        self._confirm()
+
+    def _confirm(self) -> None:
         self._freshness.confirm()
+        self._process = os.getpid()
 
     def _apply(self, changes: list[Change]) -> None:
         values = dict(self._values)
@@ -121,10 +128,10 @@ class View(Mapping[str, Any]):
         if self._cursor is None:
             yield from self._load()
             return
-        if changes := (yield from self._cursor.poll(self._freshness.wait())):
+        if changes := (yield from self._cursor.poll(self._freshness.wait() if self._is_current() else 0)):
             self._apply(changes)
         if not self._cursor.has_more:
-            self._freshness.confirm()
+            self._confirm()
 
     def _tell(self) -> None:
         # A backlog comes first, so that a slow callback does not run for each part of it.
@@ -146,5 +153,5 @@ def view(session: Session, prefix: str, *, on_change: Callable[[View], object] |
     result = View(session, prefix, on_change)
     yield from result._load()
     result._told = result._values
-    result._task = yield Job(result._follow, is_inherited=True)
+    result._task = yield Job(result._follow, is_inherited=True, is_eager=on_change is not None)
     return result

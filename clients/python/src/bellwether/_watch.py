@@ -11,7 +11,7 @@ from typing import Generic
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
 from ._freshness import POLL_SECONDS, Freshness
 from ._keys import PAGE_ROWS, leader
-from ._session import CLUSTER, Call, Session, parse
+from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, parse
 from ._steps import Steps, T, until
 from ._values import Change, Json, Leader, key_of, value_of
 
@@ -28,7 +28,7 @@ class Cursor:
         """Returns the next whole revisions, or nothing after `wait`."""
         params = {**self._keys, "since": self.revision, "limit": PAGE_ROWS, "consistency": "linearizable"}
         headers = {CLUSTER: self._cluster} if self._cluster else {}
-        call = Call("GET", "/v1/changes", params, headers=headers, wait=wait)
+        call = Call("GET", "/v1/changes", params, headers=headers, wait=wait, patience=PROMPT_SECONDS)
         response = yield from self._session.call(call, timeout)
 
         page = parse(response)
