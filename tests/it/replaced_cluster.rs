@@ -48,7 +48,7 @@ async fn watches_lists_and_reverts_notice_another_cluster() {
 
     let listing = client.list(&all, &ReadOptions::default()).await.expect("read");
     assert_eq!(listing.entries.len(), 3);
-    client.watch(&all, Some(listing.revision)).await.expect("a watch of the new cluster");
+    let _watch = client.watch(&all, Some(listing.revision)).await.expect("a watch of the new cluster");
 }
 
 #[tokio::test(flavor = "multi_thread")]

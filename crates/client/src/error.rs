@@ -50,7 +50,8 @@ impl Error {
         Error::Invalid { message: message.into(), hint: None }
     }
 
-    /// Whether the same request may succeed later, because the cluster is busy or cannot be reached now.
+    /// Whether the same request may succeed later, because the cluster is busy or cannot be reached now. That
+    /// includes writes that may have been applied, so check [`Error::is_safe_to_retry`] before you repeat one.
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
@@ -61,6 +62,17 @@ impl Error {
                 | Error::Timeout { .. }
                 | Error::Server { .. }
         )
+    }
+
+    /// Whether the call has changed nothing, and may succeed later. This does not cover [`crate::Client::call`] and
+    /// the other raw requests, whose effects the client does not know.
+    pub fn is_safe_to_retry(&self) -> bool {
+        self.is_temporary() && !self.is_outcome_unknown()
+    }
+
+    /// Whether a write may have been applied, or may still be. Read before you repeat it.
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Error::Unknown { .. } | Error::Server { .. })
     }
 
     /// The server's hint, if there is one.

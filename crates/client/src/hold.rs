@@ -1,46 +1,33 @@
-//! Leases that renew themselves, and the locks and leaderships that depend on them.
+//! Locks and elections, as their holder sees them. `queue` is the way there.
 //!
-//! A task renews the lease after a third of its time. If no node confirms that, the task reports the loss
-//! before the lease can end in the cluster, so that the holder stops before somebody else begins:
-//!
-//! ```text
-//! confirmed      renewed      again      reported as lost      the lease ends
-//! 0              10 s         ...        24 s                  30 s or later
-//! ```
-//!
-//! These times use a clock that keeps running while this machine is suspended, because the cluster does, too.
-//!
-//! A lock is a key of such a lease. A second task watches this key, so a holder also learns at once that
+//! A lock is a key of a kept lease. A task watches this key, so a holder also learns at once that
 //! somebody has revoked the lease or deleted the key.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::boot_clock::{BootInstant, sleep_until};
-use crate::client::lock;
 use crate::jitter::jittered;
 use crate::lock_status::description;
 use crate::options::DEFAULT_TIMEOUT;
+use crate::queue::{Queue, Turn};
 use crate::reply::{found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::rows::present;
-use crate::target::Target;
 use crate::value::Encoding;
-use crate::{Change, Client, Error, KeyRange, Lease, LeaseId, ReadOptions, Value};
+use crate::{
+    Change, Client, Compare, Error, Is, KeptLease, KeyRange, LeaseId, Op, OpReply, ReadOptions, Txn,
+    TxnReply, Value, WriteOptions,
+};
 
-/// The pause after a failed renewal or a failed request for a lock.
+/// The pause after a failed watch.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest wait for a lock in one request. The server allows 60 s.
-const MAX_WAIT: Duration = Duration::from_secs(50);
-/// The timeout for revoking the lease after a failed attempt to get a lock. After that, the lease expires by itself.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for which a release checks that the lock was still held.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a longer wait, a holder rewrites its description, so that its age does not include the wait.
 const NOTABLE_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a refusal that will probably come again, such as a missing permission.
@@ -63,87 +50,16 @@ impl Default for LockOptions {
     }
 }
 
-/// A lease that is renewed in the background until it is revoked or dropped.
-pub struct KeptLease {
-    client: Client,
-    lease: Lease,
-    loss: Arc<watch::Sender<Option<Error>>>,
-    /// The lease lives at least until then, unless somebody revokes it.
-    safe_until: Arc<Mutex<BootInstant>>,
-    /// Tells the task to revoke the lease. `None` after that.
-    end: Option<oneshot::Sender<RevokeRequest>>,
-}
-
-/// The request to revoke a lease.
-struct RevokeRequest {
-    report: Option<oneshot::Sender<Result<(), Error>>>,
-    /// [`Client::settle`] waits until this is dropped.
-    _pending_revoke: watch::Receiver<()>,
-}
-
-impl KeptLease {
-    pub fn id(&self) -> LeaseId {
-        self.lease.id
-    }
-
-    /// The time after which the lease ends if this program dies.
-    pub fn ttl(&self) -> Duration {
-        self.lease.ttl
-    }
-
-    /// The time for which the lease lives at least without another renewal. It is zero if this process or its
-    /// machine has slept for too long, and then the work that depends on the lease must stop at once.
-    pub fn time_left(&self) -> Duration {
-        lock(&self.safe_until).saturating_duration_since(BootInstant::now())
-    }
-
-    /// Waits until the lease is lost, and returns [`Error::Lost`]. This is at the latest when four fifths of
-    /// its time are over without a renewal, so a fifth is left to stop the work that depends on the lease.
-    pub async fn lost(&self) -> Error {
-        let mut loss = self.loss.subscribe();
-        let lost = loss.wait_for(Option::is_some).await.map(|loss| loss.clone());
-        // This struct keeps the channel open.
-        lost.ok().flatten().unwrap_or_else(|| lost_because("the task that renews it has ended"))
-    }
-
-    /// Revokes the lease and deletes its keys. The error is [`Error::Lost`] if the lease was lost before.
-    pub async fn revoke(mut self) -> Result<(), Error> {
-        let lost = self.loss.borrow().clone();
-        let (report, revoked) = oneshot::channel();
-        self.end(Some(report));
-        // The task only disappears when the runtime shuts down.
-        let revoked = revoked.await.unwrap_or_else(|_| Err(lost_because("the runtime is shutting down")));
-        lost.map_or(revoked, Err)
-    }
-
-    fn end(&mut self, report: Option<oneshot::Sender<Result<(), Error>>>) {
-        let _pending_revoke = self.client.inner.pending_revokes.subscribe();
-        if let Some(end) = self.end.take() {
-            let _ = end.send(RevokeRequest { report, _pending_revoke });
-        }
-    }
-}
-
-impl Drop for KeptLease {
-    fn drop(&mut self) {
-        self.end(None);
-    }
-}
-
-fn lost_because(why: impl Into<String>) -> Error {
-    Error::Lost { why: why.into() }
-}
-
-/// Reports a loss, unless an earlier one was reported.
-fn report(loss: &watch::Sender<Option<Error>>, error: Error) {
-    loss.send_if_modified(|known| {
-        let is_first = known.is_none();
-        known.get_or_insert(error);
-        is_first
-    });
-}
-
 /// A lock, or the leadership of an election. Dropping it releases the lock in the background.
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// async fn mistake(client: &bellwether_client::Client) -> Result<(), bellwether_client::Error> {
+///     client.lock("released-at-once", &Default::default()).await?;
+///     Ok(())
+/// }
+/// ```
+#[must_use = "dropping a lock releases it, so keep it in a variable while you work"]
 pub struct Held {
     key: String,
     fencing_token: u64,
@@ -183,6 +99,37 @@ impl Held {
         self.lease.lost().await
     }
 
+    /// Stores a value only while the lock is held. Otherwise the error is [`Error::Lost`].
+    pub async fn put(&self, key: &str, value: Value) -> Result<TxnReply, Error> {
+        self.txn(&Txn::new().then(Op::put(key, value))).await
+    }
+
+    /// Deletes a key only while the lock is held. Otherwise the error is [`Error::Lost`].
+    pub async fn delete(&self, key: &str) -> Result<TxnReply, Error> {
+        self.txn(&Txn::new().then(Op::delete(key))).await
+    }
+
+    /// Executes a transaction only while the lock is held. Otherwise the error is [`Error::Lost`]. The cluster checks
+    /// that, so it is safe even after a pause. [`Txn::otherwise`] is refused, because it would run without the lock.
+    pub async fn txn(&self, txn: &Txn) -> Result<TxnReply, Error> {
+        if txn.has_otherwise() {
+            return Err(Error::invalid(
+                "a transaction under a lock cannot have `otherwise`; check `succeeded` instead",
+            ));
+        }
+        let guard = Compare::create_revision(&self.key, Is::Equal, self.fencing_token);
+        let guarded = txn.clone().when(guard).otherwise(Op::get(&self.key));
+        let mut reply = self.lease.keeper.client.txn(&guarded, &WriteOptions::default()).await?;
+        if reply.succeeded {
+            return Ok(reply);
+        }
+
+        match reply.results.pop() {
+            Some(OpReply::Got(Some(own))) if own.create_revision == self.fencing_token => Ok(reply),
+            _ => Err(self.lease.keeper.lose("the cluster has refused a write under it")),
+        }
+    }
+
     /// Releases the lock. The error is [`Error::Lost`] if it was lost before.
     pub async fn release(self) -> Result<(), Error> {
         let Self { key, lease, watching, .. } = self;
@@ -190,9 +137,9 @@ impl Held {
         drop(watching);
 
         // The watch may not have delivered a deletion yet.
-        let options = ReadOptions { linearizable: true, timeout: CLEANUP_TIMEOUT, ..ReadOptions::default() };
-        if let Ok(None) = lease.client.get(&key, &options).await {
-            report(&lease.loss, lost_because("somebody has released it"));
+        let options = ReadOptions { linearizable: true, timeout: CHECK_TIMEOUT, ..ReadOptions::default() };
+        if let Ok(None) = lease.keeper.client.get(&key, &options).await {
+            lease.keeper.lose("somebody has released it");
         }
         lease.revoke().await
     }
@@ -209,12 +156,6 @@ pub struct Leader {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct HeldBody {
-    fencing_token: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
 struct LeaderBody<'a> {
     led: bool,
     #[serde(borrow, default, deserialize_with = "present")]
@@ -226,50 +167,10 @@ struct LeaderBody<'a> {
     revision: u64,
 }
 
-/// The two kinds of queues.
-#[derive(Clone, Copy)]
-pub(crate) enum Queue {
-    Locks,
-    Elections,
-}
-
-impl Queue {
-    fn name(self) -> &'static str {
-        match self {
-            Queue::Locks => "locks",
-            Queue::Elections => "elections",
-        }
-    }
-
-    /// The key prefix of all contenders.
-    pub fn prefix(self, name: &str) -> String {
-        format!("{}/{name}/", self.name())
-    }
-
-    pub fn target(self, name: &str) -> Result<Target, Error> {
-        Target::of(&format!("/v1/{}", self.name()), name)
-    }
-}
-
 impl Client {
-    /// Grants a lease and renews it in the background.
-    pub async fn keep_lease(&self, ttl: Duration) -> Result<KeptLease, Error> {
-        let asked_at = BootInstant::now();
-        let lease = self.grant_lease(ttl).await?;
-        let (loss, (end, ended)) = (Arc::new(watch::Sender::new(None)), oneshot::channel());
-        let safe_until = Arc::new(Mutex::new(asked_at + lease.ttl));
-        tokio::spawn(keep(self.clone(), lease, safe_until.clone(), loss.clone(), ended));
-        Ok(KeptLease { client: self.clone(), lease, loss, safe_until, end: Some(end) })
-    }
-
-    /// Waits until all leases and locks that were dropped are released. Call this function before the program
-    /// ends, or others wait for them as long as their time to live.
-    pub async fn settle(&self) {
-        self.inner.pending_revokes.closed().await;
-    }
-
     /// Acquires a lock, and renews it in the background. If another client has it for longer than
-    /// [`LockOptions::wait`], the error is [`Error::Conflict`].
+    /// [`LockOptions::wait`], the error is [`Error::Conflict`]. Waiters are served in order, and keep their places
+    /// through an outage.
     ///
     /// ```no_run
     /// # async fn example(client: &bellwether_client::Client) -> Result<(), bellwether_client::Error> {
@@ -359,61 +260,15 @@ impl Client {
         value: Value,
         options: &LockOptions,
     ) -> Result<Held, Error> {
-        let target = queue.target(name)?;
-        let lease = self.keep_lease(options.ttl).await?;
-        let target = target.with("lease", lease.id());
-        let acquired = tokio::select! {
-            acquired = self.wait_in_queue(&target, value, options.wait) => acquired,
-            lost = lease.lost() => Err(lost),
-        };
-        let fencing_token = match acquired {
-            Ok(token) => token,
-            Err(error) => {
-                // The attempt may have acquired the lock, although no response came.
-                let _ = timeout(CLEANUP_TIMEOUT, lease.revoke()).await;
-                return Err(error);
-            }
-        };
-        let key = queue.prefix(name) + &lease.id().key_suffix();
-        let (client, loss, range) = (self.clone(), lease.loss.clone(), KeyRange::key(&key));
+        let Turn { key, fencing_token, lease } = self.wait_in_queue(queue, name, value, options).await?;
+        let keeper = lease.keeper.clone();
+        let range = KeyRange::key(&key);
         let mut watching = JoinSet::new();
         watching.spawn(async move {
-            client.until_deleted(range).await;
-            report(&loss, lost_because("somebody has released it"));
+            keeper.client.until_deleted(range).await;
+            keeper.lose("somebody has released it");
         });
         Ok(Held { key, fencing_token, lease, watching })
-    }
-
-    /// Waits in the queue, and returns the fencing token. A lease has one place in the queue, so the request
-    /// can be repeated.
-    async fn wait_in_queue(
-        &self,
-        target: &Target,
-        value: Value,
-        wait: Option<Duration>,
-    ) -> Result<u64, Error> {
-        let until = wait.map(|wait| Instant::now() + wait);
-        loop {
-            let longest = Instant::now() + MAX_WAIT;
-            let mut write = Write::new(Method::POST, target.clone(), DEFAULT_TIMEOUT);
-            write.repeat = Repeat::Idempotent;
-            write.wait_until = Some(until.map_or(longest, |until| until.min(longest)));
-            write.set_value(value.clone());
-            let error = match self.write(write).await {
-                Ok(response) => {
-                    return parse::<HeldBody>(&found(response)?).map(|body| body.fencing_token);
-                }
-                Err(error) => error,
-            };
-            let is_over = until.is_some_and(|until| Instant::now() >= until);
-            let is_busy = matches!(error, Error::Conflict { .. });
-            if is_over || !(is_busy || error.is_temporary()) {
-                return Err(error);
-            }
-            if !is_busy {
-                sleep(jittered(RETRY_INTERVAL)).await;
-            }
-        }
     }
 
     /// Waits until a key does not exist. It never gives up, because a permission or a login may come back.
@@ -439,51 +294,5 @@ impl Client {
                 _ => {}
             }
         }
-    }
-}
-
-/// Renews a lease until the holder ends it, and revokes it then.
-async fn keep(
-    client: Client,
-    lease: Lease,
-    safe_until: Arc<Mutex<BootInstant>>,
-    loss: Arc<watch::Sender<Option<Error>>>,
-    mut ended: oneshot::Receiver<RevokeRequest>,
-) {
-    let end = tokio::select! {
-        end = &mut ended => end,
-        error = until_lost(&client, lease, &safe_until) => {
-            report(&loss, error);
-            ended.await
-        }
-    };
-    let revoked = client.revoke_lease(lease.id).await.map(drop);
-    if let Ok(RevokeRequest { report: Some(report), .. }) = end {
-        // The caller may have given up.
-        let _ = report.send(revoked);
-    }
-}
-
-/// Renews a lease, and returns when it may expire soon. The TTL is counted from the moment each request was sent,
-/// because the client cannot know when the cluster applied the renewal.
-async fn until_lost(client: &Client, lease: Lease, safe_until: &Mutex<BootInstant>) -> Error {
-    let mut why = "no node has renewed the lease in time".to_owned();
-    loop {
-        let end = *lock(safe_until);
-        let lost_at = end - lease.ttl / 5;
-        sleep_until(end - lease.ttl * 2 / 3).await;
-        let renewed_until = loop {
-            let asked_at = BootInstant::now();
-            tokio::select! { biased;
-                () = sleep_until(lost_at) => return lost_because(why),
-                renewed = client.renew_lease_within(lease.id, lease.ttl / 3) => match renewed {
-                    Ok(Some(renewed)) => break asked_at + renewed.ttl,
-                    Ok(None) => return lost_because("the lease has ended"),
-                    Err(error) => why = format!("the lease could not be renewed: {error}"),
-                },
-            }
-            sleep_until(lost_at.min(BootInstant::now() + jittered(RETRY_INTERVAL))).await;
-        };
-        *lock(safe_until) = renewed_until;
     }
 }

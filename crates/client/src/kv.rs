@@ -207,13 +207,7 @@ impl Client {
 
     /// Reads all keys of a range. Use [`Client::pages`] for ranges that may not fit into memory.
     pub async fn list(&self, range: &KeyRange, options: &ReadOptions) -> Result<Listing, Error> {
-        let mut pages = self.pages(range, options);
-        let mut listing = Listing { revision: 0, entries: Vec::new() };
-        while let Some(page) = pages.next().await? {
-            listing.revision = page.revision;
-            listing.entries.extend(page.entries);
-        }
-        Ok(listing)
+        self.pages(range, options).read_all().await
     }
 
     /// Reads a range page by page.
@@ -278,6 +272,15 @@ impl Pages {
         if !matches!(self.next, Next::End) && start.len() <= MAX_START_BYTES {
             self.next = Next::From(start);
         }
+    }
+
+    pub(crate) async fn read_all(mut self) -> Result<Listing, Error> {
+        let mut listing = Listing { revision: 0, entries: Vec::new() };
+        while let Some(page) = self.next().await? {
+            listing.revision = page.revision;
+            listing.entries.extend(page.entries);
+        }
+        Ok(listing)
     }
 
     /// Returns the next page, or `None` at the end. There is always a first page, which may be empty.

@@ -5,11 +5,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::hold::Queue;
 use crate::options::DEFAULT_TIMEOUT;
+use crate::queue::Queue;
 use crate::reply::{found, parse};
 use crate::requests::{Read, Write};
-use crate::{Client, Error, LeaseId, Value};
+use crate::{Client, Condition, Error, KeyRange, LeaseId, ReadOptions, Ttl, Value};
 
 /// The state of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,37 @@ impl Client {
     pub async fn release_lock_of(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
         let target = Queue::Locks.target(name)?.with("lease", lease);
         Ok(self.write(Write::new(Method::DELETE, target, DEFAULT_TIMEOUT)).await?.is_some())
+    }
+
+    /// Like [`Client::release_lock_of`], but names the holder by its fencing token. This also works for a key that
+    /// has lost its lease, for example in a copy, and that would hold the lock forever.
+    pub async fn release_lock_with_token(&self, name: &str, fencing_token: u64) -> Result<bool, Error> {
+        let range = KeyRange::prefix(Queue::Locks.prefix(name));
+        let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        loop {
+            let queue = self.pages(&range, &newest).keys_only().read_all().await?.entries;
+            let Some(place) = queue.iter().find(|place| place.create_revision == fencing_token) else {
+                return Ok(false);
+            };
+            let key = place
+                .key
+                .as_str()
+                .ok_or_else(|| Error::invalid(format!("the holder's key {} is not text", place.key)))?;
+
+            match self
+                .write(self.queue_write(
+                    Method::DELETE,
+                    key,
+                    Condition::IfMatch(place.revision),
+                    Ttl::Forever,
+                )?)
+                .await
+            {
+                // The holder may only have described itself again.
+                Err(Error::PreconditionFailed { .. }) => {}
+                deleted => return Ok(deleted?.is_some()),
+            }
+        }
     }
 }
 

@@ -6,13 +6,17 @@
 //! duplicate. Every other response is final.
 //!
 //! A read goes to the endpoint that answered last, and then to the others in order.
+//!
+//! A silent node may be frozen, or only slow. So an attempt that is *overdue* is not dropped: it keeps the whole time of
+//! the call, the next attempt runs beside it, and the first result counts.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use crate::client::lock;
 use crate::jitter::jittered;
@@ -31,9 +35,14 @@ const MAX_BACKOFF: Duration = Duration::from_millis(200);
 const RESPONSE_GRACE: Duration = Duration::from_millis(250);
 /// The shortest time that a read gives one node before it asks the next one.
 const MIN_READ_TIMEOUT: Duration = Duration::from_millis(250);
-/// The shortest time for an attempt of a write that can be repeated. It is longer than an election, so a
+/// The shortest time after which a write is overdue. It is longer than an election, so a
 /// healthy cluster never gets the same write twice.
 const MIN_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest `timeout` that a node accepts.
+const MAX_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The result of a call. `None` means that the resource, such as the key, does not exist.
+type Outcome = Result<Option<Response<Bytes>>, Error>;
 
 /// The reason for which a write may be sent again after an unknown outcome, if there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,8 +63,8 @@ pub(crate) struct Write {
     pub body: Bytes,
     pub repeat: Repeat,
     pub timeout: Duration,
-    /// The node may wait until then, for example for a lock. The timeout counts after that.
-    pub wait_until: Option<Instant>,
+    /// Whether a follower should forward the write, even if the client took it for the leader.
+    pub forwards: bool,
 }
 
 impl Write {
@@ -67,7 +76,7 @@ impl Write {
             body: Bytes::new(),
             repeat: Repeat::Keyed(None),
             timeout,
-            wait_until: None,
+            forwards: false,
         }
     }
 
@@ -76,8 +85,12 @@ impl Write {
         self.body = value.into_body();
     }
 
+    fn is_repeatable(&self, key: Option<&str>) -> bool {
+        key.is_some() || self.repeat == Repeat::Idempotent
+    }
+
     fn to_request(&self, target: Target, key: Option<&str>, forwards: bool) -> RawRequest {
-        let target = if forwards { target.with("forward", true) } else { target };
+        let target = if forwards || self.forwards { target.with("forward", true) } else { target };
         let mut headers = self.headers.clone();
         headers.extend(key.map(|key| ("idempotency-key", key.to_owned())));
         let (method, body) = (self.method.clone(), self.body.clone());
@@ -89,7 +102,7 @@ pub(crate) struct Read {
     pub target: Target,
     pub headers: Vec<(&'static str, String)>,
     pub timeout: Duration,
-    /// As in [`Write`].
+    /// The node may wait for a change until then. The timeout counts after that.
     pub wait_until: Option<Instant>,
 }
 
@@ -138,48 +151,58 @@ impl Deadline {
 }
 
 impl Client {
-    /// Sends a write until it succeeds, fails permanently, or the deadline passes. `None` means that the resource, such
-    /// as the key, does not exist.
-    pub(crate) async fn write(&self, write: Write) -> Result<Option<Response<Bytes>>, Error> {
+    /// Sends a write until it succeeds, fails permanently, or the deadline passes.
+    pub(crate) async fn write(&self, write: Write) -> Outcome {
         self.check_endpoints().await?;
-        let mut deadline = Deadline::at(write.wait_until.unwrap_or_else(Instant::now) + write.timeout);
+        let mut deadline = Deadline::after(write.timeout);
+        let mut earlier = EarlierAttempts::default();
         let mut key = None;
-        // The reason for which an earlier attempt may have taken effect. From then on, a refusal no longer
-        // means that nothing was changed.
-        let mut maybe_applied: Option<String> = None;
         loop {
-            let refusal = match self.route().await {
-                Err(error @ Error::Unreachable { .. }) if maybe_applied.is_none() => return Err(error),
-                Err(error) => Refusal { leader_url: None, retry_after: None, error },
+            let route = tokio::select! { biased;
+                Some(outcome) = earlier.outcome() => return outcome,
+                route = self.route() => route,
+            };
+            let attempt = match route {
+                Err(error @ Error::Unreachable { .. }) if !earlier.may_apply() => return Err(error),
+                Err(error) => Attempt::refused(error),
                 // The search for the leader took all the time.
                 Ok(_) if deadline.remaining().is_zero() => {
-                    let why = "it was not found in time".to_owned();
-                    Refusal { leader_url: None, retry_after: None, error: Error::NoLeader { why } }
+                    Attempt::refused(Error::NoLeader { why: "it was not found in time".to_owned() })
                 }
                 Ok(route) => {
-                    if maybe_applied.is_none() {
+                    if !earlier.may_apply() {
                         key = self.key_of(&write)?;
                     }
-                    let is_repeatable = key.is_some() || write.repeat == Repeat::Idempotent;
-                    let (wait, target) = with_wait(&write.target, write.wait_until);
-                    let share = share(deadline.remaining().saturating_sub(wait), is_repeatable);
-                    let request =
-                        write.to_request(target.with_time("timeout", share), key.as_deref(), route.forwards);
-                    match self.attempt(&route, &request, share + wait).await {
-                        Attempt::Answered(response) => return Ok(response),
-                        Attempt::Refused(refusal) => refusal,
-                        Attempt::Failed(Error::Unknown { why }) if is_repeatable => {
+                    let limit = deadline.remaining().min(MAX_ATTEMPT_TIMEOUT);
+                    let target = write.target.clone().with_time("timeout", limit);
+                    let request = write.to_request(target, key.as_deref(), route.forwards);
+                    let mut sending = Box::pin(self.clone().attempt(route, request, limit));
+
+                    let patience = (limit / 2).max(MIN_WRITE_TIMEOUT);
+                    tokio::select! { biased;
+                        attempt = &mut sending => attempt,
+                        Some(outcome) = earlier.outcome() => return outcome,
+                        () = tokio::time::sleep(patience), if write.is_repeatable(key.as_deref()) && patience < limit => {
                             self.remember(None);
-                            let error = Error::Unknown { why: why.clone() };
-                            maybe_applied.get_or_insert(why);
-                            Refusal { leader_url: None, retry_after: None, error }
+                            earlier.overdue.spawn(sending);
+                            continue;
                         }
-                        Attempt::Failed(error) => return Err(final_error(maybe_applied, error)),
                     }
                 }
             };
-            if !deadline.pause(refusal.retry_after).await {
-                return Err(final_error(maybe_applied, refusal.error));
+
+            let (error, retry_after) = match attempt {
+                Attempt::Decided(outcome) => return outcome,
+                Attempt::Refused(refusal) => (refusal.error, refusal.retry_after),
+                Attempt::Failed(Error::Unknown { why }) if write.is_repeatable(key.as_deref()) => {
+                    self.remember(None);
+                    earlier.doubt.get_or_insert(why.clone());
+                    (Error::Unknown { why }, None)
+                }
+                Attempt::Failed(error) => return earlier.conclude(error).await,
+            };
+            if !deadline.pause(retry_after).await {
+                return earlier.conclude(error).await;
             }
         }
     }
@@ -200,8 +223,8 @@ impl Client {
         }
     }
 
-    async fn attempt(&self, route: &Route, request: &RawRequest, limit: Duration) -> Attempt {
-        let response = match self.send(&route.node, request, limit + RESPONSE_GRACE).await {
+    async fn attempt(self, route: Route, request: RawRequest, limit: Duration) -> Attempt {
+        let response = match self.send(&route.node, &request, limit + RESPONSE_GRACE).await {
             Ok(response) => response,
             Err(error) => {
                 self.remember(None);
@@ -209,16 +232,18 @@ impl Client {
                 return match error {
                     SendError::NotSent(_) => {
                         *lock(&self.inner.unreachable_leader) = Some(route.node.clone());
-                        let error = Error::NoLeader { why };
-                        Attempt::Refused(Refusal { leader_url: None, retry_after: None, error })
+                        Attempt::refused(Error::NoLeader { why })
                     }
                     SendError::Broken(_) | SendError::TimedOut => Attempt::Failed(Error::Unknown { why }),
                 };
             }
         };
         match reply::classify(&response, true) {
-            ReplyKind::Done => Attempt::Answered(Some(response)),
-            ReplyKind::NotFound => Attempt::Answered(None),
+            ReplyKind::Done => Attempt::Decided(Ok(Some(response))),
+            ReplyKind::NotFound => Attempt::Decided(Ok(None)),
+            ReplyKind::Final(error @ (Error::PreconditionFailed { .. } | Error::Conflict { .. })) => {
+                Attempt::Decided(Err(error))
+            }
             ReplyKind::Final(error) => Attempt::Failed(error),
             ReplyKind::Retryable(refusal) => {
                 // A busy leader is still the leader. Any other refusal means that this node does not lead.
@@ -231,14 +256,15 @@ impl Client {
         }
     }
 
-    /// Reads from any node, until the deadline passes. `None` means that the resource, such as the key, does not exist.
-    pub(crate) async fn read(&self, read: Read) -> Result<Option<Response<Bytes>>, Error> {
+    /// Reads from any node, until the deadline passes.
+    pub(crate) async fn read(&self, read: Read) -> Outcome {
         self.check_endpoints().await?;
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
         let mut last: Option<Error> = None;
+        let mut overdue = OverdueReads::new();
         loop {
             let is_cut_short = deadline.remaining() < MIN_READ_TIMEOUT;
-            match self.read_round(&read, &deadline).await {
+            match self.read_round(&read, &deadline, &mut overdue).await {
                 // The deadline has ended this round, so it says less than the one before.
                 Round::Retryable(Some(Error::Timeout { .. })) if is_cut_short && last.is_some() => {}
                 Round::Answered(response) => return Ok(response),
@@ -253,7 +279,7 @@ impl Client {
     }
 
     /// Asks each endpoint once. Reads change nothing, so after any failure the next endpoint is asked.
-    async fn read_round(&self, read: &Read, deadline: &Deadline) -> Round {
+    async fn read_round(&self, read: &Read, deadline: &Deadline, overdue: &mut OverdueReads) -> Round {
         let count = self.inner.endpoints.len();
         let first = self.inner.reader.load(Ordering::Relaxed);
         let mut failures = Failures::default();
@@ -267,9 +293,24 @@ impl Client {
                 break;
             }
             let node = &self.inner.endpoints[index];
-            let target = target.with_time("timeout", share);
+            let limit = remaining.min(MAX_ATTEMPT_TIMEOUT);
+            let target = target.with_time("timeout", limit);
             let request = RawRequest { headers: read.headers.clone(), ..RawRequest::get(target.as_str()) };
-            match self.send(node, &request, share + wait).await {
+            let client = self.clone();
+            let mut sending =
+                Box::pin(
+                    async move { client.send(&client.inner.endpoints[index], &request, limit + wait).await },
+                );
+
+            let sent = tokio::select! { biased;
+                sent = timeout(share + wait, &mut sending) => sent,
+                Some(response) = late_response(overdue) => return Round::Answered(response),
+            };
+            let sent = sent.unwrap_or_else(|_| {
+                overdue.spawn(sending);
+                Err(SendError::TimedOut)
+            });
+            match sent {
                 Err(error) => failures.unanswered(node, error),
                 Ok(response) => match reply::classify(&response, false) {
                     ReplyKind::Done => {
@@ -290,29 +331,71 @@ impl Client {
     }
 }
 
-/// The time for one attempt. A write that can be repeated leaves time for another node, in case the leader is
-/// paused or cut off.
-fn share(remaining: Duration, is_repeatable: bool) -> Duration {
-    if is_repeatable { (remaining / 2).max(MIN_WRITE_TIMEOUT).min(remaining) } else { remaining }
+type OverdueReads = JoinSet<Result<Response<Bytes>, SendError>>;
+
+/// Waits until an overdue read has succeeded, or all of them have failed.
+async fn late_response(overdue: &mut OverdueReads) -> Option<Option<Response<Bytes>>> {
+    loop {
+        let Ok(Ok(response)) = overdue.join_next().await? else { continue };
+        match reply::classify(&response, false) {
+            ReplyKind::Done => return Some(Some(response)),
+            ReplyKind::NotFound => return Some(None),
+            ReplyKind::Retryable(_) | ReplyKind::Final(_) => {}
+        }
+    }
 }
 
-/// The error to report if an earlier attempt may have taken effect. The outcome stays unknown, except after a failed
-/// condition or a conflict: those come from the log itself, which would have recognised a duplicate.
-fn final_error(maybe_applied: Option<String>, error: Error) -> Error {
-    match (maybe_applied, error) {
-        (None, error) => error,
-        (Some(_), error @ (Error::PreconditionFailed { .. } | Error::Conflict { .. })) => error,
-        (Some(why), Error::Unknown { .. }) => Error::Unknown { why },
-        (Some(why), error) => Error::Unknown { why: format!("{why}; then: {error}") },
+/// The attempts of a write that may still take effect, so that a refusal no longer means that nothing was changed.
+#[derive(Default)]
+struct EarlierAttempts {
+    overdue: JoinSet<Attempt>,
+    /// The reason for which one has ended with an unknown outcome.
+    doubt: Option<String>,
+}
+
+impl EarlierAttempts {
+    fn may_apply(&self) -> bool {
+        self.doubt.is_some() || !self.overdue.is_empty()
+    }
+
+    /// Waits until an overdue attempt has decided the write, or all of them have ended. It is cancel safe.
+    async fn outcome(&mut self) -> Option<Outcome> {
+        loop {
+            let why = match self.overdue.join_next().await? {
+                Ok(Attempt::Decided(outcome)) => return Some(outcome),
+                Ok(Attempt::Failed(Error::Unknown { why })) => why,
+                Ok(Attempt::Refused(_) | Attempt::Failed(_)) => continue,
+                Err(cancelled) => cancelled.to_string(),
+            };
+            self.doubt.get_or_insert(why);
+        }
+    }
+
+    /// The outcome of a write whose last attempt has ended with this error.
+    async fn conclude(mut self, error: Error) -> Outcome {
+        if let Some(outcome) = self.outcome().await {
+            return outcome;
+        }
+        Err(match (self.doubt, error) {
+            (None, error) => error,
+            (Some(why), Error::Unknown { .. }) => Error::Unknown { why },
+            (Some(why), error) => Error::Unknown { why: format!("{why}; then: {error}") },
+        })
     }
 }
 
 enum Attempt {
-    /// `None` means that the resource does not exist.
-    Answered(Option<Response<Bytes>>),
+    /// The result comes from the log, which would have recognised a duplicate. So it holds for all attempts.
+    Decided(Outcome),
     /// Nothing was changed by this attempt.
     Refused(Refusal),
     Failed(Error),
+}
+
+impl Attempt {
+    fn refused(error: Error) -> Self {
+        Self::Refused(Refusal { leader_url: None, retry_after: None, error })
+    }
 }
 
 /// The result of a round over all endpoints.

@@ -111,6 +111,10 @@ impl Txn {
         self
     }
 
+    pub(crate) fn has_otherwise(&self) -> bool {
+        !self.otherwise.is_empty()
+    }
+
     fn to_body(&self) -> String {
         let [conditions, then, otherwise] =
             [&self.conditions, &self.then, &self.otherwise].map(|part| part.join(","));

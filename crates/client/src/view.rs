@@ -1,28 +1,48 @@
 //! A local copy of some keys that a watch keeps current, and an election observer that is built on it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::hold::Queue;
 use crate::jitter::jittered;
-use crate::{Change, Client, Error, KeyRange, KeyValue, Leader, ReadOptions, Watch};
+use crate::queue::Queue;
+use crate::{Change, Changes, Client, Error, KeyRange, KeyValue, Leader, ReadOptions, Watch};
 
 /// A view reports an error if no node has answered for this long. It is longer than an election.
 const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The pause before the keys are read again, so that a caller who ignores errors does not spin.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The keys of a range at one revision. [`View::changed`] moves it to the next.
+/// The keys of a range at one revision. Only [`View::changed`] moves it to the next, unlike a [`crate::SharedView`].
+#[must_use = "a view follows the cluster only through `changed`; `Client::shared_view` does so by itself"]
 pub struct View {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) feed: Feed,
+}
+
+/// The keys of a range at one revision. It never changes, and is cheap to clone.
+#[derive(Clone)]
+pub struct Snapshot {
+    /// An update copies the map only while somebody keeps a clone.
+    entries: Arc<BTreeMap<Vec<u8>, KeyValue>>,
+    revision: u64,
+}
+
+/// The source of a view's updates.
+pub(crate) struct Feed {
     client: Client,
     range: KeyRange,
-    entries: BTreeMap<Vec<u8>, KeyValue>,
-    revision: u64,
     /// `None` if the keys must be read again.
     watch: Option<Watch>,
 }
 
+pub(crate) enum Update {
+    Changes(Changes),
+    Reload(Snapshot),
+}
+
 /// Follows the leader of an election.
+#[must_use = "an observer reports leaders only through `next`"]
 pub struct Observer {
     contenders: View,
     /// The last result, if there was one.
@@ -44,15 +64,8 @@ impl Client {
     /// # }
     /// ```
     pub async fn view(&self, range: &KeyRange) -> Result<View, Error> {
-        let mut view = View {
-            client: self.clone(),
-            range: range.clone(),
-            entries: BTreeMap::new(),
-            revision: 0,
-            watch: None,
-        };
-        view.load().await?;
-        Ok(view)
+        let mut feed = Feed { client: self.clone(), range: range.clone(), watch: None };
+        Ok(View { snapshot: feed.load().await?, feed })
     }
 
     /// Follows an election without taking part in it.
@@ -66,6 +79,30 @@ impl Client {
 
 impl View {
     pub fn get(&self, key: &str) -> Option<&KeyValue> {
+        self.snapshot.get(key)
+    }
+
+    /// All keys, in their order.
+    pub fn entries(&self) -> impl Iterator<Item = &KeyValue> {
+        self.snapshot.entries()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.snapshot.revision
+    }
+
+    /// Waits for a change, and applies it. A compaction or a restore of the cluster is no error.
+    ///
+    /// After an error, the keys may be stale. The next call returns `Ok` as soon as they are current again, even if
+    /// none has changed. Nothing is lost if this function is cancelled.
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        self.snapshot.apply(self.feed.next().await?);
+        Ok(())
+    }
+}
+
+impl Snapshot {
+    pub fn get(&self, key: &str) -> Option<&KeyValue> {
         self.entries.get(key.as_bytes())
     }
 
@@ -78,18 +115,30 @@ impl View {
         self.revision
     }
 
-    /// Waits for a change, and applies it. A compaction or a restore of the cluster is no error.
-    ///
-    /// After an error, the keys may be stale. The next call returns `Ok` as soon as they are current again, even if
-    /// none has changed. Nothing is lost if this function is cancelled.
-    pub async fn changed(&mut self) -> Result<(), Error> {
+    pub(crate) fn apply(&mut self, update: Update) {
+        match update {
+            Update::Reload(snapshot) => *self = snapshot,
+            Update::Changes(Changes { revision, changes }) => {
+                debug_assert!(revision > self.revision, "a watch repeats no revision");
+                self.revision = revision;
+                let entries = Arc::make_mut(&mut self.entries);
+                for change in changes {
+                    match change {
+                        Change::Put(entry) => entries.insert(entry.key.as_bytes().to_vec(), entry),
+                        Change::Delete { key, .. } => entries.remove(key.as_bytes()),
+                    };
+                }
+            }
+        }
+    }
+}
+
+impl Feed {
+    /// It is cancel safe.
+    pub async fn next(&mut self) -> Result<Update, Error> {
         if let Some(watch) = &mut self.watch {
             match watch.next().await {
-                Ok(changes) => {
-                    self.revision = changes.revision;
-                    changes.changes.into_iter().for_each(|change| self.apply(change));
-                    return Ok(());
-                }
+                Ok(changes) => return Ok(Update::Changes(changes)),
                 Err(Error::Compacted { .. }) => self.watch = None,
                 Err(error) => {
                     self.watch = None;
@@ -98,26 +147,18 @@ impl View {
             }
         }
         tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
-        self.load().await
+        self.load().await.map(Update::Reload)
     }
 
-    fn apply(&mut self, change: Change) {
-        match change {
-            Change::Put(entry) => self.entries.insert(entry.key.as_bytes().to_vec(), entry),
-            Change::Delete { key, .. } => self.entries.remove(key.as_bytes()),
-        };
-    }
-
-    async fn load(&mut self) -> Result<(), Error> {
+    async fn load(&mut self) -> Result<Snapshot, Error> {
         let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
         let listing = self.client.list(&self.range, &options).await?;
         let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
         watch.set_reconnect_timeout(STALE_AFTER);
+        self.watch = Some(watch);
 
-        self.entries =
-            listing.entries.into_iter().map(|entry| (entry.key.as_bytes().to_vec(), entry)).collect();
-        (self.revision, self.watch) = (listing.revision, Some(watch));
-        Ok(())
+        let entries = listing.entries.into_iter().map(|entry| (entry.key.as_bytes().to_vec(), entry));
+        Ok(Snapshot { entries: Arc::new(entries.collect()), revision: listing.revision })
     }
 }
 
@@ -132,7 +173,7 @@ impl Observer {
                 fencing_token: first.create_revision,
                 revision: first.revision,
             });
-            let is_current = self.contenders.watch.is_some();
+            let is_current = self.contenders.feed.watch.is_some();
             if is_current && self.reported.as_ref() != Some(&leader) {
                 self.reported = Some(leader.clone());
                 return Ok(leader);

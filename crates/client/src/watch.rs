@@ -50,6 +50,7 @@ pub struct Changes {
 }
 
 /// A stream of changes that never ends by itself.
+#[must_use = "a watch delivers changes only through `next` or `into_stream`"]
 pub struct Watch {
     client: Client,
     range: KeyRange,
@@ -209,6 +210,18 @@ impl Watch {
                 }
             }
         }
+    }
+
+    /// The results of [`Watch::next`] as a `Stream`. It goes on after an error that [`Error::is_temporary`], and ends
+    /// after any other.
+    pub fn into_stream(self) -> impl futures_util::Stream<Item = Result<Changes, Error>> + Send + Unpin {
+        let results = futures_util::stream::unfold(Some(self), |watch| async move {
+            let mut watch = watch?;
+            let next = watch.next().await;
+            let goes_on = next.as_ref().err().is_none_or(Error::is_temporary);
+            Some((next, goes_on.then_some(watch)))
+        });
+        Box::pin(futures_util::StreamExt::fuse(results))
     }
 
     /// Opens a stream if there is none.

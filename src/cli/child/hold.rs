@@ -4,9 +4,11 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use bellwether_client::{Client, Error, Held, LockOptions};
+use tokio::time::Instant;
 
 use crate::cli::child::{self, End, Job, Signals};
 use crate::cli::connect::endpoints;
+use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
@@ -20,11 +22,23 @@ pub struct HoldArgs {
     /// If this process dies, the lock or leadership is released after this time
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
     pub ttl: Duration,
+
+    #[command(flatten)]
+    pub start: StartArgs,
 }
 
 impl HoldArgs {
-    pub fn options(&self) -> LockOptions {
-        LockOptions { ttl: self.ttl, wait: self.timeout }
+    /// `--timeout` covers both the wait for the cluster and that for others.
+    pub async fn acquire(
+        &self,
+        call: impl AsyncFn(&LockOptions) -> Result<Held, Error>,
+    ) -> Result<Held, Error> {
+        let deadline = self.timeout.map(|timeout| Instant::now() + timeout);
+        let attempt = async || {
+            let wait = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            call(&LockOptions { ttl: self.ttl, wait }).await
+        };
+        self.start.begin_by(deadline, attempt).await
     }
 }
 

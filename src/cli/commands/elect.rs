@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::connect::follow::Outage;
+use crate::cli::connect::follow::{Outage, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
 
@@ -53,23 +53,30 @@ impl Elect {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.follow {
-            return endpoints::run(Call::Read, follow(&client, &self.name, self.format.format()));
+            return endpoints::run(
+                Call::Read,
+                follow(&client, &self.name, self.hold.start, self.format.format()),
+            );
         }
         if self.command.is_empty() {
-            let leader = endpoints::request(Call::Read, client.leader(&self.name))?;
+            let leader = endpoints::request(
+                Call::Read,
+                self.hold.start.begin(async || client.leader(&self.name).await),
+            )?;
             let leader = leader
                 .ok_or_else(|| Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)))?;
             return show(&self.name, &leader, self.format.format());
         }
         let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let value = Value::string(&self.value.unwrap_or_else(machine));
-        let options = self.hold.options();
-        endpoints::block_on(hold::run(&client, client.elect(&self.name, value, &options), &self.command))
+        let elect = self.hold.acquire(async |options| client.elect(&self.name, value.clone(), options).await);
+        endpoints::block_on(hold::run(&client, elect, &self.command))
     }
 }
 
-async fn follow(client: &Client, name: &str, format: Format) -> Result<(), Failure> {
-    let (mut observer, mut outage) = (client.observe(name).await?, Outage::default());
+async fn follow(client: &Client, name: &str, start: StartArgs, format: Format) -> Result<(), Failure> {
+    let mut observer = start.begin(async || client.observe(name).await).await?;
+    let mut outage = Outage::default();
     loop {
         match (observer.next().await, format) {
             (Ok(Some(leader)), _) => show(name, &leader, format)?,

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::cli::child::hold;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
 
@@ -71,6 +72,9 @@ enum Action {
         #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::ttl)]
         ttl: Duration,
 
+        #[command(flatten)]
+        start: StartArgs,
+
         /// The command and its arguments
         #[arg(last = true, required = true)]
         command: Vec<OsString>,
@@ -103,9 +107,10 @@ impl Lease {
                 let found = endpoints::request(Call::Read, client.lease(lease))?;
                 show(&found.ok_or_else(|| missing(lease))?, format.format())
             }
-            Action::Run { ttl, command } => endpoints::block_on(async {
+            Action::Run { ttl, start, command } => endpoints::block_on(async {
                 let mut signals = Signals::listen()?;
-                let lease = signals.unless_terminated(client.keep_lease(ttl)).await??;
+                let lease =
+                    signals.unless_terminated(start.begin(async || client.keep_lease(ttl).await)).await??;
                 let env = vec![("BELLWETHER_LEASE", Some(lease.id().to_string().into()))];
                 let job = Job::new(&command, env);
                 let end =

@@ -39,7 +39,7 @@ pub struct Lock {
     name: Option<String>,
 
     /// List all locks that are held, with their holders and the number of waiters
-    #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl"])]
+    #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl", "wait_for_cluster"])]
     list: bool,
 
     /// A label that others see next to this machine's name and the id of this process, such as the name of a job
@@ -47,7 +47,7 @@ pub struct Lock {
     label: Option<String>,
 
     /// Take the lock away from its holder. The next waiter gets it at once, so make sure that the holder has stopped
-    #[arg(long, conflicts_with_all = ["list", "command", "timeout", "ttl"])]
+    #[arg(long, conflicts_with_all = ["list", "command", "timeout", "ttl", "wait_for_cluster"])]
     release: bool,
 
     /// With --release: only if the holder still has this fencing token
@@ -76,17 +76,17 @@ impl Lock {
             return endpoints::run(Call::Write, release(&client, name, self.token));
         }
         if self.command.is_empty() {
-            let (status, holder) = endpoints::request(Call::Read, client.lock_holder(name))?;
+            let (status, holder) = endpoints::request(
+                Call::Read,
+                self.hold.start.begin(async || client.lock_holder(name).await),
+            )?;
             return show(name, &status, &holder, self.format.format());
         }
 
-        let options = self.hold.options();
-        let lock = async {
-            match &self.label {
-                Some(label) => client.lock_with_label(name, label, &options).await,
-                None => client.lock(name, &options).await,
-            }
-        };
+        let lock = self.hold.acquire(async |options| match &self.label {
+            Some(label) => client.lock_with_label(name, label, options).await,
+            None => client.lock(name, options).await,
+        });
         let acquire = async {
             tokio::select! { biased;
                 held = lock => held,
@@ -99,10 +99,12 @@ impl Lock {
 
 async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(), Failure> {
     let (status, holder) = client.lock_holder(name).await?;
-    let Some((token, lease)) = status.fencing_token.zip(status.lease) else {
+    let Some(token) = status.fencing_token else {
         return Err(Failure::new(Exit::NotFound, format!("nobody holds the lock {name:?}")));
     };
-    if expected.is_some_and(|expected| expected != token) || !client.release_lock_of(name, lease).await? {
+    if expected.is_some_and(|expected| expected != token)
+        || !client.release_lock_with_token(name, token).await?
+    {
         return Err(Failure::new(Exit::PreconditionFailed, format!("the lock {name:?} has changed hands"))
             .hint("nothing was released; `bellwether lock --list` shows the holder"));
     }
@@ -205,8 +207,9 @@ fn show(name: &str, status: &LockStatus, holder: &Holder, format: Format) -> Res
 
 fn describe_status(status: &LockStatus, holder: &Holder) -> String {
     let Some(token) = status.fencing_token else { return "free".to_owned() };
-    let lease = status.lease.map(|lease| lease.to_string()).unwrap_or_default();
-    format!("held by lease {lease}, fencing token {token}, {} waiting{}", status.waiting, about(holder))
+    let owner =
+        status.lease.map_or_else(|| "a key without a lease".to_owned(), |lease| format!("lease {lease}"));
+    format!("held by {owner}, fencing token {token}, {} waiting{}", status.waiting, about(holder))
 }
 
 /// Such as ` (web-1 pid 4711 "nightly", for 3m)`, or nothing if the holder has not described itself.

@@ -9,6 +9,7 @@ use bellwether_client::{Registration, Value};
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output;
 use bellwether_formats::json;
 
@@ -18,7 +19,9 @@ Examples:
   bellwether register web/a --string 10.0.0.1:80          keep it until Ctrl-C or SIGTERM
 
 Watchers see one put and one delete, and none of the renewals. If the key is lost, in an outage or because somebody \
-deletes it, the command goes on and the key is written again. The exit code is that of the command.";
+deletes it, the command goes on and the key is written again. The exit code is that of the command.
+
+To change the value, use `bellwether put KEY VALUE --ttl keep`. Without that flag, the key would become permanent.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -38,6 +41,9 @@ pub struct Register {
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = endpoints::ttl)]
     ttl: Duration,
 
+    #[command(flatten)]
+    start: StartArgs,
+
     /// The command and its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -51,7 +57,9 @@ impl Register {
         let (client, value) = (self.endpoints.client()?, self.value()?);
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;
-            let registered = signals.unless_terminated(client.register(&self.key, value, self.ttl)).await;
+            let register =
+                self.start.begin(async || client.register(&self.key, value.clone(), self.ttl).await);
+            let registered = signals.unless_terminated(register).await;
             let mut registration = match registered.and_then(|registered| Ok(registered?)) {
                 Ok(registration) => registration,
                 Err(failure) => {

@@ -18,7 +18,7 @@ use self::pending::PendingMarker;
 use self::render::{Keys, RenderError, Renderer};
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
-use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};
+use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER, StartArgs};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
@@ -62,6 +62,9 @@ pub struct Template {
     #[command(flatten)]
     debounce: DebounceArgs,
 
+    #[command(flatten)]
+    start: StartArgs,
+
     /// The command to run after the output has changed, with its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -92,7 +95,10 @@ impl Template {
     ) -> Result<(), Failure> {
         let (mut last, mut problem) = (None, String::new());
         loop {
-            let (text, keys) = signals.unless_terminated(renderer.render(client)).await?;
+            let (text, keys) = match last {
+                None => signals.unless_terminated(self.render_first(client, renderer)).await??,
+                Some(_) => signals.unless_terminated(renderer.render(client)).await?,
+            };
             let has_response = !matches!(text, Err(RenderError::Cluster(_)));
             match text {
                 Ok(text) => {
@@ -120,6 +126,18 @@ impl Template {
                 end = signals.terminated() => return Err(end),
             }
         }
+    }
+
+    async fn render_first(
+        &self,
+        client: &Client,
+        renderer: &Renderer,
+    ) -> Result<(Result<String, RenderError>, Keys), Error> {
+        let render = async || match renderer.render(client).await {
+            (Err(RenderError::Cluster(error)), _) => Err(error),
+            rendered => Ok(rendered),
+        };
+        self.start.begin(render).await
     }
 
     /// Writes a version, and runs the command unless it has succeeded for this version before.

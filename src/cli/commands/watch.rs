@@ -11,7 +11,7 @@ use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Endpoints};
-use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER};
+use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER, StartArgs};
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 
@@ -51,6 +51,9 @@ pub struct Watch {
 
     #[command(flatten)]
     debounce: DebounceArgs,
+
+    #[command(flatten)]
+    start: StartArgs,
 
     /// The command for each change, with its arguments
     #[arg(last = true)]
@@ -93,7 +96,9 @@ impl Watch {
         if self.initial && self.from.is_none() {
             let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
             let mut pages = client.pages(&range, &options);
-            while let Some(page) = signals.unless_terminated(pages.next()).await?? {
+            while let Some(page) =
+                signals.unless_terminated(self.start.begin(async || pages.next().await)).await??
+            {
                 (after, *resume) = (Some(page.revision), Some(Resume::Initial));
                 pending.extend(page.entries.into_iter().map(Change::Put));
                 if !self.debounce.is_set() {
@@ -103,7 +108,8 @@ impl Watch {
             self.deliver(&mut pending, signals).await?;
         }
 
-        let mut watch = signals.unless_terminated(client.watch(&range, after)).await?.map_err(failed)?;
+        let watch = self.start.begin(async || client.watch(&range, after).await);
+        let mut watch = signals.unless_terminated(watch).await?.map_err(failed)?;
         watch.set_reconnect_timeout(STALE_AFTER);
         self.note_start(client, is_prefix).await;
         let mut outage = Outage::default();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bellwether_client::Error;
+use bellwether_client::internal::jittered;
 use tokio::time::Instant;
 
 use crate::cli::connect::endpoints;
@@ -14,6 +15,41 @@ pub const STALE_AFTER: Duration = Duration::from_secs(3);
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Keys that change constantly delay the work by at most this many debounce periods.
 const MAX_DEBOUNCES: u32 = 10;
+/// The pause between two attempts to reach a cluster that is not up yet.
+const START_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct StartArgs {
+    /// If the cluster is not up yet, wait for it instead of failing
+    #[arg(long)]
+    pub wait_for_cluster: bool,
+}
+
+impl StartArgs {
+    /// Makes the first call of a command, which must be harmless to repeat.
+    pub async fn begin<T>(self, call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+        self.begin_by(None, call).await
+    }
+
+    pub async fn begin_by<T>(
+        self,
+        deadline: Option<Instant>,
+        mut call: impl AsyncFnMut() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut outage = Outage::default();
+        loop {
+            let result = call().await;
+            let may_wait = self.wait_for_cluster && deadline.is_none_or(|deadline| Instant::now() < deadline);
+            match result {
+                Err(error) if may_wait && error.is_temporary() => {
+                    outage.note_with(&error, "waiting for the cluster")
+                }
+                result => return result,
+            }
+            tokio::time::sleep(jittered(START_RETRY_INTERVAL)).await;
+        }
+    }
+}
 
 #[derive(Debug, clap::Args)]
 pub struct DebounceArgs {
@@ -54,8 +90,12 @@ pub struct Outage(Option<Instant>);
 
 impl Outage {
     pub fn note(&mut self, error: &Error) {
+        self.note_with(error, "the watch goes on when a node answers");
+    }
+
+    fn note_with(&mut self, error: &Error, outlook: &str) {
         if self.0.is_none_or(|noted| noted.elapsed() >= REPORT_INTERVAL) {
-            output::note(format_args!("{error}; the watch goes on when a node answers"));
+            output::note(format_args!("{error}; {outlook}"));
             self.0 = Some(Instant::now());
         }
     }

@@ -26,16 +26,16 @@ async fn node(ends: Arc<AtomicBool>, renewal: Behavior) -> MockNode {
             "PUT /v1/leases/00000000000000ab" if has_ended => renewal.clone(),
             "POST /v1/leases" | "PUT /v1/leases/00000000000000ab" => ok(r#"{"lease":"ab","ttl":2}"#),
             "DELETE /v1/leases/00000000000000ab" => ok(r#"{"success":true}"#),
-            "POST /v1/locks/busy" => Behavior::Hang,
-            "POST /v1/locks/a/b" => ok(r#"{"name":"a/b","lease":"ab","fencingToken":12,"ttl":2}"#),
+            "PUT /key/locks/busy/ab" => Behavior::Hang,
+            "PUT /key/locks/a/ab" => ok(r#"{"success":true}"#),
             "GET /v1/keys" if has_ended => ok(r#"{"revision":13,"count":0,"more":false,"keys":[]}"#),
             "GET /v1/keys" => {
-                ok(r#"{"revision":12,"count":1,"more":false,"keys":[{"key":"locks/a/b/ab","value":1,"revision":12}]}"#)
+                ok(r#"{"revision":12,"count":1,"more":false,"keys":[{"key":"locks/a/ab","value":1,"createRevision":12,"revision":12}]}"#)
             }
-            "GET /v1/watch" if line.contains("start=locks/a/b/ab&") => {
+            "GET /v1/watch" if line.contains("start=locks/a/ab&") => {
                 // The connection ends, and the next one tells that the key is gone.
                 ends.store(true, Ordering::SeqCst);
-                let gone = r#"{"revision":13,"changes":[{"type":"delete","key":"locks/a/b/ab","revision":13}]}"#;
+                let gone = r#"{"revision":13,"changes":[{"type":"delete","key":"locks/a/ab","revision":13}]}"#;
                 if has_ended { Behavior::Events(format!("event: change\ndata: {gone}\n\n")) } else { Behavior::Break }
             }
             other => panic!("unexpected request: {other}"),
@@ -76,7 +76,7 @@ async fn an_ended_lease_is_lost_at_its_next_renewal() {
 async fn a_holder_learns_at_once_that_its_lock_was_taken_away() {
     let mock = node(Arc::new(AtomicBool::new(false)), ok(r#"{"lease":"ab","ttl":2}"#)).await;
     let client = Client::new([&mock.url]).expect("valid");
-    let lock = client.lock("a/b", &LockOptions { ttl: TTL, wait: None }).await.expect("a lock");
+    let lock = client.lock("a", &LockOptions { ttl: TTL, wait: None }).await.expect("a lock");
     assert_eq!(lock.fencing_token(), 12);
     let error = timeout(LONG, lock.lost()).await.expect("lost");
     assert_eq!(error, Error::Lost { why: "somebody has released it".to_owned() });
@@ -92,7 +92,7 @@ async fn a_cancelled_wait_leaves_nothing_behind() {
     let client = Client::new([&mock.url]).expect("valid");
     let options = LockOptions { ttl: TTL, wait: None };
     assert!(timeout(TTL, client.lock("busy", &options)).await.is_err());
-    assert!(mock.count("PUT") > 0, "the lease is renewed while the client waits");
+    assert!(mock.count("PUT /v1/leases") > 0, "the lease is renewed while the client waits");
     client.settle().await;
     assert_eq!(mock.count("DELETE"), 1);
 }

@@ -152,6 +152,7 @@ async fn a_leader_that_never_answers_leaves_the_outcome_unknown() {
     let mock = leader(Behavior::Hang).await;
     let outcome = put(&Client::new([&mock.url]).expect("valid"), SHORT).await;
     assert!(matches!(outcome, Err(Error::Unknown { .. })), "{outcome:?}");
+    assert!(outcome.is_err_and(|error| error.is_outcome_unknown() && !error.is_safe_to_retry()));
     assert_eq!(mock.count("PUT"), 1);
 }
 
@@ -338,4 +339,26 @@ async fn a_download_tries_the_next_node_unless_the_request_itself_is_refused() {
     };
     assert!(download(&unavailable).await && !download(&strict).await);
     assert_eq!(healthy.count("GET /v1/snapshot"), 1);
+}
+
+#[tokio::test]
+async fn a_request_may_take_more_than_its_share_of_the_timeout() {
+    let slowly = |behavior| Behavior::After(Duration::from_secs(3), Box::new(behavior));
+    let slow = || idempotent_leader(move |_| slowly(Behavior::Reply(200, DONE.to_owned())));
+    let client = Client::new([slow().await.url, slow().await.url]).expect("valid");
+    let refusing =
+        idempotent_leader(move |write| if write == 1 { slowly(refusal(None)) } else { refusal(None) }).await;
+    let refusing = Client::new([refusing.url]).expect("valid");
+
+    let options = ReadOptions::default();
+    let (written, read, refused) = tokio::join!(
+        put(&client, options.timeout),
+        client.get("k", &options),
+        put(&refusing, options.timeout)
+    );
+    assert!(written.is_ok() && read.is_ok(), "{written:?} {read:?}");
+    assert!(
+        refused.as_ref().is_err_and(Error::is_safe_to_retry),
+        "a late refusal leaves no doubt: {refused:?}"
+    );
 }

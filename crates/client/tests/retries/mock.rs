@@ -9,6 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Clone, Debug)]
 pub enum Behavior {
     Reply(u16, String),
+    /// Waits first, like a node with a slow disk.
+    After(std::time::Duration, Box<Behavior>),
     /// Reads the request, then closes the connection. The client cannot know the outcome.
     Break,
     /// Reads the request and never answers, like a paused process.
@@ -80,9 +82,14 @@ async fn serve(
 ) {
     let mut buffer = Vec::new();
     while let Some(asked) = request(&mut stream, &mut buffer).await {
-        let behavior = answer(&asked.line);
+        let mut behavior = answer(&asked.line);
         seen.lock().expect("not poisoned").push(asked);
+        while let Behavior::After(delay, then) = behavior {
+            tokio::time::sleep(delay).await;
+            behavior = *then;
+        }
         match behavior {
+            Behavior::After(..) => unreachable!("the loop has waited"),
             Behavior::Break => return,
             Behavior::Hang => std::future::pending::<()>().await,
             Behavior::Events(ref text) | Behavior::EventsThenBreak(ref text) => {
