@@ -88,8 +88,10 @@ def kill(process: subprocess.Popen) -> None:
     process.wait()
 
 
-def request(url: str, body: object = None, headers: dict[str, str] | None = None) -> bytes:
-    """Sends a GET, or a POST if there is a body. Raises OSError unless it succeeds."""
+def request(url: str, body: object = None, headers: dict[str, str] | None = None, method: str | None = None) -> bytes:
+    """By default sends a GET, or a POST if there is a body. Raises OSError unless it succeeds."""
     data = None if body is None else json.dumps(body).encode()
-    with urllib.request.urlopen(urllib.request.Request(url, data, headers or {}), timeout=30) as response:
+    with urllib.request.urlopen(
+        urllib.request.Request(url, data, headers or {}, method=method), timeout=30
+    ) as response:
         return response.read()

@@ -1,10 +1,12 @@
 """Two machines with Patroni, PostgreSQL and a node each, and a small third voter."""
 
 import contextlib
+import json
 import os
 import re
 import signal
 import subprocess
+import time
 
 import psycopg
 import pytest
@@ -58,9 +60,13 @@ class Database:
             return cursor.fetchall() if cursor.description else []
 
 
-def test_the_replica_is_promoted_after_the_machine_of_the_primary_is_lost(processes: Processes) -> None:
+@pytest.fixture(autouse=True)
+def needs_a_user() -> None:
     if AS_USER and subprocess.run([*AS_USER, "true"], check=False).returncode != 0:
         pytest.skip("PostgreSQL refuses to run as root, and there are no user namespaces")
+
+
+def test_the_replica_is_promoted_after_the_machine_of_the_primary_is_lost(processes: Processes) -> None:
     cluster = Cluster(processes, third=dict(re.findall(r"`(BELLWETHER_\w+)=(\w+)`", RECIPE.text)))
     eventually(lambda: cluster.leader() != 3, what="a database machine leads")
 
@@ -85,3 +91,29 @@ def test_the_replica_is_promoted_after_the_machine_of_the_primary_is_lost(proces
     )
     assert replica.execute("SELECT item FROM orders ORDER BY item") == [("after",), ("before",)]
     eventually(lambda: cluster.leader() == survivor, what="the small voter leaves the leadership to the other")
+
+
+def test_the_primary_stays_through_two_minutes_of_slow_fsyncs(processes: Processes) -> None:
+    processes.environment["BELLWETHER_LAB"] = "true"
+    cluster = Cluster(processes)
+    primary = Database(processes, cluster, 1)
+    primary.expect_role("primary")
+    Database(processes, cluster, 2).expect_role("synchronous")
+    primary.execute("CREATE TABLE orders (item text)")
+
+    def leader_key_created() -> int:
+        rows = json.loads(request(f"{cluster.urls[1]}/v1/keys"))["keys"]
+        (created,) = [row["createRevision"] for row in rows if row["key"].endswith("/leader")]
+        return created
+
+    created = leader_key_created()
+    for url in cluster.urls.values():
+        request(f"{url}/v1/lab/disk", {"fail": "slow", "delayMs": 1000}, method="PUT")
+
+    end = time.monotonic() + 120
+    while time.monotonic() < end:
+        began = time.monotonic()
+        cluster.run("put probe 1 --timeout 20s")
+        assert time.monotonic() - began >= 1, "the disks are slow"
+        primary.execute("INSERT INTO orders VALUES ('more')")
+        assert leader_key_created() == created

@@ -67,27 +67,33 @@ pub enum State {
     BesidePreviousRelease,
 }
 
-/// Makes a module with a test of this `async fn(State)` for each state.
+/// Makes a module with a test of this `async fn(State)` for each state. An attribute before the function is for all
+/// states but the last, which takes the one after it.
 #[macro_export]
 macro_rules! in_every_state {
     ($promise:ident) => {
-        $crate::in_every_state!($promise:
-            healthy Healthy,
-            searching Searching,
-            joining Joining,
-            receiving_a_snapshot ReceivingSnapshot,
-            repairing Repairing,
-            behind Behind,
-            restored Restored,
-            learner Learner,
-            cut_off CutOff,
-            without_quorum WithoutQuorum,
-            in_conflict InConflict,
-            removed Removed,
-            stopping Stopping,
-            out_of_space OutOfSpace,
-            slow_disk SlowDisk,
+        $crate::in_every_state!($promise;
             #[ignore = "needs an earlier release: .ci/full upgrade, last release"]
+        );
+    };
+    ($(#[$each:meta])? $promise:ident; #[$previous:meta]) => {
+        $crate::in_every_state!($promise:
+            $(#[$each])? healthy Healthy,
+            $(#[$each])? searching Searching,
+            $(#[$each])? joining Joining,
+            $(#[$each])? receiving_a_snapshot ReceivingSnapshot,
+            $(#[$each])? repairing Repairing,
+            $(#[$each])? behind Behind,
+            $(#[$each])? restored Restored,
+            $(#[$each])? learner Learner,
+            $(#[$each])? cut_off CutOff,
+            $(#[$each])? without_quorum WithoutQuorum,
+            $(#[$each])? in_conflict InConflict,
+            $(#[$each])? removed Removed,
+            $(#[$each])? stopping Stopping,
+            $(#[$each])? out_of_space OutOfSpace,
+            $(#[$each])? slow_disk SlowDisk,
+            #[$previous]
             beside_the_previous_release BesidePreviousRelease
         );
     };
