@@ -31,8 +31,8 @@ const CLEAR_FACTOR: u32 = 2;
 const CLEAR_GAIN: Duration = Duration::from_millis(10);
 /// The time for which a ping counts. It outlasts the election that follows the sender's crash.
 const PING_TTL: Duration = Duration::from_secs(5);
-/// The time for which the last ping of a failed voter is kept to identify its neighbours.
-const CANDIDACY_RETENTION: Duration = Duration::from_secs(300);
+/// The time for which a round trip is kept, to identify the neighbours of a failed voter.
+const RTT_RETENTION: Duration = Duration::from_secs(300);
 
 /// The priority and the RTTs that a voter advertises in its pings.
 #[derive(Clone, Debug)]
@@ -93,18 +93,24 @@ pub(super) struct Pings {
     started: Instant,
     heard: BTreeMap<MemberId, Instant>,
     candidacies: BTreeMap<MemberId, (Instant, Candidacy)>,
+    /// A ping leaves out the voters that do not answer. So after two neighbours have failed in turn, neither's last
+    /// ping has the other.
+    last_rtts: BTreeMap<(MemberId, MemberId), (Instant, Duration)>,
 }
 
 impl Pings {
     pub fn new(started: Instant) -> Self {
-        Self { started, heard: BTreeMap::new(), candidacies: BTreeMap::new() }
+        Self { started, heard: BTreeMap::new(), candidacies: BTreeMap::new(), last_rtts: BTreeMap::new() }
     }
 
     pub fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
         self.heard.retain(|_, at| now - *at <= PING_TTL);
-        self.candidacies.retain(|_, (at, _)| now - *at <= CANDIDACY_RETENTION);
+        self.candidacies.retain(|_, (at, _)| now - *at <= PING_TTL);
+        self.last_rtts.retain(|_, (at, _)| now - *at <= RTT_RETENTION);
 
         self.heard.insert(from, now);
+        let rtts = candidacy.iter().flat_map(|candidacy| &candidacy.rtts);
+        self.last_rtts.extend(rtts.map(|(to, rtt)| ((from, *to), (now, *rtt))));
         self.candidacies.extend(candidacy.map(|candidacy| (from, (now, candidacy))));
     }
 
@@ -114,7 +120,7 @@ impl Pings {
     }
 
     fn last_rtt(&self, from: MemberId, to: MemberId) -> Option<Duration> {
-        self.candidacies.get(&from)?.1.rtts.get(&to).copied()
+        self.last_rtts.get(&(from, to)).map(|(_, rtt)| *rtt)
     }
 
     pub fn priority(&self, now: Instant, voter: MemberId) -> u32 {

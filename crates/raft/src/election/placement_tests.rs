@@ -167,8 +167,10 @@ fn a_leader_that_won_in_another_site_transfers_to_a_neighbour_of_the_failed_one(
     assert_eq!(after(1, 4, &REGIONS).transfers_to(), None, "the failed leader had none");
     assert_eq!(after(1, 2, &[0, 40, 80]).transfers_to(), None);
 
-    // The failed leader stays down, so only its own last ping identifies its neighbours.
+    // The failed leader stays down, and its neighbour did not answer it at the end.
     let mut lasting = after(2, 4, &REGIONS);
+    lasting.receive_pings();
+    lasting.pings.get_mut(&MemberId(2)).and_then(Option::as_mut).expect("a ping").rtts.remove(&MemberId(3));
     lasting.receive_pings();
     lasting.pings.remove(&MemberId(2));
     lasting.pings.values_mut().flatten().for_each(|it| _ = it.rtts.remove(&MemberId(2)));
