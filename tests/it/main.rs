@@ -9,6 +9,7 @@ mod address_changes;
 mod alarms;
 mod audit;
 mod backup_follow;
+mod backup_limits;
 mod backup_reads;
 mod backups;
 mod backups_with_users;

@@ -1,7 +1,7 @@
 //! The first node of a new cluster, which `snapshot restore` and `recover` make from a backup.
 
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use crate::cli::connect::endpoints::ROOT;
 use crate::cli::local::settings;
@@ -17,13 +17,24 @@ use bellwether_node::{BackupFile, REVISIONS_AHEAD, ReadAt, Restored};
 const SERVICE_CONFIG: &str = "/etc/bellwether/node.toml";
 const SERVICE_DATA_DIR: &str = "/var/lib/bellwether/data";
 
+/// Lua's JSON encoder rounds numbers from this one on.
+const LUA_LIMIT: u64 = 10_u64.pow(14);
+/// A restore begins at the number of these steps since the start of 2026, which stays below that limit until 2089.
+const REVISION_STEP: Duration = Duration::from_micros(20);
+const REVISION_EPOCH: Duration = Duration::from_secs(1_767_225_600);
+
 /// The settings of a new cluster's first node.
 #[derive(Debug, clap::Args)]
 pub struct Restore {
     /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
-    /// than the backup [default: up to the microseconds since 1970, which is above those of earlier restores]
+    /// than the backup [default: up to a number that grows with the clock, so that it is above those of earlier restores]
     #[arg(long, value_name = "N")]
     bump_revision: Option<u64>,
+
+    /// Give the keys low revisions again, in the same order. Fencing tokens go down, too, so restart all clients, and
+    /// reset the systems that remember tokens
+    #[arg(long)]
+    lower_revisions: bool,
 
     /// Give the user root a new password, which is read from the terminal or from standard input. All other users,
     /// and authentication itself, stay as they are
@@ -68,11 +79,15 @@ impl Restore {
 
     /// Chooses the first revision, and asks for root's new password, if it is to be reset.
     pub fn prepare<R: ReadAt>(&self, mut backup: BackupFile<R>) -> Result<BackupFile<R>, Failure> {
-        // No cluster makes a million revisions a second. So this is above every revision, and every fencing token,
-        // of a cluster that was restored earlier, also from the same backup.
+        // This is above every revision, and every fencing token, of a cluster that was restored earlier, also from the
+        // same backup, unless that has made 50,000 revisions a second ever since.
         if self.bump_revision.is_none() {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            backup = backup.beginning_at(now.as_micros().try_into().unwrap_or(0));
+            let steps = now.saturating_sub(REVISION_EPOCH).as_micros() / REVISION_STEP.as_micros();
+            backup = backup.beginning_at(steps.try_into().unwrap_or(0));
+        }
+        if self.lower_revisions {
+            backup = backup.renumbered();
         }
         if !self.reset_root_password {
             return Ok(backup);
@@ -102,6 +117,11 @@ impl Restore {
         drop(backup);
         let restored = restored.map_err(cannot("create a node in", dir))?;
         let Restored { keys, revision, begins_at } = restored;
+        if begins_at >= LUA_LIMIT {
+            output::note(
+                "warning: clients in Lua, such as APISIX, round revisions of this size and miss changes. For them, restore with --lower-revisions",
+            );
+        }
         let others = match config.peers.is_empty() || config.joins {
             true => "Other nodes join with `bellwether serve --join URL`",
             false => {

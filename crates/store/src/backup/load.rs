@@ -10,6 +10,7 @@ use bellwether_bolt::{ReadAt, Reader};
 use bytes::Bytes;
 use prost::Message;
 
+use super::renumber::Renumbering;
 use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, IncrementalChanges,
     LEASES, META, OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
@@ -47,6 +48,7 @@ pub struct BackupFile<R> {
     pub(super) later: Option<IncrementalChanges>,
     /// See [`BackupFile::beginning_at`].
     preferred_start: Revision,
+    renumbers: bool,
     /// The hash of a password that replaces root's.
     root_password: Option<String>,
 }
@@ -79,6 +81,7 @@ impl<R: ReadAt> BackupFile<R> {
             until: None,
             later: None,
             preferred_start: 0,
+            renumbers: false,
             root_password: None,
         })
     }
@@ -94,6 +97,11 @@ impl<R: ReadAt> BackupFile<R> {
     /// Makes a restore begin at this revision, if it is above the backup's.
     pub fn beginning_at(self, revision: Revision) -> Self {
         Self { preferred_start: revision, ..self }
+    }
+
+    /// Makes a restore give the keys the lowest revisions that keep their order.
+    pub fn renumbered(self) -> Self {
+        Self { renumbers: true, ..self }
     }
 
     /// Whether authentication is on in the backup, and would be off after a restore by etcd's tools.
@@ -125,6 +133,9 @@ impl<R: ReadAt> BackupFile<R> {
         // A restore with a new password must have a different digest than one without, which would revert the password.
         if self.root_password.is_some() {
             hasher.update(b"root");
+        }
+        if self.renumbers {
+            hasher.update(b"renumbered");
         }
         if let Some(until) = self.until {
             hasher.update(&until.to_le_bytes());
@@ -282,6 +293,7 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
+        let renumbering = self.renumbers.then(|| Renumbering::of(self)).transpose()?;
         let database = Database::create_first(disk, 0)?;
 
         // The rows pass through a pipeline of three stages: `read` decodes and links them, `fill` writes them to the
@@ -290,7 +302,9 @@ impl<R: ReadAt> BackupFile<R> {
             let mut rows = Relinker::default();
             let mut part = Part::default();
             let mut leases = BTreeMap::new();
-            let revision = self.for_each_row(&mut |id, row, page| {
+            let revision = self.for_each_row(&mut |mut id, mut row, page| {
+                renumbering.iter().try_for_each(|it| it.apply(&mut id, &mut row))?;
+
                 // A change after the end of the file may use a lease that only its page describes.
                 let of_page = page.and_then(|page| {
                     page.leases.get(page.leases.binary_search_by_key(&row.lease, |lease| lease.id).ok()?)
@@ -315,15 +329,17 @@ impl<R: ReadAt> BackupFile<R> {
         let ((rows, later_leases, revision), row_bytes) = self.with_hash_check(workers, filled)?;
 
         let index = &rows.index;
-        let preferred = Some(self.preferred_start).filter(|preferred| *preferred > revision);
-        let begins_at = preferred.or(revision.checked_add(ahead)).filter(|it| *it <= HIGHEST_REVISION);
+        let last = renumbering.as_ref().map_or(revision, Renumbering::last);
+        let preferred = Some(self.preferred_start).filter(|preferred| *preferred > last);
+        let begins_at = preferred.or(last.checked_add(ahead)).filter(|it| *it <= HIGHEST_REVISION);
         let begins_at = begins_at.ok_or_else(|| {
             invalid(format!(
-                "{ahead} revisions after {revision} is above {HIGHEST_REVISION}, the highest revision at which a store can begin"
+                "{ahead} revisions after {last} is above {HIGHEST_REVISION}, the highest revision at which a store can begin"
             ))
         })?;
 
-        let mut meta = self.meta(membership, begins_at, begins_at > revision)?;
+        let is_history_gone = begins_at > last || self.renumbers;
+        let mut meta = self.meta(membership, begins_at, is_history_gone)?;
         meta.set_rows(row_bytes);
         // If every row is the current value of a key, a sweep would find nothing to remove.
         if index.versions() == index.live() {
@@ -331,7 +347,7 @@ impl<R: ReadAt> BackupFile<R> {
         }
         database.write(|writer| {
             self.leases(writer, rows.leases(), &later_leases)?;
-            if let Some(time_ms) = time_ms.filter(|_| begins_at > revision) {
+            if let Some(time_ms) = time_ms.filter(|_| is_history_gone) {
                 writer.put_time_sample(
                     begins_at,
                     Some(TimeSample { revision: begins_at, time_ms, ..TimeSample::default() }),

@@ -12,6 +12,7 @@
 mod changes;
 mod load;
 mod read;
+mod renumber;
 mod save;
 
 use std::io;

@@ -1,0 +1,52 @@
+//! Backups and maintenance at their limits: large revisions, and volumes without room.
+
+use bellwether_testkit::{SmallDisk, skip};
+
+use crate::backup_reads::{expect_failure, out};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, bare_command, child, eventually, output_text};
+
+/// Replaces the node with a restore of itself. Returns the revision of a write after that.
+async fn restore(node: &Cluster, flags: &str) -> u64 {
+    let dir = node.data_dir(0).display().to_string();
+    out(node, &format!("snapshot save {dir}.db"));
+    node.stop(0).await;
+    node.wipe(0);
+    let command = format!(
+        "snapshot restore {dir}.db --data-dir {dir} --node-id node-1 --port {} {flags}",
+        node.port(0)
+    );
+    out(node, command.trim_end());
+    node.start(0).await;
+    node.ask_until(0, Request::put("/key/count", "1"), 200).await.etag().expect("a revision")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_revisions_grow_but_fit_lua_and_large_ones_can_be_lowered() {
+    const LUA_LIMIT: u64 = 10_u64.pow(14);
+    let node = Cluster::started(1, &[]).await;
+    node.put(0, "/key/c", "1").await.expect(200);
+    let first = restore(&node, "").await;
+    let second = restore(&node, "").await;
+    assert!(first < second && second < LUA_LIMIT, "{first}, {second}");
+
+    assert!(restore(&node, "--bump-revision 1800000000000000").await > LUA_LIMIT);
+    for key in ["b", "a", "gone", "b"] {
+        node.put(0, &format!("/key/{key}"), "2").await.expect(200);
+    }
+    node.delete(0, "/key/gone").await.expect(200);
+    let before = out(&node, "export");
+
+    let lowered = restore(&node, "--lower-revisions").await;
+    assert!(lowered < LUA_LIMIT, "{lowered}");
+    assert_eq!(out(&node, "export"), before);
+    let keys = node.get(0, "/v1/keys").await.json()["keys"].clone();
+    let order = [
+        (2, "createRevision"),
+        (1, "createRevision"),
+        (0, "createRevision"),
+        (1, "revision"),
+        (3, "revision"),
+    ];
+    let order = order.map(|(key, field)| keys[key][field].as_u64().expect("a revision"));
+    assert!(order.is_sorted_by(|earlier, later| earlier < later), "{keys}");
+}
