@@ -50,3 +50,38 @@ async fn restored_revisions_grow_but_fit_lua_and_large_ones_can_be_lowered() {
     let order = order.map(|(key, field)| keys[key][field].as_u64().expect("a revision"));
     assert!(order.is_sorted_by(|earlier, later| earlier < later), "{keys}");
 }
+
+/// Writes 4 MB that compress to almost nothing.
+async fn fill(node: &Cluster) {
+    for key in 0..8 {
+        node.put(0, &format!("/key/{key}"), &format!("\"{}\"", "x".repeat(500_000))).await.expect(200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_on_a_tight_volume_is_read_elsewhere_and_never_called_corrupt() {
+    let node = Cluster::started(1, &[]).await;
+    fill(&node).await;
+    let volume = node.data_dir(0).with_file_name("volume");
+    let Ok(_disk) = SmallDisk::mount(&volume, 2 << 20).inspect_err(|why| skip(why)) else { return };
+    let mut archiver =
+        child::command(&node).args(["snapshot", "save", "--follow"]).arg(&volume).spawn().expect("it starts");
+    let status = |temporary: &std::path::Path| {
+        bare_command()
+            .args(["snapshot", "status"])
+            .arg(&volume)
+            .env("TMPDIR", temporary)
+            .output()
+            .expect("it runs")
+    };
+
+    eventually(WAIT_TIMEOUT, || async {
+        let output = status(&std::env::temp_dir());
+        output.status.success().then_some(()).ok_or(output_text(&output))
+    })
+    .await;
+    let cramped = status(&volume.join("missing"));
+    expect_failure(&cramped, 1, "set TMPDIR");
+    assert!(!output_text(&cramped).contains("nothing can be restored"), "{cramped:?}");
+    assert!(matches!(archiver.try_wait(), Ok(None)), "the archiver has ended");
+}

@@ -11,6 +11,7 @@ use bellwether_base::types::Revision;
 use bellwether_store::{BackupFile, ChangePage, IncrementalChanges};
 
 use super::changes::{ChangesFile, Check, RecordHeader};
+use super::scratch::NO_ROOM;
 use super::series::{FullBackup, Listing, Series, has_label};
 use super::{
     Backup, History, Note, RestorePoint, Unpacked, format_time, open_file, require_steady_clock, revision_at,
@@ -134,18 +135,19 @@ impl Span {
         let pages = Box::new(move |each: &mut dyn FnMut(ChangePage) -> io::Result<()>| {
             records.for_each(&|header| header.last > header.after.max(after), &is_last, each)
         });
-        let file = open_full(&self.series, full)?
+        let file = open_full(&self.series, full)
+            .map_err(cannot("read", &full.path))?
             .continued(IncrementalChanges { after, pages, users })
             .until(revision);
         Ok(Backup { file: file.map_err(cannot("read", &full.path))?, path: full.path.clone() })
     }
 }
 
-fn open_full(series: &Series, full: &FullBackup) -> Result<BackupFile<Unpacked>, Problem> {
-    if !has_label(&full.path, &series.label_of_full(full.revision)).map_err(cannot("read", &full.path))? {
-        return Err(cannot("read", &full.path)("it is cut off or corrupt, or belongs to another series"));
+fn open_full(series: &Series, full: &FullBackup) -> io::Result<BackupFile<Unpacked>> {
+    if !has_label(&full.path, &series.label_of_full(full.revision))? {
+        return Err(io::Error::other("it is cut off or corrupt, or belongs to another series"));
     }
-    open_file(&full.path, false)?.verified().map_err(cannot("read", &full.path))
+    open_file(&full.path, false)?.verified()
 }
 
 /// Files, each with the record at which it ends for this reader. The open one may have grown since.
@@ -225,7 +227,7 @@ impl Coverage {
             self.notes.push(note);
         }
         if check == Check::Everything {
-            fulls.retain(|full| self.verify(series, full));
+            fulls = self.intact(series, fulls)?;
         }
 
         let last_file = changes.last().copied();
@@ -268,8 +270,16 @@ impl Coverage {
         self.faults.push(fault);
     }
 
-    fn verify(&mut self, series: &Series, full: &FullBackup) -> bool {
-        open_full(series, full).map_err(|failure| self.add_fault(failure.to_string())).is_ok()
+    fn intact(&mut self, series: &Series, fulls: Vec<FullBackup>) -> Result<Vec<FullBackup>, Problem> {
+        let mut intact = Vec::new();
+        for full in fulls {
+            match open_full(series, &full) {
+                Ok(_) => intact.push(full),
+                Err(error) if error.kind() == NO_ROOM => return Err(cannot("check", &full.path)(error)),
+                Err(error) => self.add_fault(cannot("read", &full.path)(error).to_string()),
+            }
+        }
+        Ok(intact)
     }
 
     fn add_file(&mut self, file: &ChangesFile, mut span: Option<&mut Span>, check: Check) -> io::Result<()> {

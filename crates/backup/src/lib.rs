@@ -14,6 +14,7 @@ mod keys;
 #[cfg(test)]
 mod power_cuts;
 pub mod rotation;
+mod scratch;
 pub mod series;
 mod unpack;
 
@@ -68,7 +69,7 @@ pub fn open(
     if path.is_dir() {
         return Coverage::select(path, at.map_or(RestorePoint::Newest, RestorePoint::of), history, note);
     }
-    let mut file = open_file(path, skips_hash)?;
+    let mut file = open_file(path, skips_hash).map_err(cannot("read", path))?;
     if file.is_possibly_stale().map_err(cannot("read", path))? {
         note(format!("warning: {}: {POSSIBLY_STALE}", path.display()));
     }
@@ -89,8 +90,8 @@ pub fn open(
     Ok(Backup { file, path: path.to_owned() })
 }
 
-fn open_file(path: &Path, skips_hash: bool) -> Result<BackupFile<Unpacked>, Problem> {
-    Unpacked::open(path).and_then(|file| BackupFile::open(file, skips_hash)).map_err(cannot("read", path))
+fn open_file(path: &Path, skips_hash: bool) -> std::io::Result<BackupFile<Unpacked>> {
+    BackupFile::open(Unpacked::open(path)?, skips_hash)
 }
 
 /// The value of `--at`, on this machine's clock.

@@ -10,6 +10,8 @@ use flate2::bufread::MultiGzDecoder;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use zip::ZipArchive;
 
+use crate::scratch::Scratch;
+
 /// A reader verifies the hash while it reads the pages, so it reads each byte twice.
 const PASSES: u64 = 2;
 /// Limits nested compression, because a file can decompress to itself.
@@ -30,7 +32,7 @@ impl Unpacked {
     pub fn open(path: &Path) -> io::Result<Self> {
         let mut file = File::open(path)?;
         if !file.metadata()?.is_file() {
-            file = copy(file, tempfile::tempfile()?)?;
+            file = copy(file, Scratch::new(None)?)?;
         }
         // Another tool may have compressed our compressed file again.
         for _ in 0..LAYERS {
@@ -52,8 +54,7 @@ fn unpack(mut file: &File, path: &Path) -> io::Result<Option<File>> {
     file.take(4).read_to_end(&mut magic)?;
     file.rewind()?;
 
-    // Backups are often mounted read-only.
-    let temporary = || tempfile::tempfile_in(directory_of(path)).or_else(|_| tempfile::tempfile());
+    let temporary = || Scratch::new(Some(directory_of(path)));
     let packed = BufReader::new(bar("unpacking", file.metadata()?.len()).wrap_read(file));
     let unpacked = match magic[..] {
         [0x28, 0xB5, 0x2F, 0xFD] => copy(zstd::Decoder::with_buffer(packed)?, temporary()?),
@@ -70,15 +71,13 @@ fn packed_with(program: &str) -> io::Error {
     io::Error::other(format!("it is packed with {program}; unpack it first"))
 }
 
-fn copy(mut from: impl Read, file: File) -> io::Result<File> {
+fn copy(mut from: impl Read, file: Scratch) -> io::Result<File> {
     let mut buffered = io::BufWriter::with_capacity(1 << 20, file);
     io::copy(&mut from, &mut buffered)?;
-    let mut file = buffered.into_inner()?;
-    file.rewind()?;
-    Ok(file)
+    buffered.into_inner()?.into_file()
 }
 
-fn unzip(packed: impl Read + Seek, to: File) -> io::Result<File> {
+fn unzip(packed: impl Read + Seek, to: Scratch) -> io::Result<File> {
     let mut archive = ZipArchive::new(packed)?;
     let mut files = Vec::new();
     for index in 0..archive.len() {
