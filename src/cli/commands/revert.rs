@@ -62,7 +62,7 @@ pub struct Revert {
     all: bool,
 
     /// List the whole difference, and write nothing
-    #[arg(long, requires = "prefix")]
+    #[arg(long)]
     dry_run: bool,
 
     /// Do not ask for confirmation
@@ -208,6 +208,7 @@ impl Revert {
             (None, None) if self.from.from.is_some() && !key.ends_with('/') => Err(Failure::key_not_found(key)
                 .hint("--at selects an earlier state of the backup, as `bellwether history KEY --from BACKUP` lists them")),
             (None, None) => Err(Failure::not_a_key(key)),
+            (None, Some(_)) if self.dry_run => Ok(format!("{shown} would be deleted, because it did not exist {when}")),
             (None, Some(_)) => {
                 client.delete(key, &options).await?;
                 Ok(format!("{shown} was deleted, because it did not exist {when}"))
@@ -215,6 +216,7 @@ impl Revert {
             (Some(old), Some(present)) if old.as_bytes() == present.value.as_bytes() => {
                 Ok(format!("{shown} already has its value of revision {revision}"))
             }
+            (Some(_), _) if self.dry_run => Ok(format!("{shown} would get its value of revision {revision} again")),
             (Some(old), present) => {
                 let ttl = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
                 client.put(key, old, &WriteOptions { ttl, ..options }).await?;
