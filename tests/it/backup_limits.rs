@@ -1,4 +1,4 @@
-//! Backups and maintenance at their limits: large revisions, and volumes without room.
+//! Backups at their limits: large revisions, and volumes without room.
 
 use bellwether_testkit::{SmallDisk, skip};
 

@@ -106,8 +106,8 @@ pub struct Link {
     pub member: Option<MemberId>,
     /// A node from there has called this node, and took it for this member of its own cluster.
     pub called_as: Option<MemberId>,
-    /// A node from there has called this node, whose address is in its `PEERS` or `JOIN`.
-    pub is_in_its_settings: bool,
+    /// This member has called from there, and has this node in its `PEERS` or `JOIN`. Another may be there by now.
+    pub in_settings_of: Option<MemberId>,
 }
 
 impl Link {
@@ -117,7 +117,7 @@ impl Link {
 
     /// Whether the settings or the members of the node there have this node's address, under any name.
     pub fn is_configured_by(&self, node: &Report) -> bool {
-        self.is_in_its_settings || self.expected_by(node).is_some()
+        self.in_settings_of == Some(node.member) || self.expected_by(node).is_some()
     }
 
     /// The member that the node there expects at this node's address.
@@ -126,7 +126,7 @@ impl Link {
     }
 
     pub fn merge(&mut self, other: Link) {
-        self.is_in_its_settings |= other.is_in_its_settings;
+        self.in_settings_of = self.in_settings_of.or(other.in_settings_of);
         self.is_in_settings |= other.is_in_settings;
         self.member = self.member.or(other.member);
         self.called_as = self.called_as.or(other.called_as);

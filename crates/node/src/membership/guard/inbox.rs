@@ -25,9 +25,9 @@ pub struct Inbox {
 
 impl Inbox {
     /// Returns whether the call says something new.
-    pub fn note_call(&mut self, url: String, called_as: MemberId, is_in_its_settings: bool) -> bool {
+    pub fn note_call(&mut self, url: String, called_as: MemberId, in_settings_of: Option<MemberId>) -> bool {
         let link =
-            Link { called_as: Some(called_as).filter(|id| id.0 != 0), is_in_its_settings, ..Link::default() };
+            Link { called_as: Some(called_as).filter(|id| id.0 != 0), in_settings_of, ..Link::default() };
         let before = self.callers();
         self.calls.retain(|(from, reason, _)| (from, reason) != (&url, &link));
         // A call without a reason only returns one of this node's. Returning it again would never end.
@@ -54,21 +54,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_reason_of_a_caller_expires_by_itself() {
         let mut inbox = Inbox::default();
-        assert!(inbox.note_call("a".to_owned(), MemberId(7), false));
-        assert!(!inbox.note_call("a".to_owned(), MemberId(7), false));
+        assert!(inbox.note_call("a".to_owned(), MemberId(7), None));
+        assert!(!inbox.note_call("a".to_owned(), MemberId(7), None));
         tokio::time::advance(CALLER_TIMEOUT / 2).await;
-        assert!(inbox.note_call("a".to_owned(), MemberId(0), true));
+        assert!(inbox.note_call("a".to_owned(), MemberId(0), Some(MemberId(3))));
         assert_eq!(inbox.callers()["a"].called_as, Some(MemberId(7)));
 
         tokio::time::advance(CALLER_TIMEOUT / 2).await;
-        assert_eq!(inbox.callers()["a"], Link { is_in_its_settings: true, ..Link::default() });
+        assert_eq!(inbox.callers()["a"], Link { in_settings_of: Some(MemberId(3)), ..Link::default() });
     }
 
     #[test]
     fn returned_calls_are_ignored_and_the_rest_is_limited() {
         let mut inbox = Inbox::default();
-        assert!(!inbox.note_call("a".to_owned(), MemberId(0), false));
-        let noted = (0..2 * MAX_CALLS).filter(|it| inbox.note_call(it.to_string(), MemberId(1), false));
+        assert!(!inbox.note_call("a".to_owned(), MemberId(0), None));
+        let noted = (0..2 * MAX_CALLS).filter(|it| inbox.note_call(it.to_string(), MemberId(1), None));
         assert_eq!(noted.count(), MAX_CALLS);
     }
 }

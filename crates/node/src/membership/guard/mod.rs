@@ -159,8 +159,9 @@ impl Guard {
 
     /// Notes a message from a node that is not a member, as far as this node knows.
     pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>, is_in_its_settings: bool) {
+        let in_settings_of = is_in_its_settings.then_some(MemberId(header.from));
         for url in (SenderAddress { url: header.url.clone(), ip }).urls() {
-            if self.inbox.lock().note_call(url, MemberId(header.to), is_in_its_settings) {
+            if self.inbox.lock().note_call(url, MemberId(header.to), in_settings_of) {
                 self.news.notify_one();
             }
         }

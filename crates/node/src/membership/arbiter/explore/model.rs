@@ -340,14 +340,18 @@ impl Site {
             is_in_settings: self.peers(node).contains(&other),
             member: member_at(node, other),
             called_as: member_at(other, node).filter(|_| self.state(other).is_some()),
-            is_in_its_settings: self.peers(other).contains(&node) && self.state(other).is_some(),
+            in_settings_of: self.machines[other]
+                .dir
+                .ids
+                .map(|(_, member)| member)
+                .filter(|_| self.peers(other).contains(&node) && self.state(other).is_some()),
         };
         let Machine { dir, process, .. } = &self.machines[node];
         let remembered =
             process.as_ref()?.arbiter.remembered_rivals().into_iter().find(|(at, _)| *at == url(other));
         remembered.iter().for_each(|(_, remembered)| link.merge(*remembered));
         let is_target = dir.departure.as_ref().is_some_and(|departure| departure.urls.contains(&url(other)));
-        let is_caller = link.called_as.is_some() || link.is_in_its_settings;
+        let is_caller = link.called_as.is_some() || link.in_settings_of.is_some();
         let is_asked = link.is_configured() || is_caller || remembered.is_some() || is_target;
         (is_asked && other != node).then_some(link)
     }
@@ -540,4 +544,16 @@ impl Site {
         process.arbiter.on_new_cluster(self.now);
         process.is_cleared = true;
     }
+}
+
+#[test]
+fn a_call_says_nothing_about_the_next_node_at_its_address() {
+    let mut site = Site::new(super::WITH_PEERS);
+    site.machines.iter_mut().for_each(|machine| machine.is_on = true);
+    site.run_until_stable();
+    let caller = site.report(1).expect("a member");
+    let link = Link { called_as: None, ..site.link(0, 1).expect("a peer") };
+
+    assert!(link.is_configured_by(&caller));
+    assert!(!link.is_configured_by(&Report { member: MemberId(site.next()), ..caller }));
 }
