@@ -477,3 +477,31 @@ async fn writes_are_refused_when_the_disk_does_not_keep_up() {
     assert!(refused.text().contains("the disk does not keep up"), "{}", refused.text());
     cluster.get(0, &format!("/key/{key}?consistency=linearizable")).await.expect(404);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for slow disks: .ci/run slow"]
+async fn writes_commit_although_they_keep_arriving_at_very_slow_disks() {
+    let lab = Lab::started().await;
+    let cluster = &lab.cluster;
+    cluster.ask_until(0, Request::put("/key/a?forward=true&ack=all", "1"), 200).await;
+    for i in 0..cluster.len() {
+        lab.slow_disk(i, ".seg", 2000).await;
+    }
+
+    let impatient = async {
+        loop {
+            cluster.put(0, "/key/b?forward=true&timeout=200ms", "1").await;
+        }
+    };
+    let patient = async {
+        for _ in 0..2 {
+            cluster
+                .send_until(0, Request::put("/key/a?forward=true&timeout=8s", "2").timeout(WAIT_TIMEOUT), 200)
+                .await;
+        }
+    };
+    tokio::select! {
+        () = impatient => {}
+        () = patient => {}
+    }
+}

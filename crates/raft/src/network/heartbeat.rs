@@ -45,6 +45,10 @@ impl Heartbeats {
         let Self { peer, higher_vote } = self.clone();
         let sending = tokio::spawn(async move {
             let result = send_one(&peer, request).await;
+            // Only a follower that cannot wait for its disk accepts a heartbeat without confirming that entry.
+            if prev.is_some() && matches!(result, Ok(Ok(None))) {
+                peer.note_writing();
+            }
             if let Ok(Err(AppendError::HigherVote(vote))) = &result {
                 *higher_vote.lock() = Some(*vote);
             }

@@ -103,6 +103,8 @@ pub struct Peer {
     heard_in_transfer: Mutex<Option<Instant>>,
     /// The highest entry that the peer has acknowledged to this node as the leader of this term.
     acknowledged: Mutex<(Term, Option<LogId>)>,
+    /// The time of the last heartbeat that the peer has answered while it waited for its disk.
+    writing_at: Mutex<Option<Instant>>,
     /// True if the peer declines the leadership.
     draining: AtomicBool,
     /// True if the last call failed.
@@ -380,6 +382,16 @@ impl Peer {
         self.followed.lock().filter(|(led, _)| *led == term).map(|(_, at)| at.elapsed())
     }
 
+    pub(super) fn note_writing(&self) {
+        *self.writing_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether the peer has lately said that its disk is busy, but not broken.
+    pub(super) fn is_writing(&self) -> bool {
+        let writing_at = *self.writing_at.lock();
+        writing_at.is_some_and(|at| at.elapsed() < self.timing().response_timeout())
+    }
+
     pub(super) fn note_voted_with(&self, term: Term, last: LogId) {
         *self.voted_with.lock() = Some((term, last));
     }
@@ -516,6 +528,7 @@ impl PeerPool {
                 snapshot_progress: ProgressSlot::default(),
                 heard_in_transfer: Mutex::default(),
                 acknowledged: Mutex::new((0, None)),
+                writing_at: Mutex::default(),
                 draining: AtomicBool::new(false),
                 silent: AtomicBool::new(false),
                 renewals: AtomicU64::new(0),

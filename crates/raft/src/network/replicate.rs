@@ -111,7 +111,8 @@ fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
 /// - The stream ends without an error only after all responses. Otherwise the engine would continue with requests
 ///   that it has given up in the meantime.
 /// - If the follower owes a response and sends none for one to two times [`Unanswered::response_timeout`], the stream
-///   fails, and the next one has a new connection.
+///   fails, and the next one has a new connection. That time does not run while the follower waits for its disk,
+///   because the next stream would bring new entries and fail in the same way.
 pub fn replicate<S>(peer: Arc<Peer>, mut requests: S) -> impl Stream<Item = AppendResult> + Send
 where
     S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
@@ -159,7 +160,7 @@ where
                 }
                 Ok(None) if all_answered() => return,
                 Ok(None) => Err(unreachable(format!("the connection to {} ended before its reply", peer.url())))?,
-                Err(_) if all_answered() => stalled = false,
+                Err(_) if all_answered() || peer.is_writing() => stalled = false,
                 Err(_) if !stalled => stalled = true,
                 Err(_) => Err(silent())?,
             }
