@@ -9,7 +9,7 @@ use futures::StreamExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, child, client, eventually, run_ok};
+use crate::support::{Cluster, Etcd, Lab, Request, WAIT_TIMEOUT, child, client, eventually, run_ok};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_under_a_lock_is_refused_once_the_lock_is_gone() {
@@ -162,4 +162,22 @@ async fn long_running_commands_can_wait_for_their_cluster() {
     for command in &mut waiting {
         assert_eq!(child::next(&mut child::lines(command)).await, "runs");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keep_alive_is_answered_although_a_message_to_the_leader_is_lost() {
+    let lab = Lab::started_with(&[("REQUEST_TIMEOUT_MS", "60000")]).await;
+    let lease = client(&lab.cluster).grant_lease(Duration::from_secs(600)).await.expect("granted").id;
+    let leader = lab.cluster.wait_leader().await;
+    let follower = (leader + 1) % 3;
+    let etcd = Etcd::at(&lab.cluster, follower);
+    etcd.keep_alive(lease.number()).await.expect("connected");
+
+    lab.set_faults(follower, leader, serde_json::json!({"send": {"cut": true}})).await;
+    let heal = async {
+        tokio::time::sleep(Duration::from_millis(150)).await;
+        lab.heal().await;
+    };
+    let (renewed, ()) = tokio::join!(timeout(WAIT_TIMEOUT, etcd.keep_alive(lease.number())), heal);
+    assert!(matches!(renewed, Ok(Ok(600))), "{renewed:?}");
 }

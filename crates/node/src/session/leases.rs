@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use rand::Rng;
 use tokio::time::Instant;
 
@@ -18,6 +20,8 @@ use super::{ReadOptions, Session, WriteOptions, Written};
 const MS_PER_SECOND: u64 = 1000;
 /// Leases, or keys of one lease, that are read in one step. A step takes some ten microseconds.
 const ITEMS_PER_STEP: usize = 1000;
+/// A renewal is late after this many election timeouts.
+const RENEWAL_TIMEOUTS: u32 = 2;
 /// Pause before the next attempt: an overloaded leader refuses at once.
 const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest timeout that a request over HTTP can have.
@@ -79,15 +83,27 @@ impl Session {
 
     /// Resets the lease to its full TTL. Returns that TTL in seconds.
     ///
-    /// Like any write, an attempt has all of the remaining time, and ends early if the leader changes or cannot be
-    /// reached. A renewal is the only write that is then repeated, because a second one does no harm.
+    /// A renewal is the only write that is repeated although it may have been applied, because a second one does no
+    /// harm. Each attempt has all of the remaining time, in case the disks are slow. In case its message to the leader
+    /// was lost, a follower starts another attempt beside one that is late.
     pub async fn renew_lease(&self, id: i64, timeout: Duration) -> Result<i64> {
         let deadline = Instant::now() + timeout;
+        // A renewal travels to the leader, and from there to a quorum.
+        let timing = self.running().map_or_else(|| self.node().local.timing(), |it| it.consensus.timing());
+        let mut patience = timing.plus_rtts(timing.lease() * RENEWAL_TIMEOUTS, 2);
+        let mut attempts = FuturesUnordered::new();
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let renewing =
-                self.write::<Granted>(Op::LeaseRenew(LeaseRenew { id }), None, WriteOptions::committed(left));
-            match renewing.await.and_then(Written::applied) {
+            let options = WriteOptions::committed(deadline.saturating_duration_since(Instant::now()));
+            attempts.push(self.write::<Granted>(Op::LeaseRenew(LeaseRenew { id }), None, options));
+            let written = tokio::select! { biased;
+                written = attempts.select_next_some() => written,
+                () = self.wait_as_follower(patience) => {
+                    patience *= 2;
+                    continue;
+                }
+            };
+
+            match written.and_then(Written::applied) {
                 Ok((Granted { ttl_s, .. }, _)) => return Ok(ttl_s),
                 Err(error)
                     if !error.is_temporary() || Instant::now() + RENEWAL_RETRY_INTERVAL >= deadline =>
@@ -99,24 +115,29 @@ impl Session {
         }
     }
 
+    fn is_leading(&self) -> bool {
+        self.running().is_some_and(|it| it.consensus.role() == Role::Leader)
+    }
+
+    /// Waits for this time, and then for as long as this node leads.
+    async fn wait_as_follower(&self, time: Duration) {
+        tokio::time::sleep(time).await;
+        while self.is_leading() {
+            tokio::time::sleep(RENEWAL_RETRY_INTERVAL).await;
+        }
+    }
+
     /// Renews a lease for a client that has set no deadline. An error sends such a client to another node, which cannot
     /// be faster than the leader. So the leader goes on after `timeout`, for as long as the response is of any use.
     pub async fn keep_lease_alive(&self, id: i64, timeout: Duration) -> Result<i64> {
-        let leads = || self.running().is_some_and(|it| it.consensus.role() == Role::Leader);
         let ttl = self.node().store.lease(id).map(|lease| Duration::from_secs(lease.ttl_s.unsigned_abs()));
-        let Some(ttl) = ttl.filter(|ttl| *ttl > timeout && leads()) else {
+        let Some(ttl) = ttl.filter(|ttl| *ttl > timeout && self.is_leading()) else {
             return self.renew_lease(id, timeout).await;
         };
 
-        let deposed = async {
-            tokio::time::sleep(timeout).await;
-            while leads() {
-                tokio::time::sleep(RENEWAL_RETRY_INTERVAL).await;
-            }
-        };
         tokio::select! { biased;
             renewed = self.renew_lease(id, ttl.min(MAX_RENEWAL_TIMEOUT.max(timeout))) => renewed,
-            () = deposed => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),
+            () = self.wait_as_follower(timeout) => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),
         }
     }
 
