@@ -181,3 +181,16 @@ async fn a_keep_alive_is_answered_although_a_message_to_the_leader_is_lost() {
     let (renewed, ()) = tokio::join!(timeout(WAIT_TIMEOUT, etcd.keep_alive(lease.number())), heal);
     assert!(matches!(renewed, Ok(Ok(600))), "{renewed:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_that_ends_in_an_outage_has_timed_out() {
+    let cluster = Cluster::started(1, &[]).await;
+    cluster.put(0, "/key/locks/job/gate", "1").await.expect(200);
+    let mut waiter = child::command(&cluster)
+        .args(["lock", "job", "--timeout=5s", "--", "true"])
+        .spawn()
+        .expect("it starts");
+    cluster.wait_text(0, "/v1/locks/job", r#""waiting":1"#).await;
+    cluster.kill9(0);
+    assert_eq!(child::end(&mut waiter).await.code(), Some(6));
+}

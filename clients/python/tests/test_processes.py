@@ -9,6 +9,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import anyio
 import bellwether
 import httpx
 import pytest
@@ -148,6 +149,28 @@ def test_a_registration_keeps_its_new_value_and_still_ends(cluster, client):
     assert client.list() == {}
     with pytest.raises(bellwether.ClosedError):
         registration.update(4)
+
+
+def test_a_user_who_may_only_write_can_register(secured):
+    login = {"cacert": secured.env["BELLWETHER_CACERT"], "password": "rabbit-hole"}
+    grant = "role grant-permission backup write services/ --prefix --user=root --password-file=-"
+    subprocess.run(
+        [os.environ["BELLWETHER"], *grant.split()], env=os.environ | secured.env, input=b"rabbit-hole", check=True
+    )
+    alice, root = (bellwether.Client(secured.endpoints, user=name, **login) for name in ("alice", "root"))
+    with alice, root, alice.register("services/a", 1):
+        assert root.get("services/a") == 1
+
+
+def test_a_cancel_scope_around_a_client_leaves_no_lock_behind(client):
+    async def main():
+        with anyio.CancelScope() as scope:
+            async with bellwether.AsyncClient() as own, own.lock("job", ttl=600):
+                scope.cancel()
+                await anyio.sleep_forever()
+
+    anyio.run(main)
+    assert client.list() == {}
 
 
 def test_a_callback_that_forks_does_not_run_in_its_child(client):

@@ -80,11 +80,17 @@ impl KeptLease {
 
     /// Makes sure that the lease has time left, and reports it as lost from now on whenever that runs short.
     pub(crate) async fn rely_on(&self) -> Result<(), Error> {
-        if self.time_left() < self.ttl() / 2 {
+        // If a renewal takes more than the rest, the next one would come too late.
+        let enough = self.ttl() * 3 / 5;
+        if self.time_left() < enough {
             // A renewal is overdue, perhaps because the last known leader is frozen.
             self.keeper.client.remember(None);
             self.keeper.renew(DEFAULT_TIMEOUT.max(self.ttl() / 2)).await?;
         }
+        if self.time_left() < enough {
+            return Err(Error::Timeout { why: "renewals are too slow for this TTL".to_owned() });
+        }
+
         self.keeper.is_relied_on.notify_one();
         Ok(())
     }

@@ -156,11 +156,6 @@ impl Waiter<'_> {
                 Step::Grant => self.grant().await,
                 Step::Join => self.join().await,
                 Step::Look => self.look().await,
-                Step::Hold { .. } if self.lease.time_left() <= self.lease.ttl() / 5 => {
-                    return Err(Error::Lost {
-                        why: "a renewal takes most of the TTL; choose a longer one".to_owned(),
-                    });
-                }
                 Step::Hold { fencing_token } => return Ok(fencing_token),
             };
 
@@ -170,6 +165,9 @@ impl Waiter<'_> {
                 Err(Error::Lost { .. }) if !is_over => self.next = Step::Grant,
                 Err(Error::Compacted { .. }) if !is_over => sleep(jittered(RETRY_INTERVAL)).await,
                 Err(error) if error.is_temporary() && !is_over => sleep(jittered(RETRY_INTERVAL)).await,
+                Err(outage @ (Error::Unreachable { .. } | Error::NoLeader { .. })) => {
+                    return Err(Error::Timeout { why: format!("not acquired: {outage}") });
+                }
                 Err(error) => return Err(error),
             }
         }

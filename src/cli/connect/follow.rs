@@ -44,6 +44,10 @@ impl StartArgs {
                 Err(error) if may_wait && error.is_temporary() => {
                     outage.note_with(&error, "waiting for the cluster")
                 }
+                Ok(begun) if outage.0.is_some() => {
+                    output::note("the cluster is up");
+                    return Ok(begun);
+                }
                 result => return result,
             }
             tokio::time::sleep(jittered(START_RETRY_INTERVAL)).await;

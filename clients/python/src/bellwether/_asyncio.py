@@ -24,7 +24,7 @@ P = ParamSpec("P")
 Core_co = TypeVar("Core_co", covariant=True)
 
 # A cancelled task waits this long for its release, which is enough unless the cluster is in trouble.
-CANCELLED_SECONDS = 0.25
+CANCELLED_SECONDS = 0.5
 
 # The connections and tasks of parent processes. They are kept, because their cleanup would act on the parent's selector.
 _INHERITED: list[object] = []
@@ -142,8 +142,10 @@ class _Driver:
         try:
             await asyncio.shield(closing)
         except asyncio.CancelledError:
-            # Giving up a lock may cancel this very task. The lock must be released all the same.
-            await asyncio.shield(closing)
+            # Giving up a lock may cancel this very task, and anyio cancels every await. It must be released all the same.
+            while not closing.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([closing])
             raise
 
     async def _end_jobs(self) -> None:
@@ -334,7 +336,8 @@ class AsyncClient:
         finally:
             canceller.disarm()
             known = contender.loss()
-            loss = await self._driver.run_shielded(contender.release(), is_cancelled=is_cancelled) or known
+            release = contender.release(is_cancelled=is_cancelled)
+            loss = await self._driver.run_shielded(release, is_cancelled=is_cancelled) or known
         if loss:
             raise loss
 

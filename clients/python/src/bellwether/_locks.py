@@ -199,8 +199,12 @@ class Place:
             keys = {"prefix": prefix} if before.get("keyEncoding") else {"key": before["key"]}
             return Cursor(self.session, keys, revision, cluster)
 
-        if self.time_left() < self._ttl / 2:
+        # If a renewal takes more than the rest, the next one would come too late.
+        enough = self._ttl * 3 / 5
+        if self.time_left() < enough:
             yield from self._renew()
+        if self.time_left() < enough:
+            raise UnavailableError("renewals are too slow for this ttl")
         if not self.loss():
             self.token = own["createRevision"]
         return None
@@ -216,14 +220,14 @@ class Place:
         self._call_back()
         yield from revoke(self.session, self.lease, self.key, is_urgent=True)
 
-    def leave(self) -> Steps[str | None]:
+    def leave(self, is_cancelled: bool) -> Steps[str | None]:
         """Revokes the lease. Returns the reason if the lock may have been lost before."""
         if os.getpid() != self._process:
             return self.loss()
         self.on_lost = []
         for task in self.tasks:
             task.cancel()
-        if self.token and not self.loss():
+        if self.token and not self.loss() and not is_cancelled:
             # The watch may not have delivered a deletion yet.
             with suppress(Error):
                 yield from self._look(min(self.session.timeout, URGENT_SECONDS))
@@ -231,7 +235,8 @@ class Place:
         loss = self.loss()
         self.lose("it was released")
         self._ends_at = now()
-        if self._is_abandoned or (yield from revoke(self.session, self.lease, self.key)):
+        is_urgent = is_cancelled or not self.token
+        if self._is_abandoned or (yield from revoke(self.session, self.lease, self.key, is_urgent=is_urgent)):
             return loss
         return loss or "its lease has ended"
 
@@ -274,8 +279,6 @@ class Contender:
                 is_waiting = True
                 before = yield from place.line_up(self._value)
                 if place.token:
-                    # A lease whose renewal takes most of its time is of no use, and another one would be no better.
-                    place.check()
                     return place
                 while before and now() < deadline and not place.loss():
                     if (yield from place.has_moved(before, min(POLL_SECONDS, max(deadline - now(), 0.001)))):
@@ -305,10 +308,10 @@ class Contender:
         """The loss that is known without a request."""
         return self._as_error(self._place.loss() if self._place else None)
 
-    def release(self) -> Steps[LockLostError | None]:
+    def release(self, *, is_cancelled: bool = False) -> Steps[LockLostError | None]:
         """Returns the error for a holder whose work may not have been protected to its end."""
         place, self._place = self._place, None
-        return self._as_error((yield from place.leave()) if place else None)
+        return self._as_error((yield from place.leave(is_cancelled)) if place else None)
 
     def _as_error(self, loss: str | None) -> LockLostError | None:
         return LockLostError(f"{self._kind}/{self._name} may have been lost: {loss}") if loss else None

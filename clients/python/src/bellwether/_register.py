@@ -7,7 +7,7 @@ has deleted it, it is written again, with the last value that it had under this 
 import os
 from copy import deepcopy
 
-from ._errors import ClosedError, CompactedError, Error, RefusedError, UnavailableError
+from ._errors import AuthError, ClosedError, CompactedError, Error, RefusedError, UnavailableError
 from ._freshness import POLL_SECONDS, as_error, log
 from ._keys import raw_txn, row_of
 from ._leases import check_ttl, grant, revoke
@@ -112,9 +112,12 @@ class Presence:
 
         # An `update` on another thread may come first, and its value is newer.
         is_own = Compare({"key": self._key, "lease": self._lease})
-        reply = yield from raw_txn(
-            self._session, [is_own], [], [self._put(self._latest[0], self._lease)], is_harmless=True
-        )
+        put = self._put(self._latest[0], self._lease)
+        try:
+            reply = yield from raw_txn(self._session, [is_own], [], [put], is_harmless=True)
+        except AuthError:
+            # A condition needs the permission to read.
+            reply = yield from raw_txn(self._session, [], [put], [], is_harmless=True)
         self._conflict, self._has_changed = None, reply["succeeded"]
         self._cursor = Cursor(self._session, {"key": self._key}, reply["revision"])
 

@@ -96,3 +96,26 @@ async fn a_cancelled_wait_leaves_nothing_behind() {
     client.settle().await;
     assert_eq!(mock.count("DELETE"), 1);
 }
+
+#[tokio::test]
+async fn a_waiter_whose_turn_comes_in_a_stall_goes_on_waiting() {
+    let is_stalled = Arc::new(AtomicBool::new(true));
+    let stalls = is_stalled.clone();
+    let mock = MockNode::start(move |line| match line.split('?').next().unwrap_or_default() {
+        "GET /status" => ok(r#"{"nodeId":"n","role":"leader","term":1}"#),
+        "GET /v1/keys" => {
+            ok(r#"{"revision":12,"count":1,"more":false,"keys":[{"key":"locks/a/ab","createRevision":12,"revision":12}]}"#)
+        }
+        _ => {
+            let delay = if stalls.load(Ordering::SeqCst) { TTL / 2 } else { Duration::ZERO };
+            Behavior::After(delay, Box::new(ok(r#"{"lease":"ab","ttl":2}"#)))
+        }
+    })
+    .await;
+    let client = Client::new([&mock.url]).expect("valid");
+    let mut waiter = std::pin::pin!(client.lock("a", &LockOptions { ttl: TTL, wait: None }));
+    timeout(TTL * 2, &mut waiter).await.expect_err("it could not keep the lock");
+
+    is_stalled.store(false, Ordering::SeqCst);
+    assert_eq!(timeout(LONG, waiter).await.expect("in time").expect("acquired").fencing_token(), 12);
+}
