@@ -66,7 +66,7 @@ async fn waiters_keep_their_places_through_an_outage_that_is_longer_than_their_t
     let mut group = Group::behind_gate(&cluster, "gate").await;
     group.ttl_s = 6;
     group.line_up(&OURS).await;
-    // Whoever lined up again would wait behind this forever.
+    // A client that lined up again would wait behind this forever.
     Group::behind_gate(&cluster, "last").await;
 
     (0..3).for_each(|i| cluster.kill9(i));

@@ -123,7 +123,7 @@ fn join(empty_node: &EmptyNode, mut candidates: Vec<&ProbeResult>, peers: usize)
     // A restore forgets the members, but two nodes that have each other in their settings are meant to be together.
     let mut restored = candidates.iter().filter(|it| it.report.iter().any(|it| it.contents.backup.is_some()));
     let awaits_invitation = restored.clone().count() > 0 && empty_node.uptime < INVITATION_TIMEOUT;
-    let is_invited = restored.any(|it| calls(&it) && it.link.called_as.is_none());
+    let is_invited = restored.any(|it| calls(it) && it.link.called_as.is_none());
 
     let may_be_new = empty_node.me.may_be_new || empty_node.departure.is_some() || is_invited;
     let is_in_doubt = !may_be_new && !is_called && candidates.len() * 2 <= peers;
