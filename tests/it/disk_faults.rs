@@ -505,3 +505,14 @@ async fn writes_commit_although_they_keep_arriving_at_very_slow_disks() {
         () = patient => {}
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_defragmentation_without_room_is_refused() {
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&SMALL).await else { return };
+    disks[0].fill(3 << 20);
+    let refusal = cluster.post(0, "/v3/maintenance/defragment", "{}").await.expect(400).text();
+    assert!(refusal.contains("Nothing was changed"), "{refusal}");
+
+    disks[0].make_room();
+    cluster.post(0, "/v3/maintenance/defragment", "{}").await.expect(200);
+}

@@ -12,6 +12,7 @@ use redb::ReadableTable as _;
 use super::compression::{RowBytes, StoredRow};
 use super::database::{Database, View, redb_error};
 use super::row::RowId;
+use bellwether_base::size::size;
 use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
@@ -28,6 +29,18 @@ pub(super) fn is_due(file_bytes: u64, row_bytes: u64, free_bytes: Option<u64>) -
         && free_bytes.is_none_or(|free| {
             free > 2 * MAX_SPACE_AMPLIFICATION * row_bytes.max(MIN_FILE_BYTES / MAX_SPACE_AMPLIFICATION)
         })
+}
+
+/// Fails unless the new file fits beside the old one, because a write to a full disk would stop the node.
+pub(super) fn require_room(view: &View, free_bytes: Option<u64>) -> io::Result<()> {
+    let needed = (2 * view.meta.stored_bytes()).min(view.disk_bytes()?) + STEP_BYTES;
+    let Some(free) = free_bytes.filter(|free| *free < needed) else { return Ok(()) };
+    let why = format!(
+        "defragmenting needs up to {} for a second file, but only {} is free. Nothing was changed",
+        size(needed),
+        size(free)
+    );
+    Err(io::Error::new(io::ErrorKind::QuotaExceeded, why))
 }
 
 /// A rebuild in progress, which owns the new database.

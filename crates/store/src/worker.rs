@@ -88,7 +88,7 @@ impl Flusher {
                 Job::Checkpoint(done) => {
                     let _ = done.send(self.final_checkpoint());
                 }
-                Job::Shrink(done) => drop(done.send(self.guarded(Self::shrink))),
+                Job::Shrink(done) => drop(done.send(self.shrink())),
                 Job::InjectCorruption(key, done) => drop(done.send(self.inject_corruption(&key))),
             }
         }
@@ -340,11 +340,17 @@ impl Flusher {
 
     /// Makes the file smaller at once, even if little is gained.
     fn shrink(&mut self) -> io::Result<()> {
-        self.flush()?;
+        self.guarded(Self::flush)?;
         let view = self.shared.state.read().view.clone();
-        let rebuilding = self.rebuilding.take().map_or_else(|| Rebuilder::begin(&self.database), Ok)?;
-        self.shared.rebuilding.store(false, Ordering::Release);
-        self.finish_rebuild(rebuilding, &view)
+        // Not guarded, because a refusal is no failure of the store.
+        rebuild::require_room(&view, self.shared.disk.free_bytes())?;
+
+        self.guarded(|flusher| {
+            let rebuilding =
+                flusher.rebuilding.take().map_or_else(|| Rebuilder::begin(&flusher.database), Ok)?;
+            flusher.shared.rebuilding.store(false, Ordering::Release);
+            flusher.finish_rebuild(rebuilding, &view)
+        })
     }
 
     /// Removes all checkpoints, because another database replaces the one that they belong to.

@@ -114,7 +114,10 @@ impl Session {
         self.authorize("defragment", Access::Root)?;
         let node = self.node();
         let _running = Pending::new(&node.metrics.counts.defrags_running);
-        node.store.shrink().await.map_err(|error| Error::Failed { why: error.to_string() })
+        node.store.shrink().await.map_err(|error| match error.kind() {
+            std::io::ErrorKind::QuotaExceeded => Error::Invalid(error.to_string()),
+            _ => Error::Failed { why: error.to_string() },
+        })
     }
 
     /// Ends a conflict for this node by keeping the data of the node `keep`. With `recovers`, that node starts a new
