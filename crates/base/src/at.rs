@@ -7,7 +7,8 @@ use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
 use chrono::{
-    DateTime, FixedOffset, MappedLocalTime, NaiveDate, NaiveTime, Offset, SecondsFormat, TimeZone, Utc,
+    DateTime, FixedOffset, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, Offset, SecondsFormat,
+    TimeZone, Utc,
 };
 
 use crate::duration;
@@ -52,7 +53,7 @@ impl At {
             return Ok(At::Ago(time));
         }
 
-        let (day, time, zone) = split(&text.to_lowercase())?;
+        let (day, time, zone) = split(&from_program(text).as_deref().unwrap_or(text).to_lowercase())?;
         let time = match (zone, local) {
             (Some(zone), _) => in_zone(day, time, now, &zone),
             (None, Some(local)) => in_zone(day, time, now, local),
@@ -62,6 +63,22 @@ impl At {
         };
         time.map(At::Time)
     }
+}
+
+/// Rewrites the time in the name of a backup, or the output of `date` or `date -R`, as a person would type it.
+fn from_program(text: &str) -> Option<String> {
+    if let Ok(time) = NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H%M%SZ") {
+        // chrono would also accept a missing digit.
+        return (text.len() == "2026-01-31T143000Z".len()).then(|| format!("{time} UTC"));
+    }
+
+    let mut words = Vec::from_iter(text.split_whitespace());
+    let is_year = words.last()?.bytes().all(|byte| byte.is_ascii_digit());
+    let zone = words.remove(words.len().checked_sub(1 + usize::from(is_year))?);
+    let formats = ["%a %b %d %T %Y", "%a %b %d %r %Y", "%a %d %b %T %Y", "%a %d %b %Y %r", "%a, %d %b %Y %T"];
+    let time =
+        formats.iter().find_map(|format| NaiveDateTime::parse_from_str(&words.join(" "), format).ok())?;
+    Some(format!("{time} {zone}"))
 }
 
 /// Parses `now`, `10 minutes ago`, `an hour ago` or `1h30m`.
@@ -184,6 +201,22 @@ mod tests {
     /// In a zone that is two hours ahead, it is already February.
     fn parse(text: &str) -> Result<At, String> {
         At::parse(text, "2026-01-31T23:00:00Z".parse().expect("a time"), FixedOffset::east_opt(7200).as_ref())
+    }
+
+    #[test]
+    fn the_times_that_programs_print_are_accepted() {
+        let at = |text| At::parse(text, DateTime::UNIX_EPOCH, None::<&Utc>).map(|at| at.to_string());
+        for text in [
+            "2026-01-03T143005Z",
+            "Sat Jan  3 14:30:05 UTC 2026",
+            "Sat Jan  3 02:30:05 PM UTC 2026",
+            "Sat  3 Jan 14:30:05 GMT 2026",
+            "Sat, 03 Jan 2026 15:30:05 +0100",
+        ] {
+            assert_eq!(at(text).as_deref(), Ok("2026-01-03T14:30:05Z"), "{text}");
+        }
+        assert!(at("Sat Jan  3 14:30:05 CST 2026").is_err_and(|why| why.contains("ambiguous")));
+        assert!(at("2026-01-03T14305Z").is_err());
     }
 
     #[test]
