@@ -483,26 +483,37 @@ async fn writes_are_refused_when_the_disk_does_not_keep_up() {
 async fn writes_commit_although_they_keep_arriving_at_very_slow_disks() {
     let lab = Lab::started().await;
     let cluster = &lab.cluster;
-    cluster.ask_until(0, Request::put("/key/a?forward=true&ack=all", "1"), 200).await;
-    for i in 0..cluster.len() {
-        lab.slow_disk(i, ".seg", 2000).await;
-    }
+    slow_down(&lab, &[0, 1, 2], 2000).await;
 
-    let impatient = async {
+    let write = async {
         loop {
-            cluster.put(0, "/key/b?forward=true&timeout=200ms", "1").await;
+            cluster.put(0, "/key/b?forward=true&timeout=300ms", "1").await;
         }
     };
-    let patient = async {
-        for _ in 0..2 {
-            cluster
-                .send_until(0, Request::put("/key/a?forward=true&timeout=8s", "2").timeout(WAIT_TIMEOUT), 200)
-                .await;
-        }
-    };
+    let revision = cluster.status(0).await.expect("a status")["revision"].as_u64().expect("a number");
     tokio::select! {
-        () = impatient => {}
-        () = patient => {}
+        () = write => {}
+        () = cluster.wait_status(0, |status| status["revision"].as_u64() > Some(revision + 20)) => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_does_not_count_on_followers_whose_disks_hang() {
+    let lab = Lab::started_with(&[LONGER_ELECTION_TIMEOUT]).await;
+    let leader = lab.cluster.wait_leader().await;
+    slow_down(&lab, &others(leader), STUCK_MS).await;
+    lab.cluster.put(leader, "/key/a?timeout=10ms", "2").await;
+    lab.cluster.wait_status(leader, |status| status["role"] != "leader").await;
+}
+
+/// Begins with one short delay, after which the nodes leave their disks to another thread.
+async fn slow_down(lab: &Lab, nodes: &[usize], delay_ms: u64) {
+    for i in nodes {
+        lab.slow_disk(*i, ".seg", 20).await;
+    }
+    lab.cluster.ask_until(0, Request::put("/key/a?forward=true&ack=all", "1"), 200).await;
+    for i in nodes {
+        lab.slow_disk(*i, ".seg", delay_ms).await;
     }
 }
 

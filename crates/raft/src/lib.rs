@@ -45,6 +45,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::ServerState;
@@ -70,7 +71,6 @@ use self::log_ends::LogEnds;
 use self::log_store::LogStore;
 use self::network::addresses::Addresses;
 use self::network::client::NetworkFactory;
-use self::network::disk_progress::{DISK_STALL_TIMEOUT, DiskProgress};
 use self::network::faults::Faults;
 use self::network::pool::{Peer, PeerPool, PeerRefusal};
 use self::network::progress::{ProgressSlot, SnapshotProgress};
@@ -127,7 +127,6 @@ struct Inner {
     writing_incoming: Arc<tokio::sync::Mutex<()>>,
     /// See [`LogStore::vote_ms`].
     vote_ms: Arc<AtomicU64>,
-    disk_progress: Mutex<DiskProgress>,
     /// The proof that a leader lacks committed entries, if there was such a leader.
     missing: watch::Sender<Option<MissingEntries>>,
     /// Only for the time in pings.
@@ -219,7 +218,6 @@ impl Consensus {
             receiving: ProgressSlot::default(),
             writing_incoming: Arc::default(),
             vote_ms,
-            disk_progress: Mutex::new(DiskProgress::new()),
             missing: watch::Sender::new(None),
             clock: world.clock.clone(),
             announced_commit: AtomicU64::new(0),
@@ -258,6 +256,7 @@ impl Consensus {
 
     /// Whether this node's disk has finished no write for so long that its leader does not count on it.
     pub fn is_disk_broken(&self) -> bool {
+        const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(3);
         self.inner.log.stalled_for() >= DISK_STALL_TIMEOUT
     }
 

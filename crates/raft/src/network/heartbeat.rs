@@ -45,7 +45,7 @@ impl Heartbeats {
         let Self { peer, higher_vote } = self.clone();
         let sending = tokio::spawn(async move {
             let result = send_one(&peer, request).await;
-            // Only a follower that cannot wait for its disk accepts a heartbeat without confirming that entry.
+            // Only a follower whose disk is busy accepts a heartbeat without confirming that entry.
             if prev.is_some() && matches!(result, Ok(Ok(None))) {
                 peer.note_writing();
             }

@@ -15,7 +15,6 @@ pub mod addresses;
 pub mod ask;
 pub mod client;
 pub mod connection;
-pub(super) mod disk_progress;
 pub mod faults;
 pub mod fetch;
 #[cfg(test)]

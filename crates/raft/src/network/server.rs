@@ -104,35 +104,37 @@ impl RaftServer {
         let mut answering = pin!(self.consensus.inner.raft.append_entries(request));
         let response = match tokio::time::timeout(BUSY_DISK_TIMEOUT, &mut answering).await {
             Ok(response) => response,
-            Err(_) if self.follows_while_writing(&vote) => {
-                self.consensus.inner.election.note_message(&vote);
-                return Ok(reply_to_pb(Ok(None), self.declines()));
-            }
-            Err(_) if self.has_stopped_writing() => {
-                // The leader is alive, but must not count on this node.
-                self.consensus.inner.election.note_message(&vote);
-                return Err(Status::unavailable("its disk does not finish its writes"));
-            }
+            Err(_) if self.follows_while_writing(&vote) => Ok(Ok(None)),
+            Err(_) if self.consensus.is_disk_broken() => return Err(self.refuse_for_disk(&vote)),
             Err(_) => answering.await,
         };
-        let response = response.map_err(stopped)?;
-        self.consensus.inner.disk_progress.lock().note_idle();
-        if response.is_ok() {
-            self.consensus.inner.election.note_message(&vote);
+        let matched = match response.map_err(stopped)? {
+            Ok(matched) => matched,
+            refusal => return Ok(reply_to_pb(refusal, self.declines())),
+        };
+        self.consensus.inner.election.note_message(&vote);
+
+        // The engine confirms an entry that is on disk at once, whatever has become of later ones.
+        if self.consensus.is_disk_broken() {
+            return Err(self.refuse_for_disk(&vote));
         }
-        Ok(reply_to_pb(response, self.declines()))
+        // Confirming nothing tells the leader that its entries wait for the disk, and are not lost.
+        let is_writing = self.consensus.inner.log.stalled_for() >= BUSY_DISK_TIMEOUT;
+        Ok(reply_to_pb(Ok(matched.filter(|_| !is_writing)), self.declines()))
     }
 
-    /// Whether this node follows the leader with this vote, although its disk is busy. The engine answers
-    /// only when everything before is on disk, and large values may keep the disk busy for longer than a
-    /// lease. But the leader only needs to know that this node has not voted for another one.
+    /// Whether this node follows the leader with this vote, although its disk is busy. The engine may be
+    /// waiting for that for longer than a lease, but the leader only needs to know that this node has not voted
+    /// for another one.
     pub(crate) fn follows_while_writing(&self, vote: &RaftVote) -> bool {
         let last_vote = self.consensus.inner.log.vote().map(to_raft_vote);
-        last_vote == Some(*vote) && !self.has_stopped_writing()
+        last_vote == Some(*vote)
     }
 
-    fn has_stopped_writing(&self) -> bool {
-        self.consensus.inner.disk_progress.lock().is_broken(self.consensus.inner.log.durable_id())
+    /// The leader is alive, but must not count on this node.
+    fn refuse_for_disk(&self, vote: &RaftVote) -> Status {
+        self.consensus.inner.election.note_message(vote);
+        Status::unavailable("its disk does not finish its writes")
     }
 
     pub async fn vote(&self, message: pb::VoteRequest) -> Result<pb::VoteReply, Status> {
