@@ -12,7 +12,6 @@ use redb::ReadableTable as _;
 use super::compression::{RowBytes, StoredRow};
 use super::database::{Database, View, redb_error};
 use super::row::RowId;
-use bellwether_base::size::size;
 use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
@@ -31,16 +30,16 @@ pub(super) fn is_due(file_bytes: u64, row_bytes: u64, free_bytes: Option<u64>) -
         })
 }
 
-/// Fails unless the new file fits beside the old one, because a write to a full disk would stop the node.
-pub(super) fn require_room(view: &View, free_bytes: Option<u64>) -> io::Result<()> {
-    let needed = (2 * view.meta.stored_bytes()).min(view.disk_bytes()?) + STEP_BYTES;
-    let Some(free) = free_bytes.filter(|free| *free < needed) else { return Ok(()) };
-    let why = format!(
-        "defragmenting needs up to {} for a second file, but only {} is free. Nothing was changed",
-        size(needed),
-        size(free)
-    );
-    Err(io::Error::new(io::ErrorKind::QuotaExceeded, why))
+/// The free space that the next step of a rebuild needs, together with its end. Pages may be half empty, and the log
+/// goes on growing meanwhile.
+pub(super) fn margin_bytes(view: &View) -> io::Result<u64> {
+    /// More than a lease or a time takes.
+    const RECORD_BYTES: usize = 64;
+    let mut at_end = RECORD_BYTES * (view.all_leases()?.len() + view.times()?.len());
+    for response in view.responses_from(0)? {
+        at_end += RECORD_BYTES + response.map_err(redb_error)?.1.value().len();
+    }
+    Ok(2 * (at_end as u64 + view.meta.stored_bytes().min(STEP_BYTES)) + STEP_BYTES)
 }
 
 /// A rebuild in progress, which owns the new database.

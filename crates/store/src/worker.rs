@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::checkpoint::{self, CheckpointWriter};
-use super::database::{Database, STATE_FILE, View, invalid};
+use super::database::{Database, NEW_STATE_FILE, STATE_FILE, View, invalid};
 use super::hash::MarkedState;
 use super::meta::Meta;
 use super::rebuild::{self, Rebuilder};
@@ -340,17 +340,34 @@ impl Flusher {
 
     /// Makes the file smaller at once, even if little is gained.
     fn shrink(&mut self) -> io::Result<()> {
-        self.guarded(Self::flush)?;
-        let view = self.shared.state.read().view.clone();
+        let mut has_room = true;
+        self.guarded(|flusher| flusher.shrink_if_room().map(|is_done| has_room = is_done))?;
         // Not guarded, because a refusal is no failure of the store.
-        rebuild::require_room(&view, self.shared.disk.free_bytes())?;
+        let why = "the disk has no room for the second copy of the data that defragmenting needs. Nothing was changed";
+        if has_room { Ok(()) } else { Err(io::Error::new(io::ErrorKind::QuotaExceeded, why)) }
+    }
 
-        self.guarded(|flusher| {
-            let rebuilding =
-                flusher.rebuilding.take().map_or_else(|| Rebuilder::begin(&flusher.database), Ok)?;
-            flusher.shared.rebuilding.store(false, Ordering::Release);
-            flusher.finish_rebuild(rebuilding, &view)
-        })
+    /// Returns false rather than fill the disk, because a failed write would stop the node.
+    fn shrink_if_room(&mut self) -> io::Result<bool> {
+        self.flush()?;
+        let view = self.shared.state.read().view.clone();
+        let disk = self.shared.disk.clone();
+        let margin = rebuild::margin_bytes(&view)?;
+        let has_room = |bytes: u64| disk.free_bytes().is_none_or(|free| free >= bytes + margin);
+        if !has_room(view.meta.stored_bytes()) {
+            return Ok(false);
+        }
+
+        // The file is up to twice as large as its rows, which shows only while it is written.
+        let mut rebuilding = self.rebuilding.take().map_or_else(|| Rebuilder::begin(&self.database), Ok)?;
+        self.shared.rebuilding.store(false, Ordering::Release);
+        while has_room(0) {
+            if rebuilding.step(&view)? {
+                return self.finish_rebuild(rebuilding, &view).map(|()| true);
+            }
+        }
+        drop(rebuilding);
+        disk.remove(NEW_STATE_FILE).map(|()| false)
     }
 
     /// Removes all checkpoints, because another database replaces the one that they belong to.
