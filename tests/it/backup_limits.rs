@@ -29,7 +29,9 @@ async fn restored_revisions_grow_but_fit_lua_and_large_ones_can_be_lowered() {
     let second = restore(&node, "").await;
     assert!(first < second && second < LUA_LIMIT, "{first}, {second}");
 
-    assert!(restore(&node, "--bump-revision 1800000000000000").await > LUA_LIMIT);
+    restore(&node, "--bump-revision 1000000000000000").await;
+    let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970");
+    assert!(u128::from(restore(&node, "").await) > now.as_micros(), "large revisions follow the clock, too");
     for key in ["b", "a", "gone", "b"] {
         node.put(0, &format!("/key/{key}"), "2").await.expect(200);
     }

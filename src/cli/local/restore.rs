@@ -83,10 +83,20 @@ impl Restore {
         // same backup, unless that has made 50,000 revisions a second ever since.
         if self.bump_revision.is_none() {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-            let steps = now.saturating_sub(REVISION_EPOCH).as_micros() / REVISION_STEP.as_micros();
+            let oldest = backup
+                .first_revision()
+                .map_err(|error| Failure::error(format!("cannot read the backup: {error}")))?;
+            let steps = match oldest >= LUA_LIMIT && !self.lower_revisions {
+                // Version 0.5.0 has restored this cluster, and only its clock is still ahead of it.
+                true => now.as_micros(),
+                false => now.saturating_sub(REVISION_EPOCH).as_micros() / REVISION_STEP.as_micros(),
+            };
             backup = backup.beginning_at(steps.try_into().unwrap_or(0));
         }
         if self.lower_revisions {
+            output::note(
+                "note: fencing tokens go down, so restart all clients, and reset the systems that remember tokens",
+            );
             backup = backup.renumbered();
         }
         if !self.reset_root_password {

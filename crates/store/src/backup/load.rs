@@ -198,7 +198,7 @@ impl<R: ReadAt> BackupFile<R> {
 
     /// The lowest possible revision of the backup. The newest changes may have been compacted, or
     /// an earlier restore may have raised the revision.
-    pub(super) fn first_revision(&self) -> io::Result<Revision> {
+    pub fn first_revision(&self) -> io::Result<Revision> {
         Ok(self.compacted()?.max(1))
     }
 
