@@ -87,7 +87,8 @@ pub(crate) fn names_of_changes(number: u64) -> [String; 2] {
 
 impl Series {
     fn at(dir: PathBuf) -> Option<Self> {
-        let name = dir.canonicalize().ok()?.file_name()?.to_str()?.to_owned();
+        // A path into another mount namespace, through /proc, has no canonical form.
+        let name = dir.canonicalize().as_ref().unwrap_or(&dir).file_name()?.to_str()?.to_owned();
         let (number, ..) = split(&name).filter(|_| dir.is_dir())?;
         Some(Self { number, name, disk: Arc::new(Folder(dir.clone())), dir })
     }

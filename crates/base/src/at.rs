@@ -68,8 +68,8 @@ impl At {
 /// Rewrites the time in the name of a backup, or the output of `date` or `date -R`, as a person would type it.
 fn from_program(text: &str) -> Option<String> {
     if let Ok(time) = NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H%M%SZ") {
-        // chrono would also accept a missing digit.
-        return (text.len() == "2026-01-31T143000Z".len()).then(|| format!("{time} UTC"));
+        // chrono would also accept a missing digit. The name is rounded down, so it means the whole second.
+        return (text.len() == "2026-01-31T143000Z".len()).then(|| format!("{time}.999 UTC"));
     }
 
     let mut words = Vec::from_iter(text.split_whitespace());
@@ -207,7 +207,6 @@ mod tests {
     fn the_times_that_programs_print_are_accepted() {
         let at = |text| At::parse(text, DateTime::UNIX_EPOCH, None::<&Utc>).map(|at| at.to_string());
         for text in [
-            "2026-01-03T143005Z",
             "Sat Jan  3 14:30:05 UTC 2026",
             "Sat Jan  3 02:30:05 PM UTC 2026",
             "Sat  3 Jan 14:30:05 GMT 2026",
@@ -216,6 +215,7 @@ mod tests {
             assert_eq!(at(text).as_deref(), Ok("2026-01-03T14:30:05Z"), "{text}");
         }
         assert!(at("Sat Jan  3 14:30:05 CST 2026").is_err_and(|why| why.contains("ambiguous")));
+        assert_eq!(at("2026-01-03T143005Z").as_deref(), Ok("2026-01-03T14:30:05.999Z"));
         assert!(at("2026-01-03T14305Z").is_err());
     }
 
