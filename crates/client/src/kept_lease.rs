@@ -78,8 +78,9 @@ impl KeptLease {
         lost.map_or(revoked, Err)
     }
 
-    /// Makes sure that the lease has time left, and reports it as lost from now on whenever that runs short.
-    pub(crate) async fn rely_on(&self) -> Result<(), Error> {
+    /// Makes sure that the lease has time left, and reports it as lost from now on whenever that runs short. Returns
+    /// false if renewals are too slow for that.
+    pub(crate) async fn rely_on(&self) -> Result<bool, Error> {
         // If a renewal takes more than the rest, the next one would come too late.
         let enough = self.ttl() * 3 / 5;
         if self.time_left() < enough {
@@ -88,11 +89,11 @@ impl KeptLease {
             self.keeper.renew(DEFAULT_TIMEOUT.max(self.ttl() / 2)).await?;
         }
         if self.time_left() < enough {
-            return Err(Error::Timeout { why: "renewals are too slow for this TTL".to_owned() });
+            return Ok(false);
         }
 
         self.keeper.is_relied_on.notify_one();
-        Ok(())
+        Ok(true)
     }
 
     fn end(&mut self, report: Option<oneshot::Sender<Result<(), Error>>>) {

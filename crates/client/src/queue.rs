@@ -30,6 +30,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The time for which a waiter that gives up waits until its place is gone.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// After this many renewals that were too slow for its TTL, a waiter lets the others go first.
+const MAX_SLOW_RENEWALS: u32 = 3;
 /// The longest name that the routes of locks and elections accept.
 const MAX_NAME_BYTES: usize = 255;
 
@@ -90,8 +92,15 @@ impl Client {
         check_name(name)?;
         let deadline = options.wait.and_then(|wait| Instant::now().checked_add(wait));
         let lease = self.keep_lease_for_waiter(options.ttl).await?;
-        let mut waiter =
-            Waiter { client: self, prefix: queue.prefix(name), value, deadline, lease, next: Step::Join };
+        let mut waiter = Waiter {
+            client: self,
+            prefix: queue.prefix(name),
+            value,
+            deadline,
+            lease,
+            next: Step::Join,
+            slow_renewals: 0,
+        };
 
         match waiter.until_first().await {
             Ok(fencing_token) => Ok(Turn { key: waiter.key(), fencing_token, lease: waiter.lease }),
@@ -125,10 +134,11 @@ struct Waiter<'a> {
     lease: KeptLease,
     /// A step that fails is repeated.
     next: Step,
+    slow_renewals: u32,
 }
 
 enum Step {
-    /// The lease has ended, for example while this process was paused.
+    /// Replaces the lease, for example one that has ended while this process was paused.
     Grant,
     Join,
     Look,
@@ -175,6 +185,7 @@ impl Waiter<'_> {
 
     async fn grant(&mut self) -> Result<Step, Error> {
         self.lease = self.client.keep_lease_for_waiter(self.lease.ttl()).await?;
+        self.slow_renewals = 0;
         Ok(Step::Join)
     }
 
@@ -196,7 +207,7 @@ impl Waiter<'_> {
     }
 
     /// Reads the queue, and waits until it may have moved. This adds no data, so it works on a full store, too.
-    async fn look(&self) -> Result<Step, Error> {
+    async fn look(&mut self) -> Result<Step, Error> {
         let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
         let queue =
             self.client.pages(&KeyRange::prefix(&self.prefix), &options).keys_only().read_all().await?;
@@ -207,8 +218,7 @@ impl Waiter<'_> {
 
         let ahead = queue.entries.iter().filter(|place| place.create_revision < own.create_revision);
         let Some(before) = ahead.max_by_key(|place| place.create_revision) else {
-            self.lease.rely_on().await?;
-            return Ok(Step::Hold { fencing_token: own.create_revision });
+            return self.take_turn(own.create_revision).await;
         };
 
         let moved = self.until_moved(&before.key, queue.revision);
@@ -218,6 +228,17 @@ impl Waiter<'_> {
             None => moved.await?,
         }
         Ok(Step::Look)
+    }
+
+    async fn take_turn(&mut self, fencing_token: u64) -> Result<Step, Error> {
+        if self.lease.rely_on().await? {
+            return Ok(Step::Hold { fencing_token });
+        }
+        self.slow_renewals += 1;
+        if self.slow_renewals == MAX_SLOW_RENEWALS {
+            self.next = Step::Grant;
+        }
+        Err(Error::Timeout { why: "renewals are too slow for this TTL".to_owned() })
     }
 
     /// Returns when the key `before` has changed, or this waiter's own is gone.

@@ -113,18 +113,23 @@ async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(
 
 /// Prints the lock's holder, once it is clear that this process has to wait.
 async fn note_holder(client: &Client, name: &str) -> Infallible {
+    let mut was_own = false;
     loop {
         tokio::time::sleep(NOTE_AFTER).await;
-        // Without a waiter, the holder may be this process.
-        if let Ok((status @ LockStatus { fencing_token: Some(_), waiting: 1.., .. }, holder)) =
-            client.lock_holder(name).await
-        {
-            output::note(format_args!(
-                "waiting for the lock {name:?}: {}",
-                describe_status(&status, &holder)
-            ));
-            return std::future::pending().await;
-        }
+        let Ok((status @ LockStatus { fencing_token: Some(_), .. }, holder)) = client.lock_holder(name).await
+        else {
+            continue;
+        };
+        let is_own = holder.pid == Some(std::process::id())
+            && holder.host.as_deref() == rustix::system::uname().nodename().to_str().ok();
+        // This process may also have got its turn just now.
+        let why = match (is_own, std::mem::replace(&mut was_own, is_own)) {
+            (true, true) => "it is this process's turn, but renewals are too slow for its --ttl".to_owned(),
+            (false, _) if status.waiting > 0 => describe_status(&status, &holder),
+            _ => continue,
+        };
+        output::note(format_args!("waiting for the lock {name:?}: {why}"));
+        return std::future::pending().await;
     }
 }
 

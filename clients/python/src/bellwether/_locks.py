@@ -44,6 +44,8 @@ from ._watch import Cursor
 MAX_NAME_BYTES, MAX_LABEL_BYTES = 255, 256
 # A waiter notices a paused node soon after this time, and must learn of its turn within five seconds.
 POLL_SECONDS = 1.5
+# After this many renewals that were too slow for its ttl, a waiter lets the others go first.
+MAX_SLOW_RENEWALS = 3
 RECHECK_SECONDS = 0.02
 RETRY_SECONDS = 0.2
 # A lock that is held for a shorter time needs no watch, because its key is checked at the release.
@@ -75,6 +77,7 @@ class Place:
         self._loss: str | None = None
         self._process = os.getpid()
         self._is_abandoned = self._has_joined = self._has_warned = False
+        self._slow_renewals = 0
         self.on_lost: list[Callable[[], object]] = []
         self.tasks: list[Task] = []
 
@@ -204,6 +207,9 @@ class Place:
         if self.time_left() < enough:
             yield from self._renew()
         if self.time_left() < enough:
+            self._slow_renewals += 1
+            if self._slow_renewals == MAX_SLOW_RENEWALS:
+                self.lose("it lets the others go first")
             raise UnavailableError("renewals are too slow for this ttl")
         if not self.loss():
             self.token = own["createRevision"]

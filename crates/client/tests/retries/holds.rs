@@ -98,7 +98,7 @@ async fn a_cancelled_wait_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_waiter_whose_turn_comes_in_a_stall_goes_on_waiting() {
+async fn a_waiter_whose_turn_comes_in_a_stall_steps_back_and_goes_on_waiting() {
     let is_stalled = Arc::new(AtomicBool::new(true));
     let stalls = is_stalled.clone();
     let mock = MockNode::start(move |line| match line.split('?').next().unwrap_or_default() {
@@ -114,7 +114,11 @@ async fn a_waiter_whose_turn_comes_in_a_stall_goes_on_waiting() {
     .await;
     let client = Client::new([&mock.url]).expect("valid");
     let mut waiter = std::pin::pin!(client.lock("a", &LockOptions { ttl: TTL, wait: None }));
-    timeout(TTL * 2, &mut waiter).await.expect_err("it could not keep the lock");
+    let began = Instant::now();
+    while mock.count("DELETE") == 0 {
+        assert!(began.elapsed() < LONG, "it blocks the queue");
+        timeout(TTL / 10, &mut waiter).await.expect_err("it could not keep the lock");
+    }
 
     is_stalled.store(false, Ordering::SeqCst);
     assert_eq!(timeout(LONG, waiter).await.expect("in time").expect("acquired").fencing_token(), 12);
