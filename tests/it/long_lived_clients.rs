@@ -102,9 +102,11 @@ async fn heartbeats_leave_no_leases_behind() {
     wait_leases(&cluster, 3).await;
     cluster.get(0, "/v1/keys").await.expect_json(200, json!({"count": 3}));
 
+    // The lease of a deleted key stays for a revert, and that of `c` ends when `c` gets a newer one.
     cluster.delete(0, "/key/a").await.expect(200);
     cluster.put(0, "/key/b", "2").await.expect(200);
-    wait_leases(&cluster, 2).await;
+    cluster.put(0, "/key/c?ttl=1h", "2").await.expect(200);
+    wait_leases(&cluster, 3).await;
     cluster.get(0, "/key/c").await.expect(200);
 }
 
@@ -119,7 +121,8 @@ async fn a_key_that_is_attached_to_an_unused_lease_is_refused_or_stays() {
             let attach = format!("/key/{client}?lease={}", granted["lease"].as_str().expect("an id"));
             loop {
                 // The key must still be there.
-                cluster.delete(leader, &format!("/key/{client}")).await.expect(200);
+                cluster.get(leader, &format!("/key/{client}")).await.expect(200);
+                cluster.put(leader, &format!("/key/{client}?ttl=1h"), "1").await.expect(200);
                 tokio::time::sleep(Duration::from_millis(client as u64 * 5)).await;
                 if cluster.put(leader, &attach, "1").await.status != 200 {
                     refused.fetch_add(1, Ordering::Relaxed);

@@ -16,7 +16,8 @@
 //!    The next leader continues from that time.
 //! 5. Any node can tell how much time is left: it takes the deadline from its store, and the time from
 //!    the leader together with the read index (`lease_clock_ms` in `reads.rs`).
-//! 6. The lease of a write with a time to live ends soon after its last key, so heartbeats leave none behind.
+//! 6. The lease of a write with a time to live ends soon after its keys have a newer one, so heartbeats leave none
+//!    behind.
 //!
 //! Example: a lease of 10 s is granted when the clock shows 50 s, so its deadline is 60 s. With a
 //! grace period of 1 s, the leader ends the lease at 61 s.

@@ -8,13 +8,13 @@
 //! For example, a lease of 5 seconds is granted when the clock shows 1,000 ms, so its deadline is
 //! 6,000 ms. A renewal at 4,000 ms moves the deadline to 9,000 ms.
 //!
-//! A write with a time to live gets an *implicit* lease, which is no longer needed once its keys are rewritten or
-//! deleted. Its id is derived from its key ([`implicit_lease_id`]), so every replica recognizes it without a field
-//! in the log.
+//! A write with a time to live gets an *implicit* lease, which is no longer needed once its keys have a newer one.
+//! If they lose it in another way, such as a deletion, it stays so that a revert can give them the time that is left.
+//! Its id is derived from its key ([`implicit_lease_id`]), so every replica recognizes it without a field in the log.
 //!
 //! Each row says which lease its key has. On open, the keys of a lease are found from the rows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Bound;
 
@@ -27,6 +27,8 @@ use super::types::Lease;
 use bellwether_base::types::Revision;
 
 const MS_PER_SECOND: u64 = 1000;
+/// At most this many implicit leases without keys stay for a revert, which takes about 20 MB.
+const KEPT_FOR_REVERT: usize = if cfg!(test) { 2 } else { 100_000 };
 
 /// A lease that was added or changed, or that ended (`None`).
 pub(super) type LeaseChange = (i64, Option<Lease>);
@@ -39,6 +41,11 @@ pub fn implicit_lease_id(key: &[u8], random: i64) -> i64 {
     high << 32 | i64::from(u32::from_le_bytes(*low))
 }
 
+/// Whether this lease was granted for the time to live of this key.
+pub fn is_implicit_lease(key: &[u8], lease: i64) -> bool {
+    implicit_lease_id(key, lease) == lease
+}
+
 #[derive(Default)]
 pub(super) struct Leases {
     /// The lease clock, in milliseconds.
@@ -47,10 +54,12 @@ pub(super) struct Leases {
     /// The deadline and the id of each lease, ordered by deadline.
     by_deadline: BTreeSet<(u64, i64)>,
     of_key: BTreeMap<Bytes, i64>,
-    /// The leases that were recognized as implicit, and those of them that have lost their keys. Only the leader's
+    /// The leases that were recognized as implicit, and those of them that can end early. Only the leader's
     /// proposals depend on these, so replicas may differ: after a restart, an unused lease waits for its deadline.
     implicit: BTreeSet<i64>,
     unused: BTreeSet<i64>,
+    /// The implicit leases that were kept when they lost their last key, oldest first. Some may have ended since.
+    kept: VecDeque<i64>,
     pub queues: Queues,
     /// The changes since the last log entry ended.
     changes: Vec<LeaseChange>,
@@ -109,7 +118,7 @@ impl Leases {
         self.by_deadline.range((start, Bound::Unbounded)).copied()
     }
 
-    /// The implicit leases that have lost their keys.
+    /// The implicit leases without keys that no revert needs.
     pub fn unused(&self) -> impl Iterator<Item = i64> {
         self.unused.iter().copied()
     }
@@ -165,20 +174,36 @@ impl Leases {
         }
         self.queues.remove(key, before.unwrap_or(0));
         self.queues.add(key, lease, created);
+        if let Some((_, keys)) = self.by_id.get_mut(&lease) {
+            keys.insert(Bytes::copy_from_slice(key));
+            self.unused.remove(&lease);
+            if is_implicit_lease(key, lease) {
+                self.implicit.insert(lease);
+            }
+        }
         if let Some(before) = before
             && let Some((_, keys)) = self.by_id.get_mut(&before)
         {
             keys.remove(key);
             if keys.is_empty() && self.implicit.contains(&before) {
-                self.unused.insert(before);
+                self.retire(before, self.implicit.contains(&lease));
             }
         }
-        if let Some((_, keys)) = self.by_id.get_mut(&lease) {
-            keys.insert(Bytes::copy_from_slice(key));
-            self.unused.remove(&lease);
-            if implicit_lease_id(key, lease) == lease {
-                self.implicit.insert(lease);
-            }
+    }
+
+    /// Decides when an implicit lease may end that has just lost its last key.
+    fn retire(&mut self, id: i64, has_successor: bool) {
+        if has_successor {
+            self.unused.insert(id);
+            return;
+        }
+        self.kept.push_back(id);
+        if self.kept.len() > KEPT_FOR_REVERT
+            && let Some(oldest) = self.kept.pop_front()
+            && self.implicit.contains(&oldest)
+            && self.key_count(oldest) == 0
+        {
+            self.unused.insert(oldest);
         }
     }
 
@@ -227,19 +252,33 @@ mod tests {
     }
 
     #[test]
-    fn only_an_implicit_lease_is_unused_when_its_last_key_goes() {
-        let (mut leases, id) = (leases(), implicit_lease_id(b"a", 0x1234_5678_9abc));
+    fn only_an_implicit_lease_is_unused_when_its_last_key_gets_a_newer_one() {
+        let mut leases = leases();
+        let [id, newer] = [1 << 40, 2 << 40].map(|random| implicit_lease_id(b"a", random));
         leases.put(id, 5);
-        assert_eq!(leases.unused().count(), 0, "its write is still on the way");
+        leases.put(newer, 5);
+        assert_eq!(leases.unused().count(), 0, "their writes are still on the way");
         leases.attach(b"a", id, 2);
         leases.attach(b"b", id, 2);
         leases.attach(b"a", 7, 2);
-        leases.detach(b"a");
+        leases.attach(b"a", newer, 2);
         assert_eq!(leases.unused().count(), 0);
-        leases.detach(b"b");
+        leases.attach(b"b", newer, 2);
         assert_eq!(leases.unused().collect::<Vec<_>>(), [id]);
         leases.remove(id);
         assert_eq!(leases.unused().count(), 0);
+    }
+
+    #[test]
+    fn the_leases_of_the_last_deleted_keys_stay() {
+        let mut leases = leases();
+        let ids = [1 << 40, 2 << 40, 3 << 40].map(|random| implicit_lease_id(b"a", random));
+        for id in ids {
+            leases.put(id, 5);
+            leases.attach(b"a", id, 2);
+            leases.detach(b"a");
+        }
+        assert_eq!(leases.unused().collect::<Vec<_>>(), ids[..ids.len() - KEPT_FOR_REVERT]);
     }
 
     #[test]

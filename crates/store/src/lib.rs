@@ -120,7 +120,7 @@ pub use backup::{
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
-pub use leases::implicit_lease_id;
+pub use leases::{implicit_lease_id, is_implicit_lease};
 pub use preflight::{CheckedDatabase, CorruptDatabase};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};

@@ -2,21 +2,29 @@
 //! from the cluster's history or from a backup.
 
 mod from_backup;
+mod lease;
 mod prefix;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bellwether_base::at::At;
-use bellwether_client::{Client, Condition, Entry, ReadOptions, Ttl, Value, WriteOptions};
+use bellwether_client::internal::Admin;
+use bellwether_client::{Client, Condition, Entry, KeyValue, LeaseId, ReadOptions, Ttl, Value, WriteOptions};
+use serde_json::json;
 
 use self::from_backup::BackupRevert;
 use self::prefix::PrefixRevert;
-use crate::cli::Failure;
 use crate::cli::child::Signals;
 use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::{complete, output};
+use crate::cli::{Exit, Failure};
 use bellwether_backup::{History, KeyFilter, Keys};
+
+/// A plain put takes no value above this size.
+const LARGE_VALUE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,7 +37,7 @@ Examples:
                                             put config/ back as it is in a backup
 
 If the key did not exist at that revision, it is deleted. If somebody changes the key at the same time, nothing \
-is written, and the exit code is 4. A key with a time to live keeps it.
+is written, and the exit code is 4. A key with a time to live keeps it, and a deleted one gets the time that is left.
 
 With --prefix, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
@@ -81,7 +89,8 @@ pub struct Revert {
 struct EarlierState {
     /// `None` if the key did not exist.
     value: Option<Value>,
-    had_ttl: bool,
+    /// The key as it was then, if it had a lease.
+    leased: Option<KeyValue>,
     /// For the report: when it did not exist, and the revision of its value.
     when: String,
     revision: u64,
@@ -90,10 +99,9 @@ struct EarlierState {
 impl EarlierState {
     fn in_backup(mut keys: Keys) -> Result<Self, Failure> {
         let (old, revision) = (keys.next_raw()?, keys.revision);
-        let had_ttl = old.as_ref().is_some_and(|old| old.lease.is_some());
         Ok(Self {
+            leased: old.clone().filter(|old| old.lease.is_some()),
             value: old.map(|old| old.value),
-            had_ttl,
             when: format!("at revision {revision}"),
             revision,
         })
@@ -170,7 +178,7 @@ impl Revert {
             (None, None) => self.before_deletion(client).await?,
         };
         let old = client.get(&self.key, &ReadOptions { revision: Some(revision), ..newest() }).await?;
-        let had_ttl = old.is_some() && best_effort::had_ttl(client, &self.key, revision + 1).await;
+        let leased = lease::key_at(client, &self.key, revision).await?.filter(|old| old.lease.is_some());
 
         // The revision before the last change is mostly that of another key, which `history` does not list.
         let (when, revision) = match named {
@@ -180,14 +188,14 @@ impl Revert {
                 old.as_ref().and_then(|old| old.revision).unwrap_or(revision),
             ),
         };
-        Ok(EarlierState { value: old.map(|old| old.value), had_ttl, when, revision })
+        Ok(EarlierState { value: old.map(|old| old.value), leased, when, revision })
     }
 
     /// Returns a sentence about what was done.
     async fn revert(&self, client: &Client, backup: Option<Keys>) -> Result<String, Failure> {
         let key = &self.key;
         let present = client.get(key, &newest()).await?;
-        let EarlierState { value: old, had_ttl, when, revision } = match backup {
+        let EarlierState { value: old, leased, when, revision } = match backup {
             Some(keys) => EarlierState::in_backup(keys)?,
             None => self.earlier(client, present.as_ref()).await?,
         };
@@ -199,11 +207,6 @@ impl Revert {
             ..WriteOptions::default()
         };
         let shown = output::cell(key);
-        let loses_lease = had_ttl
-            && match present.as_ref().and_then(|present| present.revision) {
-                Some(present) => !best_effort::had_ttl(client, key, present + 1).await,
-                None => true,
-            };
         match (old, present) {
             (None, None) if self.from.from.is_some() && !key.ends_with('/') => Err(Failure::key_not_found(key)
                 .hint("--at selects an earlier state of the backup, as `bellwether history KEY --from BACKUP` lists them")),
@@ -218,14 +221,44 @@ impl Revert {
             }
             (Some(_), _) if self.dry_run => Ok(format!("{shown} would get its value of revision {revision} again")),
             (Some(old), present) => {
-                let ttl = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
-                client.put(key, old, &WriteOptions { ttl, ..options }).await?;
-                if loses_lease {
-                    output::note(best_effort::removed_ttl(key));
-                }
+                self.write(client, old, leased.as_ref(), present.as_ref(), options).await?;
                 Ok(format!("{shown} has its value of revision {revision} again"))
             }
         }
+    }
+
+    /// Writes the old value. The key keeps its present lease, or else gets its old one if that still lives.
+    async fn write(
+        &self,
+        client: &Client,
+        value: Value,
+        leased: Option<&KeyValue>,
+        present: Option<&Entry>,
+        options: WriteOptions,
+    ) -> Result<(), Failure> {
+        let (key, seen) = (&self.key, present.and_then(|present| present.revision));
+        // The revision of the last write may be compacted, so this reads at the one that has shown it.
+        let present_lease = match present.and_then(|present| present.store_revision) {
+            Some(revision) => lease::key_at(client, key, revision).await?.and_then(|it| it.lease),
+            None => None,
+        };
+        let old_lease = match leased.filter(|_| present_lease.is_none()) {
+            Some(old) => lease::living(client, old).await?,
+            None => None,
+        };
+
+        if value.as_bytes().len() > LARGE_VALUE_BYTES {
+            put_large(client, key, &value, present_lease.or(old_lease), seen).await?;
+        } else {
+            let unchanged = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
+            client
+                .put(key, value, &WriteOptions { ttl: old_lease.map_or(unchanged, Ttl::Lease), ..options })
+                .await?;
+        }
+        if leased.is_some() && present_lease.or(old_lease).is_none() {
+            output::note(best_effort::removed_ttl(key));
+        }
+        Ok(())
     }
 
     /// Returns the last revision at which the deleted key existed.
@@ -236,4 +269,25 @@ impl Revert {
         // The responding node may not have applied the deletion yet.
         Ok(if last.value.is_some() { last.revision } else { last.revision - 1 })
     }
+}
+
+/// Only etcd's API takes a value of this size. Unlike a put, the request is not repeated after a failover. `seen` is the
+/// revision that the key must still have.
+async fn put_large(
+    client: &Client,
+    key: &str,
+    value: &Value,
+    lease: Option<LeaseId>,
+    seen: Option<u64>,
+) -> Result<(), Failure> {
+    let (encoded, value) = (BASE64_STANDARD.encode(key), BASE64_STANDARD.encode(value.as_bytes()));
+    let txn = json!({
+        "compare": [{"key": encoded, "target": "MOD", "result": "EQUAL", "mod_revision": seen.unwrap_or(0).to_string()}],
+        "success": [{"request_put": {"key": encoded, "value": value, "lease": lease.map_or(0, LeaseId::number).to_string()}}],
+    });
+    let reply: serde_json::Value = Admin::Txn(&txn).send(client).await?;
+    if reply["succeeded"] == true {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::PreconditionFailed, format!("{} was changed meanwhile", output::cell(key))))
 }

@@ -80,7 +80,10 @@ async fn a_command_of_several_requests_reads_its_password_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revert_says_when_a_value_comes_back_without_its_ttl() {
     let user = User::new().await;
-    for (second, is_told) in [("put k 2", true), ("del k", true), ("put k 2 --ttl keep", false)] {
+    let revoke = "lease revoke $(bellwether get k --json | sed 's/.*\"lease\":\"\\([0-9a-f]*\\).*/\\1/')";
+    for (second, is_told) in
+        [(revoke, true), ("put k 2", false), ("del k", false), ("put k 2 --ttl keep", false)]
+    {
         user.run_ok(&format!("bellwether put k 1 --ttl 100s && bellwether {second}")).await;
         let reverted = user.run_ok("bellwether revert k").await;
         assert_eq!(reverted.stderr.contains("had a time to live"), is_told, "{second}: {reverted:?}");

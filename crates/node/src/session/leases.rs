@@ -65,7 +65,7 @@ impl Session {
         Ok((id, written))
     }
 
-    /// Grants a lease for the time to live of this key. It ends early once it has had the key, and has none any more.
+    /// Grants a lease for the time to live of this key. It may end early once it has had the key, and has none any more.
     pub async fn grant_implicit_lease(
         &self,
         key: &[u8],

@@ -68,6 +68,10 @@ pub use crate::reads::ReadOptions;
 pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
 pub use crate::vitals::{ClusterEvent, ClusterEventKind, FAIR_TIMEOUT, POINT_SPAN, Point};
 pub use crate::writes::{WriteOptions, Written};
+#[doc(hidden)]
+pub use bellwether_store::is_implicit_lease;
+#[doc(hidden)]
+pub use revert::TTL_VERSIONS;
 
 // The names in released versions.
 #[deprecated(since = "0.5.0", note = "renamed to `Acquisition`")]

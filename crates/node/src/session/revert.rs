@@ -19,7 +19,7 @@ use bytes::Bytes;
 
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, queue_of};
+use bellwether_store::{Access, is_implicit_lease, queue_of};
 
 use super::ops::{
     Compare, Comparison, Delete, KeyRange, KeyValue, Pace, PageLimit, Put, RangeQuery, RangeRead, Txn,
@@ -34,6 +34,9 @@ const PART_BYTES: usize = 1 << 20;
 /// A part also ends after comparing this many keys or bytes, because more would take longer than a second.
 const COMPARED_KEYS: usize = 200_000;
 const COMPARED_BYTES: usize = 256 << 20;
+/// The number of a key's last versions among which a revert looks for its newer time to live.
+#[doc(hidden)]
+pub const TTL_VERSIONS: usize = 8;
 /// How often a part is planned if leases end between the plan and its write, and the pause after that.
 const ATTEMPTS: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -140,7 +143,10 @@ impl Session {
         loop {
             let firsts = [older.first_key(pace).await?, newer.first_key(pace).await?];
             let Some(key) = firsts.into_iter().flatten().min() else { return Ok((part, places)) };
-            let (at_target, at_since) = (older.take(&key), newer.take(&key));
+            let (mut at_target, at_since) = (older.take(&key), newer.take(&key));
+            if let Some(old) = at_target.as_mut().filter(|old| old.lease != 0) {
+                old.lease = self.newer_ttl(old, since)?.unwrap_or(old.lease);
+            }
             let size = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.value.len());
             // The transaction has each key twice, in the condition and in the write.
             let written_bytes = 2 * key.len() + size(&at_target);
@@ -162,6 +168,19 @@ impl Session {
                 part.differences.push(Difference { key, at_target, at_since, action });
             }
         }
+    }
+
+    /// The lease of a time to live ends when its key is written with a newer one. Returns the last of those.
+    fn newer_ttl(&self, old: &KeyValue, since: Revision) -> Result<Option<i64>> {
+        if self.store().lease(old.lease).is_some() || !is_implicit_lease(&old.key, old.lease) {
+            return Ok(None);
+        }
+        // The last changes may have deleted the key, or have made it permanent.
+        let recent = PageLimit { rows: TTL_VERSIONS, bytes: usize::MAX };
+        let history = self.store().key_history(&old.key, since.checked_add(1), recent);
+        let versions = history.map_err(|error| error.at(None))?.versions;
+        let last = versions.into_iter().filter_map(|it| Some(it.kv?.lease)).find(|lease| *lease != 0);
+        Ok(last.filter(|lease| is_implicit_lease(&old.key, *lease) && self.store().lease(*lease).is_some()))
     }
 
     /// A preview does not look beyond `since`.

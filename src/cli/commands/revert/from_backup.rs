@@ -18,6 +18,7 @@ use bellwether_client::{
 use bellwether_node::session::{self, RevertFacts};
 use serde_json::{Value as Json, json};
 
+use super::lease;
 use super::prefix::{Difference, PartError, Parts};
 use crate::cli::connect::ranges::is_queue_entry;
 use bellwether_backup::Keys;
@@ -101,8 +102,15 @@ impl BackupRevert {
             let (old, present) = (self.old.peek(), self.present.front().map(|it| it.key.as_bytes()));
             let Some(first) = old.into_iter().chain(present).min() else { return Ok(None) };
             let (is_old, is_present) = (old == Some(first), present == Some(first));
-            let old = if is_old { self.old.next_raw()? } else { None };
+            let mut old = if is_old { self.old.next_raw()? } else { None };
             let present = self.present.pop_front_if(|_| is_present);
+            if let Some(old) = &mut old
+                && old.lease != present.as_ref().and_then(|present| present.lease)
+                && !self.lease_exists(old.lease).await?
+            {
+                old.lease =
+                    lease::newer_ttl(&self.client, old, present.as_ref(), self.since).await?.or(old.lease);
+            }
 
             if self.is_same(old.as_ref(), present.as_ref()).await? {
                 continue;
