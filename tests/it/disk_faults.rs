@@ -46,8 +46,10 @@ impl SmallDiskCluster {
     }
 }
 
+/// It hardly compresses, so it takes its size in the database, too.
 fn value(key: usize) -> String {
-    format!("{key}-{}", "v".repeat(VALUE_BYTES))
+    let mut rng = crate::support::Rng::new(key as u64);
+    (0..VALUE_BYTES).map(|_| char::from(b'0' + rng.below(43) as u8)).collect()
 }
 
 async fn eventually_answers(cluster: &Cluster, at: usize, target: &str, status: u16) -> Value {

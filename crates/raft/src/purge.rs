@@ -55,6 +55,19 @@ impl Consensus {
         let _ = self.inner.raft.trigger().snapshot().await;
     }
 
+    /// Deletes the entries up to this one, unless a follower needs them after its snapshot. If the database lacks
+    /// some of them, that takes a second call.
+    #[doc(hidden)]
+    pub async fn trim_log_upto(&self, upto: LogIndex) {
+        let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
+        if snapshot.is_some_and(|last| last.index >= upto) {
+            self.purge(self.kept_for_followers(upto).unwrap_or(upto)).await;
+        } else {
+            // An error means that the engine has stopped, which is handled elsewhere.
+            let _ = self.inner.raft.trigger().snapshot().await;
+        }
+    }
+
     /// The entry after which a follower needs the log, if that is before `upto`.
     fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();

@@ -15,6 +15,7 @@ use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
 use super::backend::{Backend, CorruptionFlag};
 use super::compression::{RowBytes, RowCompressor, StoredRow};
+use super::free_pages;
 use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
 use super::part::Part;
@@ -339,6 +340,17 @@ impl Database {
     /// Syncs the rows that [`Database::bulk_load`] has written, so that the last commit takes less time.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync()
+    }
+
+    /// The number of open views. Each one keeps the pages that were freed after it began.
+    pub fn view_count(&self) -> usize {
+        Arc::strong_count(&self.db) - 1
+    }
+
+    /// Returns the free pages to the file system. Returns false if that must wait for another commit.
+    pub fn release_free_pages(&self) -> io::Result<bool> {
+        self.file.verify_header()?;
+        self.file.release(&free_pages::find(&*self.file)?)
     }
 
     pub fn view(&self) -> io::Result<View> {

@@ -62,6 +62,7 @@ mod compression;
 mod database;
 mod follow;
 mod frame;
+mod free_pages;
 mod hash;
 mod histories;
 mod idempotency;
@@ -70,6 +71,7 @@ mod inject;
 mod leases;
 mod meta;
 mod order;
+mod pages;
 mod part;
 mod pins;
 mod preflight;
@@ -450,7 +452,7 @@ impl Store {
         state.leases.by_deadline(after).take(limit).map(|(deadline_ms, id)| (id, deadline_ms)).collect()
     }
 
-    /// Leases that were granted for the time to live of keys which no longer have them.
+    /// Leases that were granted for the time to live of keys, and that no revert needs.
     pub fn unused_leases(&self, limit: usize) -> Vec<i64> {
         self.inner.shared.state.read().leases.unused().take(limit).collect()
     }
@@ -544,6 +546,12 @@ impl Store {
     /// removals.
     pub async fn shrink(&self) -> io::Result<()> {
         self.ask_worker(Job::Shrink).await
+    }
+
+    /// Returns the space of removed rows to the file system, without the second copy that [`Store::shrink`] needs.
+    /// Space that a reader still holds is left for the next call.
+    pub async fn release_free_pages(&self) -> io::Result<()> {
+        self.ask_worker(Job::ReleaseFreePages).await
     }
 
     /// Flips a bit of the key's value in this node's database, leaving all checksums valid. Meant for the

@@ -11,7 +11,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -20,7 +20,7 @@ use bellwether_base::env::File;
 use bellwether_base::env::planted::{Bug, is_planted};
 
 /// redb reads and writes whole pages of this size, or multiples of it. Only its header is shorter.
-const PAGE_BYTES: usize = 4096;
+const PAGE_BYTES: usize = super::pages::PAGE_BYTES as usize;
 /// The most pages in one step of a scrub. Disks read 256 KiB about as efficiently as any larger piece.
 const STEP_PAGES: usize = 64;
 /// The checksum of a page that was never read or written.
@@ -37,6 +37,10 @@ pub(super) struct VerifiedFile {
     /// The first page of redb's last write, or 0. Its later pages may be mere padding, which an older copy has too.
     /// It changes only under the lock of `header`.
     newest_page: AtomicUsize,
+    /// Whether redb has written a page since the header. It changes only under the lock of `header`.
+    is_ahead_of_header: AtomicBool,
+    /// Whether all free pages were once released, so that a free page without a checksum takes no space.
+    has_released: AtomicBool,
 }
 
 fn checksum_of(page: &[u8]) -> u32 {
@@ -62,6 +66,8 @@ impl VerifiedFile {
             checksums: RwLock::default(),
             header: Mutex::default(),
             newest_page: AtomicUsize::default(),
+            is_ahead_of_header: AtomicBool::default(),
+            has_released: AtomicBool::default(),
         }
     }
 
@@ -108,6 +114,32 @@ impl VerifiedFile {
             return Ok(());
         }
         self.read_at((page * PAGE_BYTES) as u64, &mut [0; PAGE_BYTES])
+    }
+
+    /// Punches holes into pages that were free at the last commit. Returns false, and changes nothing, if redb has
+    /// written since then, because it may have used some of them.
+    pub fn release(&self, free: &[Range<u64>]) -> io::Result<bool> {
+        let _changing = self.header.lock();
+        if self.is_ahead_of_header.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+
+        // The commit may have shortened the file after it had stored the allocator.
+        let file_pages = self.file.len()? as usize / PAGE_BYTES;
+        for block in free {
+            assert!(block.start > 0, "the header is never free");
+            let pages = block.start as usize..file_pages.min(block.end as usize);
+            let is_hole = self.has_released.load(Ordering::Relaxed)
+                && pages.clone().all(|page| self.checksum(page) == UNKNOWN);
+            if !is_hole && !pages.is_empty() {
+                let mut checksums = self.checksums.write();
+                checksums.iter_mut().take(pages.end).skip(pages.start).for_each(|known| *known = UNKNOWN);
+                drop(checksums);
+                self.file.punch_hole((pages.start * PAGE_BYTES) as u64, bytes_of(&pages))?;
+            }
+        }
+        self.has_released.store(true, Ordering::Relaxed);
+        Ok(true)
     }
 
     fn scrub_pages(&self, from: usize) -> io::Result<Option<Range<usize>>> {
@@ -168,6 +200,7 @@ impl File for VerifiedFile {
         if let Some((first, _)) = whole_pages(offset, bytes).next() {
             self.newest_page.store(first, Ordering::Relaxed);
         }
+        self.is_ahead_of_header.store(!is_header, Ordering::Relaxed);
         if is_header {
             *header = if written.is_ok() { bytes.to_vec() } else { Vec::new() };
         }

@@ -39,6 +39,8 @@ const CHECKPOINT_DIVISOR: u64 = 8;
 const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 /// No checkpoint is begun on a disk with less free space than this, in bytes.
 const CHECKPOINT_MIN_FREE_BYTES: u64 = 256 * 1024 * 1024;
+/// A commit without rows needs less free space than this, in bytes.
+const COMMIT_ROOM_BYTES: u64 = 4 * 1024 * 1024;
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -51,6 +53,8 @@ pub(super) enum Job {
     Checkpoint(Done),
     /// Make the database's file as small as possible.
     Shrink(Done),
+    /// Return the database's free pages to the file system.
+    ReleaseFreePages(Done),
     /// Corrupt the newest row of this key.
     InjectCorruption(Bytes, Done),
 }
@@ -58,9 +62,15 @@ pub(super) enum Job {
 /// Starts the worker on `database`.
 pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Database) -> Worker<Job> {
     let new_rows = shared.state.read().rows_read;
-    let (checkpoint_writer, rebuilding) = (None, None);
-    let mut flusher =
-        Flusher { database, shared, workers: workers.clone(), new_rows, checkpoint_writer, rebuilding };
+    let mut flusher = Flusher {
+        database,
+        shared,
+        workers: workers.clone(),
+        new_rows,
+        checkpoint_writer: None,
+        rebuilding: None,
+        may_have_free_pages: true,
+    };
     workers.spawn("state", move |jobs| flusher.run(jobs))
 }
 
@@ -73,6 +83,8 @@ pub(super) struct Flusher {
     new_rows: u64,
     checkpoint_writer: Option<CheckpointWriter>,
     rebuilding: Option<Rebuilder>,
+    /// False from a complete release of the free pages until a sweep removes more rows.
+    may_have_free_pages: bool,
 }
 
 impl Flusher {
@@ -89,6 +101,7 @@ impl Flusher {
                     let _ = done.send(self.final_checkpoint());
                 }
                 Job::Shrink(done) => drop(done.send(self.shrink())),
+                Job::ReleaseFreePages(done) => drop(done.send(self.release_free_pages())),
                 Job::InjectCorruption(key, done) => drop(done.send(self.inject_corruption(&key))),
             }
         }
@@ -189,6 +202,7 @@ impl Flusher {
         let view = Arc::new(self.database.view()?);
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
         self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);
+        self.may_have_free_pages |= !swept.is_empty();
         self.publish_view(view, entries, swept);
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();
@@ -368,6 +382,29 @@ impl Flusher {
         }
         drop(rebuilding);
         disk.remove(NEW_STATE_FILE).map(|()| false)
+    }
+
+    fn release_free_pages(&mut self) -> io::Result<()> {
+        if !self.may_have_free_pages {
+            return Ok(());
+        }
+
+        // The pages of a sweep become free with the first commit after all older views have ended.
+        let has_room = self.shared.disk.free_bytes().is_none_or(|free| free >= COMMIT_ROOM_BYTES);
+        let frees_all = has_room && self.database.view_count() == 1;
+        self.guarded(|flusher| if frees_all { flusher.commit_nothing() } else { Ok(()) })?;
+
+        // Not guarded, because a file system without holes is no failure of the store.
+        let released = self.database.release_free_pages();
+        self.may_have_free_pages = released.as_ref().is_ok_and(|is_done| !(*is_done && frees_all));
+        released.map(drop)
+    }
+
+    fn commit_nothing(&mut self) -> io::Result<()> {
+        let meta = self.shared.state.read().view.meta.clone();
+        self.database.write(|_| Ok((meta, ())))?;
+        self.publish_view(Arc::new(self.database.view()?), Vec::new(), Vec::new());
+        Ok(())
     }
 
     /// Removes all checkpoints, because another database replaces the one that they belong to.

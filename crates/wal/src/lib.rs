@@ -288,6 +288,13 @@ impl Log {
         self.0.state.lock().busy_since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// The entry up to which a purge deletes the oldest segment with entries. The one that is being written stays.
+    pub fn end_of_oldest_segment(&self) -> Option<LogIndex> {
+        let state = self.0.state.lock();
+        let mut closed = state.segments.values().take(state.segments.len().saturating_sub(1));
+        closed.find_map(|segment| segment.max_index)
+    }
+
     /// The size of all segments on disk, in bytes, including the spare.
     pub fn disk_bytes(&self) -> u64 {
         let spare = self.0.spare.lock().as_ref().map_or(0, |spare| spare.bytes);

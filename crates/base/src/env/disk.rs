@@ -43,6 +43,10 @@ pub trait File: Send + Sync + Debug {
     }
     /// Makes the next read of these bytes go to the disk instead of the kernel's cache, if that is possible.
     fn forget_cached(&self, _offset: u64, _len: u64) {}
+    /// Returns the space of these bytes to the file system. Their content is then undefined, and the length stays.
+    fn punch_hole(&self, _offset: u64, _len: u64) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
 }
 
 pub trait Disk: Send + Sync + 'static {
@@ -291,6 +295,10 @@ impl File for RealFile {
 
     fn forget_cached(&self, offset: u64, len: u64) {
         platform::forget_cached(&self.file, offset, len);
+    }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        platform::punch_hole(&self.file, offset, len).map_err(self.cannot("release the unused space of"))
     }
 }
 

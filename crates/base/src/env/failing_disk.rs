@@ -171,6 +171,10 @@ impl File for FailingFile {
     fn forget_cached(&self, offset: u64, len: u64) {
         self.inner.forget_cached(offset, len);
     }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.inner.punch_hole(offset, len)
+    }
 }
 
 impl Disk for FailingDisk {

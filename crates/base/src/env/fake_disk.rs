@@ -404,6 +404,10 @@ impl File for FakeFile {
         self.change(FileChange::Len(len), len)
     }
 
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.change(FileChange::Write(offset, vec![0; len as usize]), offset + len)
+    }
+
     fn sync(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
         state.check_sync(self.boot_id)?;

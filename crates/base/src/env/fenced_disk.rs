@@ -209,6 +209,10 @@ impl File for FencedFile {
     fn forget_cached(&self, offset: u64, len: u64) {
         self.inner.forget_cached(offset, len);
     }
+
+    fn punch_hole(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.fence.pass(|| self.inner.punch_hole(offset, len))
+    }
 }
 
 #[cfg(test)]

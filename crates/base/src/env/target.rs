@@ -223,7 +223,7 @@ fn temporary_in(dir: &Path, mode: u32) -> io::Result<NamedTempFile> {
 
 /// Removes the temporary files of processes that were killed. A file that cannot be removed does no harm to
 /// the new file, so errors are ignored.
-fn remove_abandoned(dir: &Path) {
+pub fn remove_abandoned(dir: &Path) {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_name().to_string_lossy().starts_with(TEMPORARY_PREFIX)
             && let Ok(file) = File::options().write(true).open(entry.path())

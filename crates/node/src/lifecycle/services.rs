@@ -257,9 +257,11 @@ impl Node {
         let Shared { config, world, log, store, health, .. } = &*self.shared;
         let (config, disk, health) = (config.clone(), world.disk.clone(), health.clone());
         let (log, store) = (log.clone(), store.clone());
-        let space = Arc::new(DiskSpace { config, disk, log, store, consensus, health });
+        let workers = world.workers.clone();
+        let space = Arc::new(DiskSpace { config, disk, workers, log, store, consensus, health });
         tasks.spawn(compaction::compact(space.clone(), writes, lease));
         tasks.spawn(space.clone().limit_log());
+        tasks.spawn(space.clone().release_free_pages());
         tasks.spawn(space.clone().watch_space());
         tasks.spawn(space.watch_stalls());
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::health::Health;
-use bellwether_base::env::Disk;
+use bellwether_base::env::{Disk, Workers};
 use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
 use bellwether_store::Store;
@@ -19,6 +19,8 @@ const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the free space is checked. The log and the database together must not write more than
 /// `min_free_bytes` in this time.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// With less free space than this many reserves, the node gives space back, before it has to refuse writes.
+const TIGHT_RESERVES: u64 = 2;
 
 /// How long a node does not lead after its disk was nearly full. Free space can come and go
 /// quickly, and the leadership should not change each time.
@@ -35,6 +37,7 @@ const STALL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub struct DiskSpace {
     pub config: Arc<Config>,
     pub disk: Arc<dyn Disk>,
+    pub workers: Workers,
     pub log: Log,
     pub store: Store,
     pub consensus: Consensus,
@@ -47,7 +50,11 @@ impl DiskSpace {
         self.disk.free_bytes().unwrap_or(u64::MAX).min(self.health.quota_left_bytes())
     }
 
-    /// Keeps the log below its maximum size. Also lets the last entries reach the database when there
+    fn has_less_free_than(&self, bytes: u64) -> bool {
+        self.disk.free_bytes().is_some_and(|free| free < bytes)
+    }
+
+    /// Keeps the log below its maximum size, and from filling the disk. Also lets the last entries reach the database when there
     /// are no further writes.
     pub async fn limit_log(self: Arc<Self>) {
         let max_bytes = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
@@ -55,8 +62,32 @@ impl DiskSpace {
         loop {
             ticks.tick().await;
             self.consensus.report_durable();
-            if self.log.disk_bytes() > max_bytes {
+            let log_bytes = self.log.disk_bytes();
+            if log_bytes > max_bytes {
                 self.consensus.trim_log().await;
+            } else if log_bytes > self.config.min_free_bytes
+                && self.is_tight()
+                && let Some(end) = self.log.end_of_oldest_segment()
+            {
+                // The newest entries stay, because a member on an equal disk has no room for a snapshot.
+                self.consensus.trim_log_upto(end).await;
+            }
+        }
+    }
+
+    fn is_tight(&self) -> bool {
+        self.has_less_free_than(self.config.min_free_bytes.saturating_mul(TIGHT_RESERVES))
+    }
+
+    /// Lets deletions free a full disk, which has no room for a smaller copy of the database.
+    pub async fn release_free_pages(self: Arc<Self>) {
+        let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
+        loop {
+            ticks.tick().await;
+            if self.is_tight()
+                && let Err(error) = self.store.release_free_pages().await
+            {
+                tracing::warn!(%error, "deleted keys free no disk space until the database is defragmented");
             }
         }
     }
@@ -68,7 +99,7 @@ impl DiskSpace {
         let (mut was_low, mut was_full, mut last_low) = (false, false, None);
         loop {
             ticks.tick().await;
-            let low = self.disk.free_bytes().is_some_and(|free| free < self.config.min_free_bytes);
+            let low = self.has_less_free_than(self.config.min_free_bytes);
             match (std::mem::replace(&mut was_low, low), low) {
                 (false, true) => tracing::error!(
                     "the disk is nearly full: while this node is the leader, it refuses writes that grow the data. Free some space"

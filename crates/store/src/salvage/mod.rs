@@ -5,8 +5,6 @@
 //! reverts to its previous version. For example, `a` was written at revisions 5 and 90, and `b` at 6 and 7. If the
 //! page with revisions 1 to 6 is lost, both keys keep their values.
 
-mod pages;
-
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -15,10 +13,10 @@ use bellwether_base::env::Disk;
 use bellwether_base::types::Revision;
 use bytes::Bytes;
 
-use self::pages::{Pages, Visit};
 use super::compression::StoredRow;
 use super::database::{Database, STATE_FILE, Writer, invalid};
 use super::meta::Meta;
+use super::pages::{Pages, Visit};
 use super::part::{BulkLoader, Part};
 use super::relink::{Relinker, SUBSTITUTE_LEASE};
 use super::row::{Row, RowId};

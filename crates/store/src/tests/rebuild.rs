@@ -71,3 +71,42 @@ async fn a_crash_while_the_file_is_made_leaves_the_old_one_or_the_new_one() {
         }
     }
 }
+
+/// The bytes of the database file that are not zero, because the fake disk fills a hole with zeros.
+fn used_bytes(fixture: &Fixture) -> usize {
+    let file = fixture.disk.open(crate::database::STATE_FILE, false).expect("the database");
+    let mut bytes = vec![0; file.len().expect("a length") as usize];
+    file.read_at(0, &mut bytes).expect("readable");
+    bytes.chunks(4096).filter(|page| page.iter().any(|byte| *byte != 0)).count() * 4096
+}
+
+#[tokio::test]
+async fn free_pages_are_released_but_none_that_a_reader_or_a_restart_needs() {
+    // Every second run of keys is deleted. Small rows share their pages, so their runs are longer.
+    for (value_bytes, keys, run) in [(12_000, 100, 1), (200, 4000, 1000)] {
+        let mut fixture = Fixture::new();
+        let puts = (0..keys).map(|n| put(format!("{}/{n}", n / run % 2), vec![7; value_bytes]));
+        fixture.apply_uncompressed(puts.collect());
+        fixture.flush_all().await;
+        fixture.store.release_free_pages().await.expect("released");
+        let (full, mut reader) = (used_bytes(&fixture), fixture.store.image().expect("an image"));
+
+        fixture.apply_one(delete("0/", "00"));
+        fixture.apply_one(put("after", "1"));
+        fixture.apply_one(compact(fixture.store.revision()));
+        fixture.flush_all().await;
+        sweep_to_the_end(&fixture).await;
+        let hash = fixture.store.state_hash().expect("hashes");
+        fixture.store.release_free_pages().await.expect("released");
+        while reader.next_chunk().expect("a reader keeps its pages").is_some() {}
+        drop(reader);
+
+        for _ in 0..2 {
+            fixture.store.release_free_pages().await.expect("released");
+        }
+        let left = used_bytes(&fixture);
+        assert!(left < full * 4 / 5, "values of {value_bytes} bytes: {left} of {full} bytes are left");
+        assert_eq!(fixture.store.state_hash().expect("hashes"), hash);
+        assert_eq!(fixture.crash().store.state_hash().expect("hashes"), hash);
+    }
+}

@@ -10,7 +10,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Advice, MemfdFlags, OFlags, fadvise, memfd_create};
+use rustix::fs::{Advice, FallocateFlags, MemfdFlags, OFlags, fadvise, fallocate, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::Signal;
 
@@ -34,6 +34,10 @@ pub fn current_path(file: &File) -> Option<PathBuf> {
 pub fn forget_cached(file: &File, offset: u64, len: u64) {
     // If the file system refuses, the next read comes from the cache, as on other platforms.
     let _ = fadvise(file, offset, len.try_into().ok(), Advice::DontNeed);
+}
+
+pub fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
+    Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len)?)
 }
 
 fn link_to(file: &File) -> String {

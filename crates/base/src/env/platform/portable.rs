@@ -25,6 +25,11 @@ pub fn current_path(_file: &File) -> Option<PathBuf> {
 /// Removes a part of a file from the page cache, so that the next read goes to the disk.
 pub fn forget_cached(_file: &File, _offset: u64, _len: u64) {}
 
+/// Returns the space of a part of a file to the file system.
+pub fn punch_hole(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// A file without a name, for temporary data.
 pub fn nameless_file() -> io::Result<File> {
     tempfile::tempfile()

@@ -11,9 +11,9 @@ use twox_hash::XxHash3_128;
 
 use crate::database::invalid;
 
-const PAGE_BYTES: u64 = 4096;
+pub const PAGE_BYTES: u64 = 4096;
 /// The file header also stores this number and the page size, but no checksum protects them there.
-const REGION_PAGES: u64 = 1 << 20;
+pub const REGION_PAGES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 320;
 const SLOT_BYTES: usize = 128;
 const CHECKSUM_BYTES: usize = 16;
@@ -52,13 +52,15 @@ pub struct Pages<'a> {
     file: &'a dyn File,
     /// The tree that has the roots of the others, by their names.
     catalog: Tree,
+    /// The same for the trees that redb keeps for itself.
+    system_catalog: Tree,
     budget_bytes: usize,
     /// The pages in which a single bit was wrong.
     pub repaired: u64,
 }
 
 /// A little-endian number, or 0 outside of the bytes.
-fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
+pub fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
     let digits = bytes.get(at..at + width).unwrap_or_default();
     digits.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
 }
@@ -77,8 +79,13 @@ impl<'a> Pages<'a> {
 
         // The header has two commit slots from byte 64 on. The lowest bit of byte 9 selects the current one.
         let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
-        let mut pages =
-            Self { file, catalog: Tree::default(), budget_bytes: BIT_SEARCH_BUDGET_BYTES, repaired: 0 };
+        let mut pages = Self {
+            file,
+            catalog: Tree::default(),
+            system_catalog: Tree::default(),
+            budget_bytes: BIT_SEARCH_BUDGET_BYTES,
+            repaired: 0,
+        };
 
         let end = SLOT_BYTES - CHECKSUM_BYTES;
         if !pages.verify_or_repair(slot, |slot| {
@@ -87,13 +94,23 @@ impl<'a> Pages<'a> {
             return Err(invalid("its header is corrupt"));
         }
         pages.catalog.root = root(slot, 1, 8);
+        pages.system_catalog.root = root(slot, 2, 40);
         Ok(pages)
     }
 
     /// The tree with this name. A missing tree is empty.
     pub fn tree(&mut self, name: &str) -> io::Result<Tree> {
+        self.tree_in(self.catalog, name)
+    }
+
+    /// Like [`Pages::tree`], for one of redb's own.
+    pub fn system_tree(&mut self, name: &str) -> io::Result<Tree> {
+        self.tree_in(self.system_catalog, name)
+    }
+
+    fn tree_in(&mut self, catalog: Tree, name: &str) -> io::Result<Tree> {
         let mut tree = Tree::default();
-        self.walk(self.catalog, &mut |found| {
+        self.walk(catalog, &mut |found| {
             let Visit::Item { key, value } = found else {
                 return Err(invalid("its list of tables is corrupt"));
             };

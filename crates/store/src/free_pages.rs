@@ -1,0 +1,73 @@
+//! Finds the pages of the database file that redb's allocator has free.
+//!
+//! redb reuses free pages, but the file system still counts them. So deleting keys would not help a full disk, which
+//! has no room for a `rebuild` either. The worker therefore punches holes where the free pages are.
+//!
+//! Each of our commits stores the allocator's state. A page that is free there belongs neither to that commit nor to
+//! an open view, because redb may overwrite it at any time. The layout is that of the one version of redb that we
+//! build with: each *region* of the file has one bitmap for each block size, in which a free block has a 0.
+
+use std::io;
+use std::ops::Range;
+
+use bellwether_base::env::File;
+
+use super::database::invalid;
+use super::pages::{Pages, REGION_PAGES, Visit, number};
+
+/// The first byte of the key of a region's record.
+const REGION: u8 = 3;
+
+/// The numbers of the pages that were free at the last commit, in order.
+pub(super) fn find(file: &dyn File) -> io::Result<Vec<Range<u64>>> {
+    let unreadable = || invalid("the state of its allocator cannot be read");
+    let mut pages = Pages::open(file)?;
+    let allocator = pages.system_tree("allocator_state")?;
+
+    let mut free = Vec::new();
+    pages.walk(allocator, &mut |found| match found {
+        Visit::Item { key: [REGION, region @ ..], value } => {
+            // Page 0 has the header, and belongs to no region.
+            let first_page = 1 + number(region, 0, 4) as u64 * REGION_PAGES;
+            add_region(value, first_page, &mut free).ok_or_else(unreadable)
+        }
+        Visit::Item { .. } => Ok(()),
+        Visit::Lost { .. } => Err(unreadable()),
+    })?;
+
+    free.sort_unstable_by_key(|block| block.start);
+    if free.windows(2).any(|pair| pair[0].end > pair[1].start) {
+        return Err(unreadable());
+    }
+    Ok(free)
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
+    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
+}
+
+/// Part `index` of a record that lists the ends of its `count` parts at `list`, and then has the parts.
+fn part(record: &[u8], list: usize, count: usize, index: usize) -> Option<&[u8]> {
+    let start = if index == 0 { list + 4 * count } else { u32_at(record, list + 4 * (index - 1))? };
+    record.get(start..u32_at(record, list + 4 * index)?)
+}
+
+/// Adds the free blocks of one region. Returns `None` if its record does not have the expected layout.
+fn add_region(record: &[u8], first_page: u64, free: &mut Vec<Range<u64>>) -> Option<()> {
+    let orders = usize::from(*record.first()?) + 1;
+    let region_pages = u32_at(record, 4)?;
+    for order in 0..orders {
+        // A bitmap is a tree, of which only the last level has a bit for each block.
+        let levels = part(record, 8, orders, order)?;
+        let height = u32_at(levels, 0)?;
+        let bitmap = part(levels, 4, height, height.checked_sub(1)?)?;
+        let blocks = u32_at(bitmap, 0).filter(|blocks| *blocks == region_pages >> order)?;
+        let bits = bitmap.get(4..4 + blocks.div_ceil(8))?;
+
+        for block in (0..blocks).filter(|block| bits[block / 8] & (1 << (block % 8)) == 0) {
+            let start = first_page + ((block as u64) << order);
+            free.push(start..start + (1 << order));
+        }
+    }
+    Some(())
+}
