@@ -40,3 +40,27 @@ async fn a_write_larger_than_the_rest_of_the_quota_is_refused() {
     let health = cluster.get(0, "/health").await.expect(503);
     assert_eq!(health.json()["reason"], "ALARM NOSPACE");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nearly_full_store_gives_up_its_history_only_if_that_makes_room() {
+    let cluster = Cluster::started(1, &[("QUOTA_BACKEND_BYTES", QUOTA)]).await;
+    let value = format!("\"{}\"", "x".repeat(90_000));
+    for n in 0..20 {
+        cluster.put(0, &format!("/key/big/{n}"), &value).await.expect(200);
+    }
+    // The keys count as recent writes, which no longer matter after a compaction.
+    crate::revert::pause().await;
+    cluster.put(0, "/key/count", "0").await.expect(200);
+    run_ok(&["compact", "--yes", "--endpoint", &cluster.url(0)]);
+
+    let first = cluster.put(0, "/key/count", "1").await.expect(200).etag().expect("a revision");
+    let read_first = || Request::get(format!("/key/count?revision={first}"));
+    for count in 2..5 {
+        cluster.put(0, "/key/count", &count.to_string()).await.expect(200);
+        crate::revert::pause().await;
+    }
+    cluster.ask(0, read_first()).await.expect(200);
+
+    cluster.delete(0, "/v1/keys?prefix=big/1").await.expect(200);
+    cluster.ask_until(0, read_first(), 410).await;
+}

@@ -26,6 +26,7 @@ use bellwether_base::types::{Revision, Role};
 use bellwether_store::Times;
 
 use super::disk::DiskSpace;
+use super::replaced_bytes::ReplacedBytes;
 
 /// How often the leader checks. History is kept too long by up to a second of writes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +50,7 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 /// The store is under pressure if it is this many times as large as the room that is left. That is well before
 /// `doctor` warns.
 const PRESSURE: u64 = 2;
-/// At this many times the room that is left, writes are about to be refused, and all history goes.
+/// At this many times the room that is left, writes are about to be refused, and all history goes if that helps.
 const EMERGENCY: u64 = 8;
 /// A history of this size is always kept under a quota, because it is too small to fill one.
 const MIN_HISTORY_BYTES: u64 = 1024 * 1024;
@@ -156,10 +157,7 @@ impl Retention {
         let kept_bytes =
             history.share_of_room().max(if is_quota { MIN_HISTORY_BYTES } else { LONG_HISTORY_BYTES });
 
-        let is_emergency = space.stored / EMERGENCY >= history.free_bytes;
         let goal = match history.larger_than(kept_bytes) {
-            // The history knows only the bytes that were written, so it underestimates deletions of large values.
-            _ if is_emergency && (is_quota || space.reclaimable() > kept_bytes) => history.revision,
             0 => return None,
             // Most of these changes have added keys, so a compaction would cost the history and free little.
             _ if space.reclaimable() < kept_bytes / 2 => return None,
@@ -169,6 +167,28 @@ impl Retention {
         };
         Some(goal).filter(|goal| *goal > history.compacted.max(1))
     }
+
+    /// If the store is nearly full, returns the bytes that a compaction must exceed to be worth the whole history.
+    fn emergency_gain(&self, space: Space, free_bytes: u64) -> Option<u64> {
+        let is_emergency =
+            self.is_default && space.old_versions > 0 && space.stored / EMERGENCY >= free_bytes;
+        // It must at least double the room. On a disk, other programs may be to blame, as above.
+        let is_quota = space.quota_left <= free_bytes;
+        is_emergency.then_some(if is_quota { free_bytes } else { free_bytes.max(LONG_HISTORY_BYTES) })
+    }
+}
+
+/// Whether compacting the whole history would free more than `bytes`.
+async fn frees_more_than(space: &DiskSpace, replaced: &mut ReplacedBytes, bytes: u64) -> bool {
+    let (store, mut counter) = (space.store.clone(), std::mem::take(replaced));
+    let measuring = space.workers.run("compaction", move || {
+        // It fails if a client has compacted meanwhile, and the next poll continues from there.
+        let measured = counter.measure(&store, bytes).unwrap_or(0);
+        (counter, measured)
+    });
+    let Ok((counter, measured)) = measuring.await else { return false };
+    *replaced = counter;
+    measured > bytes
 }
 
 /// Compacts the history while this node is the leader. Only the leader's settings count.
@@ -180,6 +200,7 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
     }
     let mut ticks = consensus.ticks(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
+    let mut replaced = ReplacedBytes::default();
     loop {
         ticks.tick().await;
         if consensus.role() != Role::Leader {
@@ -194,10 +215,15 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
             keys: stats.keys,
             old_versions: store.old_versions(),
         };
-        let (usual, early) = store.with_times(|times| {
+        let (usual, mut early) = store.with_times(|times| {
             let history = History { now_ms, revision, compacted, times, free_bytes };
             (retention.goal(&history), retention.goal_under_pressure(&history, room))
         });
+        if let Some(gain) = retention.emergency_gain(room, free_bytes)
+            && frees_more_than(&space, &mut replaced, gain).await
+        {
+            early = Some(revision).filter(|goal| *goal > compacted.max(1));
+        }
         if early > usual && warned_at.is_none_or(|at| at.elapsed() >= PRESSURE_WARNING_INTERVAL) {
             warned_at = Some(Instant::now());
             tracing::warn!(
@@ -329,7 +355,6 @@ mod tests {
             )
         };
         assert_eq!(goal(0, 20 * MB, 80, 1), None, "the keys fill the store, not their history");
-        assert_eq!(goal(81, MB, 0, 160), Some(82), "a small deletion has made everything old");
         assert_eq!(goal(0, 0, 80, 0), None, "nothing would be freed");
     }
 

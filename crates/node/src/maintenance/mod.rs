@@ -4,12 +4,13 @@
 //! - [`state_check`] compares the replicas' states and raises an alarm if they differ.
 //! - [`leaderless`] notices that there has been no leader for some time.
 //! - [`scrub`] looks for corruption in the database, and [`directory_check`] for files that were taken away.
-//! - [`last_backup`] remembers when this node last sent a backup.
+//! - [`last_backup`] remembers how recent the stored backups from this node are.
 
 pub mod compaction;
 pub mod directory_check;
 pub mod disk;
 pub mod last_backup;
 pub mod leaderless;
+mod replaced_bytes;
 pub mod scrub;
 pub mod state_check;
