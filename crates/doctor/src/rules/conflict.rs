@@ -122,7 +122,7 @@ fn advice(conflict: &Conflict) -> String {
     }
     if let Some(names) = names_of(|side| side.is_silent) {
         return format!(
-            "Start {names} first, which may have the newest data. Choose below only if that is gone for good."
+            "Start {names} first, which may have the newest data. If it was meant to be a separate cluster, name only this one's nodes in their {SETTINGS}, and use `member remove` for the member whose address it had. Choose below only if it is gone for good."
         );
     }
     match conflict.is_fork() {

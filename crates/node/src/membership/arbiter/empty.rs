@@ -14,8 +14,9 @@ use super::{Arbiter, Link, Report, State};
 use crate::membership::bootstrap::decide::{self, LocalState, NoResponse, PeerResponse, Step};
 use crate::membership::bootstrap::initial_cluster::InitialCluster;
 
-/// The time in which a running cluster calls a member whose port has just opened: a redial and a few heartbeats.
-const CALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// The time in which a running cluster calls an address whose port has just opened. A removed member gets no
+/// heartbeats, so this is longer than the pause between two rounds of the guard.
+const CALL_TIMEOUT: Duration = Duration::from_millis(750);
 /// The time in which a running node asks all addresses in its settings at least twice.
 const INVITATION_TIMEOUT: Duration = Duration::from_millis(1500);
 
