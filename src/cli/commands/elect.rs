@@ -1,6 +1,8 @@
 //! `bellwether elect`: runs a command while this process leads an election.
 
+use std::convert::Infallible;
 use std::ffi::OsString;
+use std::time::Duration;
 
 use bellwether_client::{Client, Leader, Value};
 use serde_json::json;
@@ -10,6 +12,9 @@ use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::follow::{Outage, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
+
+/// A candidate that has won learns that within this time.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -70,7 +75,29 @@ impl Elect {
         let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let value = Value::string(&self.value.unwrap_or_else(machine));
         let elect = self.hold.acquire(async |options| client.elect(&self.name, value.clone(), options).await);
-        endpoints::block_on(hold::run(&client, elect, &self.command))
+        let acquire = async {
+            tokio::select! { biased;
+                held = elect => held,
+                never = note_own_turn(&client, &self.name, &value) => match never {},
+            }
+        };
+        endpoints::block_on(hold::run(&client, acquire, &self.command))
+    }
+}
+
+/// Says why this process still waits, if the election names its value as the leader.
+async fn note_own_turn(client: &Client, name: &str, value: &Value) -> Infallible {
+    let mut was_own = false;
+    loop {
+        tokio::time::sleep(TURN_TIMEOUT).await;
+        let Ok(Some(leader)) = client.leader(name).await else { continue };
+        let is_own = leader.value.plain() == value.plain();
+        if std::mem::replace(&mut was_own, is_own) && is_own {
+            output::note(format_args!(
+                "waiting for the election {name:?}: another process leads with the same value, or it is this process's turn, but renewals are too slow for its --ttl"
+            ));
+            return std::future::pending().await;
+        }
     }
 }
 
