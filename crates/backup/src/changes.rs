@@ -139,7 +139,8 @@ impl ChangesFile {
 pub fn recover_end(series: &Series, numbers: &[u64]) -> io::Result<Option<(u64, RecordHeader)>> {
     for number in numbers.iter().rev() {
         let file = ChangesFile::of(series, *number);
-        let named = |error| io::Error::other(format!("{}: {error}", file.path().display()));
+        let named =
+            |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", file.path().display()));
         if let Some(header) = file.recover().map_err(named)? {
             return Ok(Some((*number, header)));
         }
@@ -267,6 +268,11 @@ impl Appender {
             self.out.sync()?;
         }
         Ok(RecordHeader { after, last, last_time_ms, complete_at_ms, has_users, body_bytes, body_checksum })
+    }
+
+    /// Makes the pages without changes durable, too. They say until when the last state lasted.
+    pub fn sync(&self) -> io::Result<()> {
+        self.out.sync()
     }
 
     pub fn close(self) -> io::Result<()> {

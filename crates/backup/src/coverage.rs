@@ -11,6 +11,7 @@ use bellwether_base::types::Revision;
 use bellwether_store::{BackupFile, ChangePage, IncrementalChanges};
 
 use super::changes::{ChangesFile, Check, RecordHeader};
+use super::rotation::{self, ScheduledBackup};
 use super::scratch::NO_ROOM;
 use super::series::{FullBackup, Listing, Series, has_label};
 use super::{
@@ -20,9 +21,11 @@ use bellwether_base::problem::{Problem, cannot};
 use bellwether_base::shell;
 
 pub struct Coverage {
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Oldest first.
     pub spans: Vec<Span>,
+    /// The files of `--every`, oldest first.
+    pub scheduled: Vec<ScheduledBackup>,
     /// One message for each file that is missing or corrupt.
     pub faults: Vec<String>,
     /// One message for each file that is incomplete, which is not a fault.
@@ -52,6 +55,16 @@ impl Span {
 
     pub fn last(&self) -> Revision {
         self.files.last().map_or(0, |(_, header)| header.last).max(self.first())
+    }
+
+    pub(crate) fn covers(&self, point: RestorePoint) -> bool {
+        match point {
+            RestorePoint::Newest => true,
+            RestorePoint::Revision(revision) => (self.first()..=self.last()).contains(&revision),
+            RestorePoint::Time(time_ms) => {
+                self.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
+            }
+        }
     }
 
     /// Adds the next record, unless revisions are missing before it.
@@ -107,7 +120,12 @@ impl Span {
     }
 
     /// The state at a point of this span. Its files are verified, so an error means corruption.
-    fn backup(&self, point: RestorePoint, history: History, note: Note) -> Result<Backup, Problem> {
+    pub(crate) fn backup(
+        &self,
+        point: RestorePoint,
+        history: History,
+        note: Note,
+    ) -> Result<Backup, Problem> {
         let ((revision, last_file), time_ms) = match point {
             RestorePoint::Newest => ((self.last(), u64::MAX), None),
             RestorePoint::Revision(revision) => ((revision, u64::MAX), None),
@@ -206,16 +224,31 @@ fn fault(file: &ChangesFile, error: &io::Error) -> String {
 
 impl Coverage {
     pub fn read(dir: &Path, check: Check) -> Result<Self, Problem> {
-        let all = Series::all_in(dir).map_err(cannot("read", dir))?;
-        if all.is_empty() {
-            return Err(Problem::error(format!("{} is no directory of `snapshot save --follow`", dir.display())).hint(
-                "name one backup file, also of those that --every has saved. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
+        let all = Series::readable_in(dir).map_err(cannot("read", dir))?;
+        let scheduled = rotation::list(dir)?;
+        if all.is_empty() && scheduled.is_empty() {
+            let message =
+                format!("{} is no directory of `snapshot save --follow` or `--every`", dir.display());
+            return Err(Problem::error(message).hint(
+                "name one backup file. For the data of a stopped node, make one with `bellwether snapshot save FILE --data-dir DIR`",
             ));
         }
         let (spans, faults, notes) = Default::default();
-        let mut coverage = Self { dir: dir.to_owned(), spans, faults, notes, unreachable_end: None };
+        let mut coverage =
+            Self { dir: dir.to_owned(), spans, scheduled: Vec::new(), faults, notes, unreachable_end: None };
         all.iter().try_for_each(|series| coverage.add(series, check))?;
+        scheduled.into_iter().try_for_each(|file| coverage.add_scheduled(file, check))?;
         Ok(coverage)
+    }
+
+    fn add_scheduled(&mut self, file: ScheduledBackup, check: Check) -> Result<(), Problem> {
+        let verified = (check == Check::Everything).then(|| open_file(&file.path, false)?.verified());
+        match verified {
+            Some(Err(error)) if error.kind() == NO_ROOM => return Err(cannot("check", &file.path)(error)),
+            Some(Err(error)) => self.faults.push(cannot("read", &file.path)(error).to_string()),
+            Some(Ok(_)) | None => self.scheduled.push(file),
+        }
+        Ok(())
     }
 
     fn add(&mut self, series: &Series, check: Check) -> Result<(), Problem> {
@@ -304,36 +337,19 @@ impl Coverage {
         self.spans.extend(alone);
     }
 
-    pub(crate) fn select(
-        dir: &Path,
+    pub(crate) fn span_at(
+        &self,
         point: RestorePoint,
         history: History,
         note: Note,
-    ) -> Result<Backup, Problem> {
-        let quick = Self::read(dir, Check::Headers)?;
-        let failure = match quick.span_at(point, history, note)?.backup(point, history, note) {
-            Ok(backup) => return Ok(backup),
-            Err(failure) => failure,
-        };
-
-        // Other files may provide the same state, as `snapshot status` would report.
-        note(format!("warning: {failure}. Verifying all files, to find a way around it"));
-        Self::read(dir, Check::Everything)?.span_at(point, history, note)?.backup(point, history, note)
-    }
-
-    fn span_at(&self, point: RestorePoint, history: History, note: Note) -> Result<&Span, Problem> {
+    ) -> Result<&Span, Problem> {
         let span = match point {
             RestorePoint::Newest => self.newest(note)?,
             RestorePoint::Revision(revision) => {
-                self.unique_span(&format!("revision {revision}"), note, |span| {
-                    (span.first()..=span.last()).contains(&revision)
-                })?
+                self.unique_span(&format!("revision {revision}"), point, note)?
             }
             RestorePoint::Time(time_ms) => {
-                let covers = |span: &Span| {
-                    span.times_ms.is_some_and(|(first, last)| (first..=last).contains(&time_ms))
-                };
-                let span = self.unique_span(&format_time(time_ms), note, covers)?;
+                let span = self.unique_span(&format_time(time_ms), point, note)?;
                 require_steady_clock(span.files.iter().map(|(_, end)| end.last_time_ms), time_ms)?;
                 span
             }
@@ -364,8 +380,8 @@ impl Coverage {
     }
 
     /// The series of different clusters, or of one that was rolled back, may have the same revisions.
-    fn unique_span(&self, asked: &str, note: Note, covers: impl Fn(&Span) -> bool) -> Result<&Span, Problem> {
-        let mut found: Vec<&Span> = self.spans.iter().filter(|span| covers(span)).collect();
+    fn unique_span(&self, asked: &str, point: RestorePoint, note: Note) -> Result<&Span, Problem> {
+        let mut found: Vec<&Span> = self.spans.iter().filter(|span| span.covers(point)).collect();
         found.dedup_by_key(|span| &span.series.dir);
         match found[..] {
             [span] => Ok(span),
@@ -390,7 +406,12 @@ impl Coverage {
         const SHOWN: usize = 3;
         let newest = &self.spans[self.spans.len().saturating_sub(SHOWN)..];
         match newest.iter().map(Span::describe).collect::<Vec<_>>().join("; ") {
-            none if none.is_empty() => "it has no complete full backup".to_owned(),
+            none if none.is_empty() => match self.scheduled.last() {
+                Some(newest) => {
+                    format!("its newest backup is {}", shell::word(&newest.path.to_string_lossy()))
+                }
+                None => "it has no complete full backup".to_owned(),
+            },
             spans => format!("--at can select {spans}. `bellwether snapshot status DIR` shows everything"),
         }
     }

@@ -2,12 +2,14 @@
 //!
 //! [`open`] selects a state of either kind as one [`Backup`], from which a command restores a node or reads [`Keys`]. A
 //! directory has series (`series`) of full backups and change files (`changes`). `coverage` finds the states that can
-//! be restored from them. `rotation` keeps the directory of `snapshot save --every`.
+//! be restored from them. `rotation` keeps the files of `snapshot save --every`, and `choice` decides between those and
+//! the series, and between clusters.
 //!
 //! A series reaches its change files through the `Disk` seam, so that tests can cut its power.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it runs outside of a node")]
 
 pub mod changes;
+mod choice;
 pub mod coverage;
 mod folder;
 mod keys;
@@ -25,7 +27,6 @@ use bellwether_base::at::{At, describe_revision};
 use bellwether_base::types::Revision;
 use bellwether_store::{BackupFile, RevisionTime};
 
-use self::coverage::Coverage;
 pub use self::keys::{KeyFilter, Keys};
 pub use self::unpack::Unpacked;
 use bellwether_base::problem::{Problem, cannot};
@@ -66,9 +67,15 @@ pub fn open(
     skips_hash: bool,
     note: Note,
 ) -> Result<Backup, Problem> {
+    let point = at.map_or(RestorePoint::Newest, RestorePoint::of);
     if path.is_dir() {
-        return Coverage::select(path, at.map_or(RestorePoint::Newest, RestorePoint::of), history, note);
+        choice::select(path, point, history, note)
+    } else {
+        open_at(path, point, skips_hash, note)
     }
+}
+
+fn open_at(path: &Path, point: RestorePoint, skips_hash: bool, note: Note) -> Result<Backup, Problem> {
     let mut file = open_file(path, skips_hash).map_err(cannot("read", path))?;
     if file.is_possibly_stale().map_err(cannot("read", path))? {
         note(format!("warning: {}: {POSSIBLY_STALE}", path.display()));
@@ -77,10 +84,10 @@ pub fn open(
         note(format!("warning: {}: {PARTIAL}", path.display()));
     }
 
-    let until = match at.map(RestorePoint::of) {
-        None | Some(RestorePoint::Newest) => None,
-        Some(RestorePoint::Revision(revision)) => Some(revision),
-        Some(RestorePoint::Time(time_ms)) => {
+    let until = match point {
+        RestorePoint::Newest => None,
+        RestorePoint::Revision(revision) => Some(revision),
+        RestorePoint::Time(time_ms) => {
             revision_in_file(&file.times().map_err(cannot("read", path))?, time_ms, note)?
         }
     };

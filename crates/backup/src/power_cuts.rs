@@ -81,6 +81,21 @@ fn every_saved_revision_survives_once_and_in_order() {
 }
 
 #[test]
+fn a_page_without_changes_survives_once_it_is_synced() {
+    let series = new_series();
+    for seed in 0..SEEDS {
+        let (series, disk) = on_fake_disk(&series);
+        let (mut open, mut page) =
+            (ChangesFile::of(&series, 1).create().expect("created"), ChangePage::at(1));
+        page.complete_at_ms = 7;
+        open.append(&page).and_then(|_| open.sync()).expect("written");
+        disk.crash(&mut StdRng::seed_from_u64(seed));
+        let end = recover_end(&series, &[1]).expect("readable");
+        assert_eq!(end.map(|(_, header)| header.known_until_ms()), Some(7), "seed {seed}");
+    }
+}
+
+#[test]
 fn pruning_leaves_no_full_backup_without_its_changes() {
     let series = new_series();
     for seed in 0..SEEDS {

@@ -12,11 +12,36 @@ use std::time::{Duration, SystemTime};
 
 use bellwether_base::env::disk::directory_of;
 
+use crate::folder::names_in;
 use crate::series::{self, has_label};
 use bellwether_base::problem::{Problem, cannot};
 
 /// The form of the names before their ending: the time in UTC. Each 0 stands for any digit.
 const NAME_FORM: &str = "0000-00-00T000000Z";
+const LABEL: &str = "automatic backup of the Bellwether cluster ";
+
+/// A file that `--every` has saved from a node with a leader.
+#[derive(Clone)]
+pub struct ScheduledBackup {
+    pub path: PathBuf,
+    /// When it began, rounded down to the second.
+    pub time: SystemTime,
+    /// `None` if the file has no label, because it is cut off or an early version has saved it.
+    pub cluster: Option<String>,
+}
+
+/// Oldest first.
+pub fn list(dir: &Path) -> Result<Vec<ScheduledBackup>, Problem> {
+    let mut names = names_in(dir).map_err(cannot("read", dir))?;
+    names.sort();
+    let backups = names.iter().filter_map(|name| {
+        let time = series::parse_stamp(name.strip_suffix(&ending(false))?)?;
+        let path = dir.join(name);
+        let cluster = series::read_label(&path).and_then(|text| Some(text.strip_prefix(LABEL)?.to_owned()));
+        Some(ScheduledBackup { path, time, cluster })
+    });
+    Ok(backups.collect())
+}
 
 fn ending(is_stale: bool) -> String {
     format!("{}.db.zst", if is_stale { ".stale" } else { "" })
@@ -40,7 +65,7 @@ pub fn next_file(dir: &Path, label: &[u8], is_stale: bool) -> PathBuf {
 }
 
 pub fn label_of(cluster: &str) -> Vec<u8> {
-    series::label(&format!("automatic backup of the Bellwether cluster {cluster}"))
+    series::label(&format!("{LABEL}{cluster}"))
 }
 
 fn has_automatic_name(file: &Path, is_stale: bool) -> bool {

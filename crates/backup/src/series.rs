@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A *series* is one unbroken history. A gap, another cluster, or a cluster that was rolled back begins the next one.
-//! Numbers give the order, because a clock may go back. Other names are ignored.
+//! Numbers give the order, because a clock may go back. Other names are ignored. The checksums cover the name, so a
+//! series that was renamed takes its first name from the label of a full backup.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -19,6 +20,7 @@ use std::time::SystemTime;
 
 use bellwether_base::env::Disk;
 use bellwether_base::env::disk::sync_directory_of;
+use bellwether_base::env::target::remove_abandoned;
 use bellwether_base::types::Revision;
 
 use bellwether_base::problem::{Problem, cannot};
@@ -27,6 +29,9 @@ use crate::folder::{Folder, names_in};
 
 const FULL: &str = ".db.zst";
 const SKIPPABLE_FRAME: u32 = 0x184D_2A5B;
+/// No label is longer.
+const LABEL_BYTES: u64 = 256;
+const LABEL_OF_FULL: &str = "full backup of the Bellwether series ";
 
 #[derive(Clone)]
 pub struct Series {
@@ -59,13 +64,16 @@ pub fn stamp(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string().replace(':', "")
 }
 
+pub(crate) fn parse_stamp(stamp: &str) -> Option<SystemTime> {
+    let (hour, minute, second) = (stamp.get(..13)?, stamp.get(13..15)?, stamp.get(15..)?);
+    humantime::parse_rfc3339(&format!("{hour}:{minute}:{second}")).ok()
+}
+
 /// Splits a name of the form `number-stamp-rest`.
 fn split(name: &str) -> Option<(u64, SystemTime, &str)> {
-    let ((number, stamp), rest) =
-        name.split_once("Z-").and_then(|(head, rest)| Some((head.split_once('-')?, rest)))?;
-    let (hour, minute, second) = (stamp.get(..13)?, stamp.get(13..15)?, stamp.get(15..)?);
-    let time = humantime::parse_rfc3339(&format!("{hour}:{minute}:{second}Z")).ok()?;
-    Some((number.parse().ok()?, time, rest))
+    let (head, rest) = name.split_once("Z-")?;
+    let (number, stamp) = head.split_once('-')?;
+    Some((number.parse().ok()?, parse_stamp(&format!("{stamp}Z"))?, rest))
 }
 
 /// A trailer after a compressed backup that says where it belongs. It is a skippable frame of zstd, which every
@@ -80,6 +88,18 @@ pub fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
     std::os::unix::fs::FileExt::read_exact_at(&file, &mut end, start).map(|()| end == label)
 }
 
+/// The text of a file's label, if it has one.
+pub(crate) fn read_label(file: &Path) -> Option<String> {
+    let file = fs::File::open(file).ok()?;
+    let length = file.metadata().ok()?.len();
+    let mut end = vec![0; length.min(LABEL_BYTES) as usize];
+    std::os::unix::fs::FileExt::read_exact_at(&file, &mut end, length.saturating_sub(LABEL_BYTES)).ok()?;
+    (0..end.len()).find_map(|start| {
+        let text = std::str::from_utf8(end.get(start + 8..)?).ok()?;
+        (label(text) == end[start..]).then(|| text.to_owned())
+    })
+}
+
 /// The names of a change file while it is open, and after it is closed.
 pub(crate) fn names_of_changes(number: u64) -> [String; 2] {
     ["open", "changes"].map(|ending| format!("{number:08}.{ending}"))
@@ -88,16 +108,45 @@ pub(crate) fn names_of_changes(number: u64) -> [String; 2] {
 impl Series {
     fn at(dir: PathBuf) -> Option<Self> {
         // A path into another mount namespace, through /proc, has no canonical form.
-        let name = dir.canonicalize().as_ref().unwrap_or(&dir).file_name()?.to_str()?.to_owned();
-        let (number, ..) = split(&name).filter(|_| dir.is_dir())?;
-        Some(Self { number, name, disk: Arc::new(Folder(dir.clone())), dir })
+        let name = dir.canonicalize().as_ref().unwrap_or(&dir).file_name()?.to_string_lossy().into_owned();
+        let mut series = Self { number: 0, name, disk: Arc::new(Folder(dir.clone())), dir };
+        let own_number = split(&series.name).map(|(number, ..)| number);
+
+        // A single file from another series must not rename this one.
+        let fulls = series.dir.is_dir().then(|| series.list().unwrap_or_default().fulls)?;
+        let named: Vec<String> = fulls.iter().filter_map(Self::name_in_label).collect();
+        if !named.contains(&series.name) {
+            series.name = named.into_iter().next_back().unwrap_or(series.name);
+        }
+        series.number = own_number.or(split(&series.name).map(|(number, ..)| number))?;
+        Some(series)
     }
 
-    /// The series in a directory, oldest first, or the directory itself if it is a series.
-    pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
-        let mut all: Vec<Self> = names_in(dir)?.iter().filter_map(|name| Self::at(dir.join(name))).collect();
+    fn name_in_label(full: &FullBackup) -> Option<String> {
+        let label = read_label(&full.path)?;
+        let (name, _revision) = label.strip_prefix(LABEL_OF_FULL)?.split_once(' ')?;
+        split(name).map(|_| name.to_owned())
+    }
+
+    fn among(dir: &Path, is_candidate: impl Fn(&str) -> bool) -> io::Result<Vec<Self>> {
+        let names = names_in(dir)?.into_iter().filter(|name| is_candidate(name));
+        let mut all: Vec<Self> = names.filter_map(|name| Self::at(dir.join(name))).collect();
         all.sort_by(|one, other| one.rank().cmp(&other.rank()));
+        Ok(all)
+    }
+
+    /// The series in a directory, oldest first, or the directory itself if it is a series. Those with other names are
+    /// left out, because that is how people protect one from `--keep`.
+    pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
+        let mut all = Self::among(dir, |name| split(name).is_some())?;
+        all.retain(|series| series.dir.ends_with(&series.name));
         Ok(if all.is_empty() { Vec::from_iter(Self::at(dir.to_owned())) } else { all })
+    }
+
+    /// Like [`Series::all_in`], but takes the renamed ones if there are no others.
+    pub(crate) fn readable_in(dir: &Path) -> io::Result<Vec<Self>> {
+        let all = Self::all_in(dir)?;
+        if all.is_empty() { Self::among(dir, |_| true) } else { Ok(all) }
     }
 
     pub fn create(dir: &Path, cluster: &str) -> io::Result<Self> {
@@ -128,7 +177,7 @@ impl Series {
 
     /// The label that proves that a full backup has the right name and series.
     pub fn label_of_full(&self, revision: Revision) -> Vec<u8> {
-        label(&format!("full backup of the Bellwether series {} at revision {revision}", self.name))
+        label(&format!("{LABEL_OF_FULL}{} at revision {revision}", self.name))
     }
 
     pub fn list(&self) -> io::Result<Listing> {
@@ -153,6 +202,7 @@ impl Series {
         let (all, mut left) = (Self::all_in(dir).map_err(cannot("read", dir))?, keep);
         for series in all.iter().rev().filter(|it| it.cluster() == self.cluster() && it.rank() <= self.rank())
         {
+            remove_abandoned(&series.dir);
             let Listing { fulls, changes } = series.list().map_err(cannot("read", &series.dir))?;
             // Another program may be moving the full backups elsewhere, and the changes still continue them.
             if fulls.is_empty() && left > 0 {

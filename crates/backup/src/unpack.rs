@@ -16,6 +16,9 @@ use crate::scratch::Scratch;
 const PASSES: u64 = 2;
 /// Limits nested compression, because a file can decompress to itself.
 const LAYERS: usize = 3;
+/// A backup has both of its headers within this many bytes.
+const HEAD_BYTES: u64 = 128 << 10;
+const TAR_MARK: std::ops::Range<usize> = 257..262;
 
 pub struct Unpacked {
     file: File,
@@ -39,11 +42,6 @@ impl Unpacked {
             let Some(unpacked) = unpack(&file, path)? else { break };
             file = unpacked;
         }
-
-        let mut mark = [0; 5];
-        if file.read_at(257, &mut mark).is_ok() && mark == *b"ustar" {
-            return Err(packed_with("tar"));
-        }
         Ok(Self { bar: bar("reading", PASSES * file.metadata()?.len()), file })
     }
 }
@@ -51,29 +49,56 @@ impl Unpacked {
 /// Returns `None` if the file is not compressed.
 fn unpack(mut file: &File, path: &Path) -> io::Result<Option<File>> {
     let mut magic = Vec::new();
-    file.take(4).read_to_end(&mut magic)?;
+    file.take(TAR_MARK.end as u64).read_to_end(&mut magic)?;
     file.rewind()?;
 
     let temporary = || Scratch::new(Some(directory_of(path)));
     let packed = BufReader::new(bar("unpacking", file.metadata()?.len()).wrap_read(file));
-    let unpacked = match magic[..] {
-        [0x28, 0xB5, 0x2F, 0xFD] => copy(zstd::Decoder::with_buffer(packed)?, temporary()?),
-        [0x1F, 0x8B, ..] => copy(MultiGzDecoder::new(packed), temporary()?),
-        [b'P', b'K', 3, 4] => unzip(packed, temporary()?),
-        [b'B', b'Z', b'h', _] => Err(packed_with("bzip2")),
-        [0xFD, b'7', b'z', b'X'] => Err(packed_with("xz")),
-        _ => return Ok(None),
+    let unpacked = match Packing::of(&magic) {
+        Some(Packing::Zstd) => copy(zstd::Decoder::with_buffer(packed)?, temporary()?),
+        Some(Packing::Gzip) => copy(MultiGzDecoder::new(packed), temporary()?),
+        Some(Packing::Zip) => unzip(packed, temporary()?),
+        Some(Packing::Unsupported(program)) => Err(packed_with(program)),
+        None => return Ok(None),
     };
     unpacked.map(Some)
+}
+
+enum Packing {
+    Zstd,
+    Gzip,
+    Zip,
+    Unsupported(&'static str),
+}
+
+impl Packing {
+    fn of(head: &[u8]) -> Option<Self> {
+        match head {
+            [0x28, 0xB5, 0x2F, 0xFD, ..] => Some(Self::Zstd),
+            [0x1F, 0x8B, ..] => Some(Self::Gzip),
+            [b'P', b'K', 3, 4, ..] => Some(Self::Zip),
+            [b'B', b'Z', b'h', _, ..] => Some(Self::Unsupported("bzip2")),
+            [0xFD, b'7', b'z', b'X', ..] => Some(Self::Unsupported("xz")),
+            _ => (head.get(TAR_MARK) == Some(b"ustar")).then_some(Self::Unsupported("tar")),
+        }
+    }
 }
 
 fn packed_with(program: &str) -> io::Error {
     io::Error::other(format!("it is packed with {program}; unpack it first"))
 }
 
+/// Refuses a large file that cannot be a backup before it takes any space.
 fn copy(mut from: impl Read, file: Scratch) -> io::Result<File> {
+    let mut head = Vec::new();
+    from.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
+    let is_large = head.len() as u64 == HEAD_BYTES;
+    if is_large && Packing::of(&head).is_none() && !bellwether_bolt::has_header(&head) {
+        return Err(io::Error::other("it is no backup, or its first pages are corrupt"));
+    }
+
     let mut buffered = io::BufWriter::with_capacity(1 << 20, file);
-    io::copy(&mut from, &mut buffered)?;
+    io::copy(&mut head.as_slice().chain(from), &mut buffered)?;
     buffered.into_inner()?.into_file()
 }
 

@@ -15,7 +15,7 @@ mod write;
 use std::hash::Hasher;
 use std::io;
 
-pub use read::{ReadAt, Reader};
+pub use read::{ReadAt, Reader, has_header};
 pub use write::{Items, Leaves, SmallBucket, Writer};
 
 /// The page size of most machines, which bbolt takes from the machine. A reader uses the size in the file.

@@ -70,6 +70,18 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(number)
 }
 
+/// The second meta page is at one of these offsets.
+const SECOND_META_OFFSETS: [usize; 4] = [4096, 8192, 16384, 65536];
+
+/// Whether a file that begins with these bytes has an intact meta page.
+pub fn has_header(head: &[u8]) -> bool {
+    let mut pages = [0]
+        .into_iter()
+        .chain(SECOND_META_OFFSETS)
+        .filter_map(|at| head.get(at..at + HEADER_BYTES + META_BYTES));
+    pages.any(|page| meta(page).is_some())
+}
+
 fn meta(page: &[u8]) -> Option<Meta> {
     let meta = page.get(HEADER_BYTES..HEADER_BYTES + META_BYTES)?;
     let summed = checksum(&meta[..META_BYTES - 8]) == u64_at(meta, META_BYTES - 8);
@@ -126,7 +138,7 @@ impl<R: ReadAt> Reader<R> {
         let first = read(0);
         // The second meta page also contains the page size, but its position depends on the page size.
         let sizes =
-            first.as_ref().map_or_else(|| vec![4096, 8192, 16384, 65536], |first| vec![first.page_bytes]);
+            first.as_ref().map_or_else(|| SECOND_META_OFFSETS.to_vec(), |first| vec![first.page_bytes]);
         let second =
             sizes.into_iter().find_map(|size| read(size as u64).filter(|meta| meta.page_bytes == size));
         let newest = first.into_iter().chain(second).max_by_key(|meta| meta.transaction);

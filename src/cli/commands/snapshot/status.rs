@@ -50,19 +50,31 @@ fn describe_file(path: &Path, skips_hash: bool, format: Format) -> Result<(), Fa
 }
 
 fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
-    let Coverage { spans, faults, notes, unreachable_end, .. } = Coverage::read(dir, Check::Everything)?;
+    let Coverage { spans, scheduled, faults, notes, unreachable_end, .. } =
+        Coverage::read(dir, Check::Everything)?;
+    let is_empty = spans.is_empty() && scheduled.is_empty();
     if format.is_json() {
+        let files: Vec<_> = scheduled
+            .iter()
+            .map(|it| json!({"file": it.path.to_string_lossy(), "cluster": it.cluster}))
+            .collect();
         let spans: Vec<_> = spans.iter().map(span_as_json).collect();
-        let is_complete = faults.is_empty() && !spans.is_empty() && unreachable_end.is_none();
+        let is_complete = faults.is_empty() && !is_empty && unreachable_end.is_none();
         let verdict = if is_complete { "complete" } else { "incomplete" };
-        output::json(&json!({"kind": "directory", "verdict": verdict, "spans": spans, "faults": faults}))?;
+        output::json(
+            &json!({"kind": "directory", "verdict": verdict, "spans": spans, "files": files, "faults": faults}),
+        )?;
     } else {
         print_spans(&spans)?;
+        for file in &scheduled {
+            let cluster = output::cell(file.cluster.as_deref().unwrap_or("unknown"));
+            output::line(format_args!("{}: a full backup of the cluster {cluster}", file.path.display()))?;
+        }
     }
     notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
     faults.iter().for_each(|fault| output::error(fault));
 
-    match (faults.is_empty(), spans.is_empty()) {
+    match (faults.is_empty(), is_empty) {
         (_, true) => Err(Failure::error(format!("nothing can be restored from {}", dir.display()))),
         (false, _) => {
             Err(Failure::error("files are corrupt or missing").hint("the states above can still be restored"))
