@@ -18,7 +18,7 @@ use crate::support::{
 
 const ALL_KEYS: &str = "get k --prefix --output jsonl";
 
-fn follow(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Child {
+pub fn follow(cluster: &Cluster, dir: &Path, flags: &[&str]) -> Child {
     child::command(cluster)
         .args(["snapshot", "save", "--follow"])
         .arg(dir)
@@ -35,7 +35,7 @@ fn newest(cluster: &Cluster) -> u64 {
 }
 
 /// Waits until a command with `--from` succeeds, and returns its output.
-async fn wait_read(cluster: &Cluster, dir: &Path, command: &str) -> String {
+pub async fn wait_read(cluster: &Cluster, dir: &Path, command: &str) -> String {
     eventually(WAIT_TIMEOUT, || async {
         let output = run(cluster, &format!("{command} --from {}", dir.display()));
         output
@@ -48,19 +48,19 @@ async fn wait_read(cluster: &Cluster, dir: &Path, command: &str) -> String {
 }
 
 /// Waits until the backup has all that the cluster has, and returns that revision.
-async fn caught_up(cluster: &Cluster, dir: &Path) -> u64 {
+pub async fn caught_up(cluster: &Cluster, dir: &Path) -> u64 {
     let revision = newest(cluster);
     wait_read(cluster, dir, &format!("ls --at {revision}")).await;
     revision
 }
 
-async fn stop(mut archiver: Child) {
+pub async fn stop(mut archiver: Child) {
     child::signal(&archiver, Signal::TERM);
     assert_eq!(child::end(&mut archiver).await.code(), Some(143));
 }
 
 /// The files of all series, in order.
-fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
+pub fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
     let entries = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<PathBuf> = entries(dir.to_owned()).flat_map(entries).collect();
     files.retain(|file| file.to_string_lossy().ends_with(ending));
@@ -256,7 +256,14 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
     );
     expect_failure(&from("5"), 1, "does not cover revision 5");
     expect_failure(&from("7"), 2, "ambiguous");
-    assert_eq!((from("4").stdout, from("now").stdout), (b"3\n".to_vec(), b"7\n".to_vec()));
+    assert_eq!(from("4").stdout, b"3\n");
+
+    // The node came back empty, so the user chooses a series, which may have another name by then.
+    expect_failure(&from("now"), 2, "unrelated clusters");
+    let (newest, renamed) = (files(dir, ".db.zst").pop().expect("a full backup"), dir.join("empty"));
+    fs::rename(newest.parent().expect("a series"), &renamed).expect("renamed");
+    assert_eq!(out(&node, &format!("get k/0 --from {}", renamed.display())), "7\n");
+    assert_eq!(from("now").stdout, b"6\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -279,7 +286,7 @@ async fn a_time_selects_keys_leases_and_users() {
     out(&node, "role add late");
     out(&node, "del --prefix k/w --yes");
     caught_up(&node, dir).await;
-    assert!(node.get(0, "/metrics").await.text().contains("\nbellwether_backup_lag_seconds "));
+    node.wait_text(0, "/metrics", "\nbellwether_backup_lag_seconds ").await;
     expect_failure(
         &run(&node, &format!("ls --from {} --at 2099-01-01T00:00Z", dir.display())),
         1,
@@ -332,4 +339,32 @@ async fn covered_revisions_can_be_read_despite_corruption_elsewhere() {
     files(dir, "-r4.db.zst").iter().for_each(|full| corrupt(full));
     expect_failure(&read(), 0, "-r4.db.zst");
     assert_eq!(read().stdout, b"4\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_s_clock_does_not_shift_a_time() {
+    let (cluster, dir) = (
+        Cluster::started(3, &[("LAB", "true"), LONGER_ELECTION_TIMEOUT]).await,
+        tempfile::tempdir().expect("a directory"),
+    );
+    let leader = cluster.wait_leader().await;
+    let follower = (leader + 1) % 3;
+    cluster.put(follower, "/v1/lab/clock", r#"{"aheadMs": 3600000}"#).await.expect(200);
+    eventually(WAIT_TIMEOUT, || async {
+        let facts = cluster.get(follower, "/v1/facts").await.json();
+        let mut members = facts["members"].as_array().into_iter().flatten();
+        let behind = members.find(|it| {
+            it["nodeId"] == cluster.name(leader)
+                && it["clockAheadMs"].as_i64().is_some_and(|ms| ms < -3_000_000)
+        });
+        behind.map(drop).ok_or(facts.to_string())
+    })
+    .await;
+
+    cluster.put(leader, "/key/k/0", "1").await.expect(200);
+    let _archiver = follow(&cluster, dir.path(), &["--endpoint", &cluster.url(follower)]);
+    caught_up(&cluster, dir.path()).await;
+    let between = humantime::format_rfc3339_millis(crate::revert::pause().await);
+    cluster.put(leader, "/key/k/0", "2").await.expect(200);
+    assert_eq!(wait_read(&cluster, dir.path(), &format!("get k/0 --at {between}")).await, "1\n");
 }

@@ -285,3 +285,63 @@ async fn the_dry_run_of_one_key_writes_nothing() {
     assert!(out(&node, "revert other --dry-run").starts_with("other would be deleted"));
     assert_eq!(node.status(0).await.expect("a status")["revision"], 9);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reverted_key_has_the_time_that_is_left() {
+    let (node, dir) =
+        (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
+    let put = async |key: &str, value: &str| {
+        node.put(0, &format!("/key/t/{key}?ttl=1h"), value).await.expect(200).json()
+    };
+    let keys = ["deleted", "permanent", "refreshed", "refreshed-and-deleted"];
+    for way in ["prefix", "backup", "one"] {
+        let mut leases = Vec::new();
+        for key in keys {
+            leases.push(put(key, "1").await["lease"].clone());
+        }
+        let file = save(&node, dir.path(), &format!("{way}.db"));
+        let at = node.get(0, "/key/t/deleted").await.store_revision().expect("a revision");
+
+        node.put(0, "/key/t/permanent", "2").await.expect(200);
+        for index in [2, 3] {
+            let old = std::mem::replace(&mut leases[index], put(keys[index], "2").await["lease"].clone());
+            node.ask_until(0, Request::get(format!("/v1/leases/{}", old.as_str().expect("an id"))), 404)
+                .await;
+        }
+        node.put(0, &format!("/key/t/{}", keys[3]), "3").await.expect(200);
+        for key in [keys[0], keys[3]] {
+            node.delete(0, &format!("/key/t/{key}")).await.expect(200);
+        }
+
+        match way {
+            "prefix" => drop(out(&node, &format!("revert --prefix t/ --at {at} --yes"))),
+            "backup" => drop(out(&node, &format!("revert --prefix t/ --from {file} --yes"))),
+            _ => keys.iter().for_each(|key| drop(out(&node, &format!("revert t/{key} --at {at}")))),
+        }
+        for (key, lease) in keys.iter().zip(leases) {
+            node.get(0, &format!("/key/t/{key}")).await.expect_json(200, json!({"value": 1, "lease": lease}));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_above_the_limit_of_a_put_can_be_reverted() {
+    let (node, value) = (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, "x".repeat(1_400_000));
+    crate::support::Etcd::at(&node, 0).put("large", &value, 0).await.expect("written");
+    for change in ["put large 1", "del large"] {
+        out(&node, change);
+        out(&node, "revert large");
+        assert!(out(&node, "get large --raw") == value, "after {change}");
+    }
+}
+
+#[test]
+fn a_file_without_the_header_of_a_backup_is_not_unpacked_further() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (file, mut packed) =
+        (dir.path().join("zeros.zst"), zstd::encode_all(&vec![0; 64 << 20][..], 1).expect("packed"));
+    // A reader that came this far would complain about the compression instead.
+    packed.truncate(packed.len() / 2);
+    fs::write(&file, packed).expect("written");
+    expect_failure(&bellwether(&["snapshot", "status", &file.to_string_lossy()]), 1, "it is no backup");
+}

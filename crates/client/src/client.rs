@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use tokio::sync::watch;
 
 use crate::download::Download;
+use crate::download::{Headers, RECEIPT};
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
 use crate::one_cluster::HomeCluster;
@@ -228,10 +229,22 @@ impl Client {
 
     /// Starts to receive a long reply, such as a backup, in parts.
     pub async fn download(&self, path: &str) -> Result<Download, Error> {
+        self.download_with(path, Vec::new()).await
+    }
+
+    /// Like [`Client::download`]. The node counts this backup only once its [`Download::receipt`] is returned.
+    #[doc(hidden)]
+    pub async fn download_with_receipt(&self, path: &str) -> Result<Download, Error> {
+        self.download_with(path, vec![(RECEIPT, "wanted".to_owned())]).await
+    }
+
+    async fn download_with(&self, path: &str, headers: Headers) -> Result<Download, Error> {
+        let mut request = RawRequest::get(path);
+        request.headers.extend(headers.iter().cloned());
         self.check_endpoints().await?;
         let (mut unreachable, mut refusal) = (Vec::new(), None);
         for endpoint in self.responsive_first() {
-            let response = match self.begin(endpoint, &RawRequest::get(path)).await {
+            let response = match self.begin(endpoint, &request).await {
                 Ok(response) => response,
                 Err(error) => {
                     unreachable.push(error.why(endpoint));
@@ -239,7 +252,7 @@ impl Client {
                 }
             };
             if response.status().is_success() {
-                return Ok(Download::new(&self.inner.transport, endpoint, path, response));
+                return Ok(Download::new(&self.inner.transport, endpoint, path, headers, response));
             }
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_REFUSAL_BYTES).collect().await;

@@ -73,7 +73,7 @@ impl Deletions {
         );
         let response = timeout(IDLE_TIMEOUT, client.begin(endpoint, &request)).await.map_err(silent)?;
         let response = response.map_err(|error| Error::Unreachable { why: error.why(endpoint) })?;
-        let mut stream = Download::new(&client.inner.transport, endpoint, "/v3/watch", response);
+        let mut stream = Download::new(&client.inner.transport, endpoint, "/v3/watch", Vec::new(), response);
 
         let mut line = Vec::new();
         while let Some(part) = timeout(IDLE_TIMEOUT, stream.next()).await.map_err(silent)?? {

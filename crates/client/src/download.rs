@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{ETAG, HeaderName};
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use tokio::time::{Instant, sleep};
@@ -12,17 +12,41 @@ use tokio::time::{Instant, sleep};
 use crate::Error;
 use crate::jitter::jittered;
 use crate::reply::CLUSTER;
+use crate::target::Target;
 use crate::transport::{RawRequest, Transport, root_cause};
 
 /// The default time for which the client tries to resume a download from an unreachable node.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a node has to accept a receipt. It needs neither a quorum nor its disk for that.
+const RECEIPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The header with which a request asks for a [`Receipt`], and in which the response has it.
+pub(crate) const RECEIPT: &str = "x-bellwether-receipt";
+
+pub(crate) type Headers = Vec<(&'static str, String)>;
+
+/// Tells the node that has sent a backup that it is stored.
+pub struct Receipt {
+    transport: Transport,
+    node: String,
+    request: RawRequest,
+}
+
+impl Receipt {
+    /// A failure is not reported, because it only makes the node's last backup look older than it is.
+    pub async fn confirm(self) {
+        let _ = self.transport.send(&self.node, &self.request, RECEIPT_TIMEOUT).await;
+    }
+}
 
 /// A reply that is being received.
 pub struct Download {
     transport: Transport,
     node: String,
     target: String,
+    headers: Headers,
+    receipt: Option<String>,
     revision: Option<u64>,
     cluster: Option<String>,
     may_be_older: bool,
@@ -34,12 +58,20 @@ pub struct Download {
 }
 
 impl Download {
-    pub(crate) fn new(transport: &Transport, node: &str, target: &str, response: Response<Incoming>) -> Self {
+    pub(crate) fn new(
+        transport: &Transport,
+        node: &str,
+        target: &str,
+        headers: Headers,
+        response: Response<Incoming>,
+    ) -> Self {
         let text = |name: HeaderName| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
         Self {
             transport: transport.clone(),
             node: node.to_owned(),
             target: target.to_owned(),
+            headers,
+            receipt: text(HeaderName::from_static(RECEIPT)),
             revision: text(HeaderName::from_static("x-bellwether-revision"))
                 .and_then(|revision| revision.parse().ok()),
             cluster: text(HeaderName::from_static(CLUSTER)),
@@ -77,6 +109,16 @@ impl Download {
         self.may_be_older
     }
 
+    /// Older nodes give none, and neither does a reply that may lack acknowledged writes.
+    #[doc(hidden)]
+    pub fn receipt(&self) -> Option<Receipt> {
+        let target = Target::new("/v1/snapshot/stored").with("receipt", self.receipt.as_ref()?);
+        let mut request = RawRequest::json(Method::POST, target.as_str(), String::new());
+        // Another cluster may have the address by then.
+        request.headers.extend(self.cluster.clone().map(|cluster| (CLUSTER, cluster)));
+        Some(Receipt { transport: self.transport.clone(), node: self.node.clone(), request })
+    }
+
     /// The number of bytes that have not arrived yet, if the node has reported the length.
     pub fn remaining(&self) -> Option<u64> {
         self.body.size_hint().exact()
@@ -101,6 +143,7 @@ impl Download {
     async fn rest(&self, why: String) -> Result<Incoming, Error> {
         let broke = || Error::Unreachable { why: format!("the connection to {} broke: {why}", self.node) };
         let mut request = RawRequest::get(&self.target);
+        request.headers.extend(self.headers.iter().cloned());
         request.headers.push(("range", format!("bytes={}-", self.received)));
         request.headers.push(("if-range", self.tag.clone().ok_or_else(broke)?));
         let deadline = Instant::now() + self.resume_timeout;

@@ -71,5 +71,6 @@ pub use watch::{Changes, Watch};
 pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::deletions::Deletions;
+    pub use crate::download::Receipt;
     pub use crate::jitter::jittered;
 }

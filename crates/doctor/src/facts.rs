@@ -149,7 +149,7 @@ pub struct Facts {
     pub settings: BTreeMap<String, String>,
     /// The time since this node last sent a complete backup.
     pub backup_age_seconds: Option<u64>,
-    /// The time since this node last sent all changes to a continuous backup.
+    /// The age of the newest state that a continuous backup has stored from this node.
     pub backup_lag_seconds: Option<u64>,
     /// The reason why the audit log cannot be written now, and the records dropped since this node booted.
     pub audit_error: Option<String>,

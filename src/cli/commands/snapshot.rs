@@ -1,6 +1,7 @@
 //! `bellwether snapshot`: makes and checks backups, and creates a new cluster from a backup.
 
 mod download;
+mod every;
 mod follow;
 mod schedule;
 mod status;
@@ -47,7 +48,7 @@ enum SnapshotAction {
     Save(Box<Save>),
     /// Check a backup, and print its number of keys and its revision
     Status {
-        /// The backup. For the directory of `save --follow`, the command shows the times that it covers. For the data
+        /// The backup. For the directory of `save --follow` or `--every`, the command shows the times that it covers. For the data
         /// directory of a stopped etcd, it shows what a node would take over
         file: PathBuf,
         #[command(flatten)]
@@ -100,7 +101,7 @@ struct Check {
 
 #[derive(Debug, clap::Args)]
 struct RestoreFile {
-    /// The backup, or the directory of `save --follow`
+    /// The backup, or the directory of `save --follow` or `--every`
     #[arg(required_unless_present = "from")]
     file: Option<PathBuf>,
 
@@ -145,7 +146,7 @@ impl Save {
             return follow::run(&self, &access);
         }
         if let Some(every) = self.every {
-            return schedule::run(&self, every, &access);
+            return every::run(&self, every, &access);
         }
         let client = access.client()?;
         let saving = async {
@@ -154,7 +155,7 @@ impl Save {
             if received.is_possibly_stale {
                 output::note(format_args!("warning: {}: {POSSIBLY_STALE}", name_of(&self.file).display()));
             }
-            let saved = received.finish()?;
+            let saved = received.finish().await?;
             note_if_auth_off_in_etcd(&access, &client).await;
             Ok(saved)
         };

@@ -180,7 +180,7 @@ pub fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
         nodes: Vec::new(),
         title: "The continuous backup has stopped.".to_owned(),
         evidence: format!("It last had all changes {} ago.", words::span(lag)),
-        advice: "Start `snapshot save --follow` again, or read its messages if it still runs.".to_owned(),
+        advice: "Start `snapshot save --follow` again, or read its messages if it still runs. Until it works, save backups by hand.".to_owned(),
         command: cluster.command("snapshot save \"backup-$(date +%Y%m%d-%H%M%S).db\""),
     })
 }

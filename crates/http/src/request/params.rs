@@ -108,6 +108,7 @@ pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
+pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
 pub const REDIRECT: Param =
     param("redirect", ParamType::Flag, "a follower answers with the URL of the leader");

@@ -550,4 +550,10 @@ routes! { |request, body, scrape|
         PLAIN.forwarding(Always),
         json::<token::KeyRotated>(),
         Box::pin(token::rotate_key(request)).await;
+
+    SnapshotStored: POST "/v1/snapshot/stored" [RECEIPT],
+        root("confirms that a backup from this node is stored"),
+        PLAIN.forwarding(Never),
+        json::<snapshot::StoredReply>().example("?receipt=full-1769860800000", ""),
+        snapshot::stored(request);
 }

@@ -12,6 +12,7 @@ use rand::RngExt as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::maintenance::last_backup::{BackupKind, Receipt};
 use crate::requests::Kind;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
@@ -35,6 +36,8 @@ const POSITION_TTL: Duration = Duration::from_secs(5);
 /// A page of changes ends after this many bytes, and is read in steps that take some hundred microseconds.
 const PAGE_BYTES: usize = 4 << 20;
 const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
+/// A smaller difference between two clocks may be just the delay of the messages that measure it.
+const MIN_CLOCK_OFFSET_MS: u64 = 500;
 
 /// The audit log gets one of the requests of a continuous backup in this time. All of them would bury the rest.
 const AUDIT_INTERVAL: Duration = Duration::from_mins(1);
@@ -49,8 +52,6 @@ pub struct Backups {
     sources: Mutex<BTreeMap<u64, Weak<BackupSource>>>,
     /// The ends of the last pages of changes.
     positions: Mutex<BTreeMap<Revision, Weak<Position>>>,
-    /// When the last page was sent that had all changes.
-    followed_at: Mutex<Option<Instant>>,
     /// The last request for a page that went into the audit log.
     audited: Mutex<Option<(Follower, Instant)>>,
 }
@@ -95,11 +96,6 @@ impl Backups {
         }
         !is_known
     }
-
-    /// The time since a continuous backup last had all changes from this node.
-    pub fn lag(&self) -> Option<Duration> {
-        self.followed_at.lock().map(|at| at.elapsed())
-    }
 }
 
 /// The missing part of a backup that a client has begun to download from this node.
@@ -122,6 +118,8 @@ pub struct BackupParts {
     pub bytes: u64,
     /// Whether this node had no contact with a leader, so that the backup may lack acknowledged writes.
     pub is_possibly_stale: bool,
+    /// The receipt that this node redeems itself after the last part, unless [`BackupParts::take_receipt`] has.
+    receipt: Option<Receipt>,
     /// The bytes that have not been returned yet.
     left: u64,
     steps: Steps<io::Result<Option<Bytes>>>,
@@ -132,6 +130,12 @@ pub struct BackupParts {
 }
 
 impl BackupParts {
+    /// For a client that will confirm that it has stored the backup. A possibly stale one has no receipt.
+    #[doc(hidden)]
+    pub fn take_receipt(&mut self) -> Option<Receipt> {
+        self.receipt.take()
+    }
+
     /// Returns the next part, or `None` at the end. The last part is a SHA-256 of all parts before
     /// it.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
@@ -145,9 +149,9 @@ impl BackupParts {
         if let Some(part) = &part {
             // A sender that knows the size does not ask again after the last part.
             self.left = self.left.saturating_sub(part.len() as u64);
-            if self.left == 0 && !self.is_possibly_stale {
+            if let Some(receipt) = self.receipt.filter(|_| self.left == 0) {
                 let node = self.session.node();
-                node.last_backup.note(&node.world);
+                node.last_backup.note(receipt, &node.world);
             }
         }
         Ok(part)
@@ -171,6 +175,20 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<ChangePage> {
+        let (page, receipt) = self.backup_changes_with_receipt(since, pace, timeout).await?;
+        receipt.into_iter().for_each(|receipt| self.node().last_backup.note(receipt, &self.node().world));
+        Ok(page)
+    }
+
+    /// Like [`Session::backup_changes`], for a client that will confirm what it has stored. Only a page with all
+    /// changes has a receipt.
+    #[doc(hidden)]
+    pub async fn backup_changes_with_receipt(
+        &self,
+        since: Option<Revision>,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<(ChangePage, Option<Receipt>)> {
         let is_due = self.node().backups.is_audit_due((self.caller().clone(), self.address()));
         let mut tracked = self.track_long("backup", if is_due { Kind::Access } else { Kind::Read });
         let page = tracked
@@ -179,13 +197,28 @@ impl Session {
         tracked.finish_with(page)
     }
 
+    /// Counts a backup, or a page of changes, as stored.
+    #[doc(hidden)]
+    pub fn confirm_backup(&self, receipt: Receipt) -> Result<()> {
+        self.authorize("backup", Access::Root)?;
+        self.node().last_backup.note(receipt, &self.node().world);
+        Ok(())
+    }
+
+    /// How far the leader's wall clock is ahead of this node's, if it is clearly another time.
+    fn leader_clock_ahead_ms(&self) -> Option<i64> {
+        let consensus = &self.running()?.consensus;
+        let ahead_ms = consensus.peer(consensus.leader()?)?.health().clock_ahead_ms()?;
+        (ahead_ms.unsigned_abs() >= MIN_CLOCK_OFFSET_MS).then_some(ahead_ms)
+    }
+
     async fn read_changes(
         &self,
         node: &crate::Shared,
         since: Option<Revision>,
         pace: &impl Pace,
         timeout: Duration,
-    ) -> Result<ChangePage> {
+    ) -> Result<(ChangePage, Option<Receipt>)> {
         // The clock comes first, so that every write that was acknowledged by that time is applied here.
         let now_ms = node.world.clock.now_ms();
         self.readable(ReadOptions::newest(false, timeout)).await?;
@@ -204,14 +237,14 @@ impl Session {
         backups.keep_position([beginning, reader]);
 
         let is_complete = page.last >= newest;
-        page.finish(store, is_complete.then_some(now_ms));
-        if is_complete {
-            *backups.followed_at.lock() = Some(Instant::now());
-        }
-        Ok(page)
+        // The leader's clock has dated the revisions, and `--at` compares both times.
+        let complete_at_ms = now_ms.saturating_add_signed(self.leader_clock_ahead_ms().unwrap_or(0));
+        page.finish(store, is_complete.then_some(complete_at_ms));
+        Ok((page, is_complete.then_some(Receipt { kind: BackupKind::Changes, time_ms: now_ms })))
     }
 
     async fn begin_backup(&self, node: &crate::Shared, rest: Option<ResumePoint>) -> Result<BackupParts> {
+        let receipt = Receipt { kind: BackupKind::Full, time_ms: node.world.clock.now_ms() };
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, ResumePoint { tag, from }) = match known {
             Some(known) => known,
@@ -254,6 +287,7 @@ impl Session {
             from,
             bytes: backup.bytes(),
             is_possibly_stale,
+            receipt: (!is_possibly_stale).then_some(receipt),
             left: backup.bytes() - from,
             steps: workers.steps_in_background("backup", move || backup.next_chunk()),
             session: self.clone(),

@@ -19,6 +19,7 @@ use bellwether_store::Access;
 
 use super::{Busiest, Load, Session, Status};
 use crate::config::{AuthToken, Config};
+use crate::maintenance::last_backup::BackupKind;
 use crate::membership::changes::MemberStatus;
 use crate::peers::{CERTIFICATE_MUST_NAME, NO_CLUSTER_YET, WRONG_MEMBER};
 use crate::vitals::{ClusterEvent, Point};
@@ -168,11 +169,11 @@ impl Session {
             memory_limit_bytes: process::memory_limit(),
             certificates: self.certificates(),
             settings: shared_settings(config),
-            backup_age_seconds: node
+            backup_age_seconds: node.last_backup.age(BackupKind::Full, &node.world).map(|age| age.as_secs()),
+            backup_lag_seconds: node
                 .last_backup
-                .time_ms()
-                .map(|then| node.world.clock.now_ms().saturating_sub(then) / 1000),
-            backup_lag_seconds: node.backups.lag().map(|lag| lag.as_secs()),
+                .age(BackupKind::Changes, &node.world)
+                .map(|age| age.as_secs()),
             stateful_set: vitals.stateful_set.lock().clone(),
             audit_error: node.requests.audit_error(),
             audit_records_lost: node.requests.lost_records(),

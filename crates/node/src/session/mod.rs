@@ -64,6 +64,8 @@ pub use self::timeline::Timeline;
 pub use self::usage::ClientUsage;
 pub(crate) use self::usage::LeaseOwners;
 pub use self::watches::{WatchEvent, Watches};
+#[doc(hidden)]
+pub use crate::maintenance::last_backup::{BackupKind, Receipt};
 pub use crate::reads::ReadOptions;
 pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
 pub use crate::vitals::{ClusterEvent, ClusterEventKind, FAIR_TIMEOUT, POINT_SPAN, Point};

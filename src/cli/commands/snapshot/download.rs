@@ -1,10 +1,11 @@
 //! Receives a backup from the best node that sends one.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use bellwether_client::internal::Receipt;
 use bellwether_client::{Client, Download, Error};
 use bellwether_node::HashCheck;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -33,14 +34,35 @@ pub struct ReceivedBackup {
     pub revision: u64,
     pub is_possibly_stale: bool,
     bytes: u64,
+    receipt: Option<Receipt>,
 }
 
 impl ReceivedBackup {
-    /// Renames the backup to its final path, and returns a line about it.
-    pub fn finish(self) -> Result<String, Failure> {
-        let Self { target, path, revision, bytes, .. } = self;
-        target.finish().map_err(cannot("write to", &path))?;
+    /// Renames the backup to its final path, tells its node, and returns a line about it.
+    pub async fn finish(self) -> Result<String, Failure> {
+        let Self { target, path, revision, bytes, receipt, .. } = self;
+        target.finish().map_err(cannot_store(&path))?;
+        if let Some(receipt) = receipt {
+            receipt.confirm().await;
+        }
         Ok(format!("{}: revision {revision}, {bytes} bytes", path.display()))
+    }
+}
+
+pub fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Like [`cannot`], for a write of a backup, with advice if its volume is full.
+pub fn cannot_store(path: &Path) -> impl FnOnce(io::Error) -> Failure {
+    move |error| {
+        let is_full = is_out_of_space(&error);
+        let failure = cannot("write to", path)(error);
+        if is_full {
+            failure.hint("make room on that volume, or start a schedule again with a lower --keep. A schedule needs room for one more full backup, and never deletes those of other clusters")
+        } else {
+            failure
+        }
     }
 }
 
@@ -56,7 +78,7 @@ async fn begin(client: &Client) -> Result<Download, Failure> {
         if response.is_err() && newest.is_some() {
             break;
         }
-        match client.of([endpoint])?.download("/v1/snapshot").await {
+        match client.of([endpoint])?.download_with_receipt("/v1/snapshot").await {
             Ok(download) if !download.may_be_older() => return Ok(download),
             Ok(download) => newest = newest.into_iter().chain([download]).max_by_key(Download::revision),
             Err(error @ Error::Unauthenticated { .. }) if newest.is_none() => return Err(error.into()),
@@ -88,9 +110,9 @@ pub async fn write_to<E: From<Failure>>(
     if path.extension().is_none_or(|end| end != COMPRESSED) {
         return copy(&mut file).await;
     }
-    let mut encoder = zstd::Encoder::new(file, ZSTD_LEVEL).map_err(cannot("write to", name_of(path)))?;
+    let mut encoder = zstd::Encoder::new(file, ZSTD_LEVEL).map_err(cannot_store(name_of(path)))?;
     copy(&mut encoder).await?;
-    encoder.finish().map_err(cannot("write to", name_of(path)))?;
+    encoder.finish().map_err(cannot_store(name_of(path)))?;
     Ok(())
 }
 
@@ -111,10 +133,10 @@ pub async fn receive(
             download.set_resume_timeout(FAILOVER_TIMEOUT);
         }
         let Destination { path, label } = destination(&download)?;
-        let target = Target::open_new_private(&path).map_err(cannot("write to", name_of(&path)))?;
+        let target = Target::open_new_private(&path).map_err(cannot_store(name_of(&path)))?;
         match write(&mut download, &target, &path, max_rate).await {
             Ok(bytes) => {
-                target.file().write_all(&label).map_err(cannot("write to", &path))?;
+                target.file().write_all(&label).map_err(cannot_store(&path))?;
                 let (revision, is_possibly_stale) =
                     (download.revision().unwrap_or_default(), download.may_be_older());
                 return Ok(ReceivedBackup {
@@ -123,6 +145,7 @@ pub async fn receive(
                     revision,
                     is_possibly_stale,
                     bytes: bytes + label.len() as u64,
+                    receipt: download.receipt(),
                 });
             }
             Err(SaveError::Lost(error)) if others > 0 && target.is_file() => {
@@ -152,10 +175,10 @@ async fn write(
     let copy = async |out: &mut dyn Write| {
         while let Some(part) = download.next().await.map_err(SaveError::Lost)? {
             check.add(&part);
-            out.write_all(&part).map_err(cannot("write to", name))?;
+            out.write_all(&part).map_err(cannot_store(name))?;
             unsynced += part.len();
             if unsynced >= SYNC_BYTES && target.is_file() {
-                bellwether_base::env::disk::sync_data(file).map_err(cannot("write to", name))?;
+                bellwether_base::env::disk::sync_data(file).map_err(cannot_store(name))?;
                 unsynced = 0;
             }
             bar.inc(part.len() as u64);

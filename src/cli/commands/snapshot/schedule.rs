@@ -1,4 +1,4 @@
-//! `snapshot save --every`: backups at an interval.
+//! The schedule of full backups, which `snapshot save --every` and `--follow` share.
 //!
 //! Operators assume that a running schedule works. So it continues after a transient failure, such as a cluster that is
 //! down, but exits with an error after a permanent one: a rejected login, or a directory that is not writable. Any
@@ -6,20 +6,19 @@
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
 
-use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Download};
+use bellwether_client::internal::jittered;
 
-use super::download::{self, Destination};
-use super::{Save, note_if_auth_off_in_etcd};
-use crate::cli::connect::endpoints::{self, Access, Call};
+use crate::cli::connect::endpoints::Access;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
-use bellwether_backup::{POSSIBLY_STALE, rotation};
 use bellwether_base::env::target::is_writable;
 
+/// The initial and the maximum backoff after a full backup has failed.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_mins(5);
 const DAY: Duration = Duration::from_hours(24);
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";
 
@@ -27,46 +26,55 @@ pub fn interval(text: &str) -> Result<Duration, String> {
     bellwether_base::duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())
 }
 
-pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
-    let (client, dir) = (access.client()?, &options.file);
-    note_if_login_expires(access);
+/// Decides when the next full backup is due.
+pub struct Schedule {
+    interval: Duration,
+    backoff: Duration,
+    failures: FailureStreak,
+}
 
-    endpoints::run(Call::Read, async {
-        let (mut known_others, mut is_first, mut failures) = (0, true, FailureStreak::default());
-        loop {
-            prepare(dir)?;
-            match save_next(options, &client).await {
-                Ok(saved) => {
-                    failures = FailureStreak::default();
-                    if std::mem::take(&mut is_first) {
-                        note_if_auth_off_in_etcd(access, &client).await;
-                    }
-                    let keep = if saved.is_possibly_stale { 1 } else { options.keep as usize };
-                    let others = rotation::delete_oldest(&saved.file, &saved.label, keep);
-                    if saved.is_possibly_stale {
-                        output::note(format_args!("warning: {}: {POSSIBLY_STALE}", saved.file.display()));
-                    }
-                    // The report comes last, because its reader may take the files away. The backups go on if it
-                    // cannot be printed.
-                    if let Err(failure) = output::done(saved.report) {
-                        output::note(format_args!("{}: {failure}", saved.file.display()));
-                    }
-                    let others = others?;
-                    if std::mem::replace(&mut known_others, others) < others {
-                        output::note(format_args!(
-                            "{}: --keep leaves {others} backups alone, because they are not known to be of this cluster",
-                            dir.display()
-                        ));
-                    }
-                }
-                Err(failure) => {
-                    let failure = failures.record(failure)?;
-                    output::note(format_args!("{}: the backup failed: {failure}", dir.display()));
-                }
-            }
-            tokio::time::sleep(every).await;
-        }
-    })
+impl Schedule {
+    pub fn new(interval: Duration) -> Self {
+        Self { interval, backoff: INITIAL_BACKOFF, failures: FailureStreak::default() }
+    }
+
+    /// The pause before the first backup, given the time of the last one in the directory. If each restart saved one,
+    /// a few restarts would displace all older backups.
+    pub fn resume(&self, last: Option<SystemTime>) -> Duration {
+        let age = last.and_then(|time| time.elapsed().ok());
+        age.map_or(Duration::ZERO, |age| self.interval.saturating_sub(age))
+    }
+
+    pub fn after_success(&mut self) -> Duration {
+        *self = Self::new(self.interval);
+        self.interval
+    }
+
+    /// A possibly stale backup is no reason to give up, but a current one is still due.
+    pub fn after_stale_backup(&mut self) -> Duration {
+        self.failures = FailureStreak::default();
+        self.back_off()
+    }
+
+    /// Reports the failure of `what`, or returns it if the schedule must end.
+    pub fn after_failure(&mut self, what: &str, dir: &Path, failure: Failure) -> Result<Duration, Failure> {
+        let failure = self.failures.record(failure)?;
+        output::note(format_args!("{}: {what} failed: {failure}", dir.display()));
+        Ok(self.back_off())
+    }
+
+    fn back_off(&mut self) -> Duration {
+        let pause = jittered(self.backoff).min(self.interval);
+        self.backoff = (2 * self.backoff).min(MAX_BACKOFF);
+        pause
+    }
+}
+
+/// The backups go on if their report cannot be printed.
+pub fn report(line: String) {
+    if let Err(failure) = output::done(&line) {
+        output::note(format_args!("{line}: {failure}"));
+    }
 }
 
 pub fn note_if_login_expires(access: &Access) {
@@ -111,44 +119,6 @@ impl FailureStreak {
         self.attempts = self.attempts.saturating_add(1);
         now - *self.since.get_or_insert(now) >= DAY && self.attempts >= 3
     }
-}
-
-struct SavedBackup {
-    file: PathBuf,
-    label: Vec<u8>,
-    is_possibly_stale: bool,
-    report: String,
-}
-
-async fn save_next(options: &Save, client: &Client) -> Result<SavedBackup, Failure> {
-    let label = rotation::label_of(&cluster(client).await?);
-    let destination = |download: &Download| {
-        Ok(Destination {
-            path: rotation::next_file(&options.file, &label, download.may_be_older()),
-            label: label.clone(),
-        })
-    };
-    let received = download::receive(client, options.max_rate, destination).await?;
-    let (file, is_possibly_stale) = (received.path.clone(), received.is_possibly_stale);
-    Ok(SavedBackup { file, label, is_possibly_stale, report: received.finish()? })
-}
-
-/// The id of the client's cluster. Older nodes do not send it in the response headers of a backup.
-async fn cluster(client: &Client) -> Result<String, Failure> {
-    let mut failure = Failure::error("no node names its cluster");
-    for endpoint in client.endpoints() {
-        match Admin::Status.send::<serde_json::Value>(&client.of([endpoint])?).await {
-            Ok(status) => {
-                if let Some(cluster) = status["clusterId"].as_str() {
-                    return Ok(cluster.to_owned());
-                }
-            }
-            Err(error) => failure = error.into(),
-        }
-    }
-
-    // `/status` does not refuse a bad login, but only leaves the cluster out. A request for a backup gets the reason.
-    Err(client.download("/v1/snapshot").await.err().map_or(failure, Failure::from))
 }
 
 #[cfg(test)]

@@ -1,22 +1,34 @@
-//! `GET /v1/snapshot`: a backup of everything, sent while it is made. `GET /v1/snapshot/changes` continues it.
+//! `GET /v1/snapshot`: a backup of everything, sent while it is made. `GET /v1/snapshot/changes` continues it,
+//! and `POST /v1/snapshot/stored` confirms that the client has stored either.
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use prost::Message;
+use schemars::JsonSchema;
+use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::reply;
-use crate::reply::error::ApiResult;
+use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
-use crate::request::params::SINCE;
+use crate::request::params::{RECEIPT, SINCE};
 use bellwether_base::error::Error;
-use bellwether_node::session::{BackupParts, ResumePoint};
+use bellwether_node::session::{BackupParts, Receipt, ResumePoint};
+
+/// A request with this header asks for a receipt, and its response has one. Older nodes would refuse a parameter.
+const RECEIPT_HEADER: HeaderName = HeaderName::from_static("x-bellwether-receipt");
+
+#[derive(Serialize, JsonSchema)]
+pub struct StoredReply {
+    success: bool,
+}
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
     let (session, permit) = (request.session, request.shared.long_calls.enter()?);
-    let backup = session.backup(rest(request.headers)).await?;
+    let mut backup = session.backup(rest(request.headers)).await?;
+    let receipt = if request.headers.contains_key(RECEIPT_HEADER) { backup.take_receipt() } else { None };
 
     let BackupParts { revision, tag, from, bytes, is_possibly_stale, .. } = backup;
     let mut response = Response::new(Body::from_stream(stream(backup, permit)));
@@ -33,6 +45,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     let name = format!("attachment; filename=\"bellwether-{revision}.db\"");
     let mut texts = vec![(header::CONTENT_DISPOSITION, name), (header::ETAG, format!("\"{tag:x}\""))];
+    texts.extend(receipt.map(|receipt| (RECEIPT_HEADER, receipt.to_string())));
     if from > 0 {
         texts.push((header::CONTENT_RANGE, format!("bytes {from}-{}/{bytes}", bytes - 1)));
     }
@@ -44,11 +57,27 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 pub async fn changes(request: &Request<'_>) -> ApiResult {
     let (session, long_reads) = (request.session, request.long_reads());
     let _entered = long_reads.enter()?;
-    let page = session.backup_changes(request.query.number(SINCE), long_reads, request.timeout()).await?;
+    let since = request.query.number(SINCE);
+    let (page, receipt) = if request.headers.contains_key(RECEIPT_HEADER) {
+        session.backup_changes_with_receipt(since, long_reads, request.timeout()).await?
+    } else {
+        (session.backup_changes(since, long_reads, request.timeout()).await?, None)
+    };
 
     let mut response = reply::with_node_headers(session, Response::new(Body::from(page.encode_to_vec())));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(reply::OCTETS));
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(reply::OCTETS));
+    headers
+        .extend(receipt.and_then(|it| Some((RECEIPT_HEADER, HeaderValue::try_from(it.to_string()).ok()?))));
     Ok(response)
+}
+
+pub fn stored(request: &Request<'_>) -> ApiResult {
+    let invalid =
+        || ApiError::invalid("the parameter receipt must repeat the header X-Bellwether-Receipt of a backup");
+    let receipt = request.query.text(RECEIPT).and_then(Receipt::parse).ok_or_else(invalid)?;
+    request.session.confirm_backup(receipt)?;
+    Ok(reply::json(StatusCode::OK, &StoredReply { success: true }))
 }
 
 /// The rest of a backup that a client has received in part. `If-Range` must have the backup's tag, and

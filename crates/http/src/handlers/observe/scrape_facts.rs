@@ -29,7 +29,7 @@ pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
         ),
         (
             "bellwether_backup_lag_seconds",
-            "The time since this node last sent all changes to a continuous backup",
+            "The age of the newest state that a continuous backup has stored from this node",
             facts.backup_lag_seconds.map(|s| s as f64),
         ),
         ("bellwether_memory_limit_bytes", "The limit of the container or service", limit.map(|b| b as f64)),

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bellwether_base::types::Revision;
-use bellwether_client::internal::jittered;
+use bellwether_client::internal::{Receipt, jittered};
 use bellwether_client::{Client, Error};
 use bellwether_node::ChangePage;
 use prost::Message;
 use tokio::time::{sleep, timeout};
 
-use super::FailureStreak;
+use super::schedule::FailureStreak;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 
@@ -35,6 +35,7 @@ pub struct FetchedPage {
     pub cluster: String,
     pub page: ChangePage,
     pub requested_at: Instant,
+    pub receipt: Option<Receipt>,
 }
 
 impl<'a> Feed<'a> {
@@ -115,8 +116,9 @@ impl<'a> Feed<'a> {
         path.extend(since.map(|since| format!("&since={since}")));
 
         let requested_at = Instant::now();
-        let mut download =
-            timeout(idle_timeout, self.client.of([endpoint])?.download(&path)).await.map_err(silent)??;
+        let mut download = timeout(idle_timeout, self.client.of([endpoint])?.download_with_receipt(&path))
+            .await
+            .map_err(silent)??;
         let mut body = Vec::new();
         while let Some(part) = timeout(idle_timeout, download.next()).await.map_err(silent)?? {
             body.extend_from_slice(&part);
@@ -127,6 +129,11 @@ impl<'a> Feed<'a> {
         let cluster = download.cluster().filter(is_id).ok_or_else(|| odd("no id of its cluster"))?.to_owned();
         let page =
             ChangePage::decode(bytes::Bytes::from(body)).ok().filter(|page| page.last >= page.after.max(1));
-        Ok(FetchedPage { cluster, page: page.ok_or_else(|| odd("no page of changes"))?, requested_at })
+        Ok(FetchedPage {
+            cluster,
+            page: page.ok_or_else(|| odd("no page of changes"))?,
+            requested_at,
+            receipt: download.receipt(),
+        })
     }
 }

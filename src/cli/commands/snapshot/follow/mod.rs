@@ -7,19 +7,19 @@
 mod feed;
 
 use std::fs::{File, TryLockError};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bellwether_base::proto::log::Users;
-use bellwether_client::internal::jittered;
+use bellwether_client::internal::Receipt;
 use bellwether_client::{Client, Download};
 use bellwether_node::{ChangePage, RevisionTime};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::feed::{Feed, FetchedPage};
-use super::download::{self, Destination};
-use super::schedule::{self, FailureStreak};
+use super::download::{self, Destination, cannot_store, is_out_of_space};
+use super::schedule::{self, Schedule, report};
 use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
@@ -34,9 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A change file is closed at this age or size. A copy of only the closed files gets its changes from then on.
 const FILE_AGE: Duration = Duration::from_mins(1);
 const FILE_BYTES: u64 = 64 << 20;
-/// The initial and the maximum backoff after a full backup has failed.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_mins(5);
+/// The least time between two receipts, each of which costs an fsync and a request.
+const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The end of a series.
 #[derive(Clone, Copy)]
@@ -58,8 +57,9 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
     let _lock = lock(dir)?;
 
     endpoints::run(Call::Read, async {
-        let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir)?);
-        let (mut is_first, mut failures) = (true, FailureStreak::default());
+        let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir, options.keep as usize)?);
+        let mut schedule = Schedule::new(options.every.unwrap_or(DEFAULT_INTERVAL));
+        let mut is_first = true;
         loop {
             let (writer, first) = Writer::begin(dir, &mut feed, known.take()).await?;
             if std::mem::take(&mut is_first) {
@@ -69,7 +69,7 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
             tokio::select! {
                 biased;
                 broken = writer.follow(&mut feed, first) => broken?,
-                failure = save_fulls(options, &client, &series, end, &mut failures) => return Err(failure),
+                failure = save_fulls(options, &client, &series, end, &mut schedule) => return Err(failure),
             }
         }
     })
@@ -90,18 +90,26 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 }
 
 /// The newest series and its end, if it can be continued.
-fn last_series(dir: &Path) -> Result<Option<(Series, SeriesEnd)>, Failure> {
+fn last_series(dir: &Path, keep: usize) -> Result<Option<(Series, SeriesEnd)>, Failure> {
     let Some(series) = Series::all_in(dir).map_err(cannot("read", dir))?.pop() else { return Ok(None) };
     if series.dir == dir {
         return Err(
             Failure::usage(format!("{} is one series", dir.display())).hint("name the directory above it")
         );
     }
+
+    // A lower `--keep` must make room before anything is written.
+    series.prune(dir, keep)?;
     let listing = series.list().map_err(cannot("read", &series.dir))?;
-    let end = recover_end(&series, &listing.changes).unwrap_or_else(|error| {
-        output::note(format_args!("warning: {error}; a new series begins"));
-        None
-    });
+    let end = match recover_end(&series, &listing.changes) {
+        Ok(end) => end,
+        // The series is intact, and continues once there is room.
+        Err(error) if is_out_of_space(&error) => return Err(cannot_store(dir)(error)),
+        Err(error) => {
+            output::note(format_args!("warning: {error}; a new series begins"));
+            None
+        }
+    };
     Ok(end.map(|(file, header)| (series, SeriesEnd { file, header, requested_at: Instant::now() })))
 }
 
@@ -132,6 +140,8 @@ struct Writer {
     open: Option<(Appender, Instant)>,
     /// The users that were written last to the open file. Each file has them first, and then when they change.
     users: Option<Users>,
+    /// The newest full backup, as of the last look at the directory.
+    full: Option<PathBuf>,
 }
 
 impl Writer {
@@ -141,7 +151,8 @@ impl Writer {
         feed: &mut Feed<'_>,
         known: Option<(Series, SeriesEnd)>,
     ) -> Result<(Self, FetchedPage), Failure> {
-        let writer = |series, end| Self { series, end: watch::Sender::new(end), open: None, users: None };
+        let writer =
+            |series, end| Self { series, end: watch::Sender::new(end), open: None, users: None, full: None };
         if let Some((series, end)) = known {
             let fetched = feed.next(Some(end.header.last)).await?;
             let Some(why) = break_between(&series, &end.header, &fetched) else {
@@ -152,7 +163,7 @@ impl Writer {
         }
 
         let fetched = feed.next(None).await?;
-        let series = Series::create(dir, &fetched.cluster).map_err(cannot("write to", dir))?;
+        let series = Series::create(dir, &fetched.cluster).map_err(cannot_store(dir))?;
         report(format!("{}: following from revision {}", series.dir.display(), fetched.page.after));
         Ok((
             writer(
@@ -165,8 +176,14 @@ impl Writer {
 
     /// Returns when the history no longer continues the series.
     async fn follow(mut self, feed: &mut Feed<'_>, mut fetched: FetchedPage) -> Result<(), Failure> {
+        let mut confirmed_at: Option<Instant> = None;
         loop {
             let header = self.append(fetched.page, fetched.requested_at)?;
+            let is_due = confirmed_at.is_none_or(|at| at.elapsed() >= RECEIPT_INTERVAL);
+            if let Some(receipt) = fetched.receipt.filter(|_| is_due) {
+                self.confirm(receipt)?;
+                confirmed_at = Some(Instant::now());
+            }
             if header.complete_at_ms > 0 {
                 sleep(POLL_INTERVAL).await;
             }
@@ -176,6 +193,24 @@ impl Writer {
                 return self.close();
             }
         }
+    }
+
+    /// Tells the node that the page which was appended last would survive a power cut.
+    fn confirm(&mut self, receipt: Receipt) -> Result<(), Failure> {
+        // Changes give no state without a full backup, which may not have arrived yet, or may have been deleted.
+        let newest = || Some(self.series.list().ok()?.fulls.pop()?.path);
+        self.full = self.full.take().filter(|full| full.exists()).or_else(newest);
+        if self.full.is_none() {
+            return Ok(());
+        }
+
+        let (open, _) = self.open.as_ref().expect("a page was just appended");
+        let path = open.file.path();
+        // Writes to a file succeed even after somebody has deleted it.
+        open.sync().and_then(|()| path.metadata()).map_err(cannot_store(&path))?;
+        // A node that hangs must not delay the next page, which another one can send.
+        tokio::spawn(receipt.confirm());
+        Ok(())
     }
 
     fn append(&mut self, mut page: ChangePage, requested_at: Instant) -> Result<RecordHeader, Failure> {
@@ -190,12 +225,12 @@ impl Writer {
             Some(open) => open,
             none => {
                 let file = ChangesFile::of(&self.series, self.end.borrow().file + 1);
-                none.insert((file.create().map_err(cannot("create", &file.path()))?, Instant::now()))
+                none.insert((file.create().map_err(cannot_store(&file.path()))?, Instant::now()))
             }
         };
 
         page.users = page.users.filter(|users| self.users.as_ref() != Some(users));
-        let header = open.append(&page).map_err(cannot("write to", &open.file.path()))?;
+        let header = open.append(&page).map_err(cannot_store(&open.file.path()))?;
         self.users = page.users.or(self.users.take());
         self.end.send_replace(SeriesEnd { file: open.file.number, header, requested_at });
         Ok(header)
@@ -205,7 +240,7 @@ impl Writer {
         let Some((open, _)) = self.open.take() else { return Ok(()) };
         let path = open.file.path();
         self.users = None;
-        open.close().map_err(cannot("close", &path))
+        open.close().map_err(cannot_store(&path))
     }
 }
 
@@ -223,39 +258,24 @@ fn note_break(series: &Series, why: &str) {
     output::note(format_args!("warning: {} ends, because {why}. A new series begins", series.dir.display()));
 }
 
-/// The backup goes on if its report cannot be printed.
-fn report(line: String) {
-    if let Err(failure) = output::done(&line) {
-        output::note(format_args!("{line}: {failure}"));
-    }
-}
-
 /// Saves a full backup whenever one is due, and returns only the failure that ends the command.
 async fn save_fulls(
     options: &Save,
     client: &Client,
     series: &Series,
     mut end: watch::Receiver<SeriesEnd>,
-    failures: &mut FailureStreak,
+    schedule: &mut Schedule,
 ) -> Failure {
-    let interval = options.every.unwrap_or(DEFAULT_INTERVAL);
-    let age = series.list().ok().and_then(|listing| listing.fulls.last()?.time.elapsed().ok());
-    let mut pause = age.map_or(Duration::ZERO, |age| interval.saturating_sub(age));
-    let mut backoff = INITIAL_BACKOFF;
+    let last = series.list().ok().and_then(|listing| Some(listing.fulls.last()?.time));
+    let mut pause = schedule.resume(last);
     loop {
         sleep(pause).await;
-        let saved = save_full(options, client, series, &mut end).await;
-        pause = match saved.map_err(|failure| failures.record(failure)) {
-            Ok(()) => {
-                (*failures, backoff) = (FailureStreak::default(), INITIAL_BACKOFF);
-                interval
-            }
-            Err(Ok(failure)) => {
-                output::note(format_args!("{}: the full backup failed: {failure}", series.dir.display()));
-                let next = (2 * backoff).min(MAX_BACKOFF);
-                jittered(std::mem::replace(&mut backoff, next)).min(interval)
-            }
-            Err(Err(fatal)) => return fatal,
+        pause = match save_full(options, client, series, &mut end).await {
+            Ok(()) => schedule.after_success(),
+            Err(failure) => match schedule.after_failure("the full backup", &series.dir, failure) {
+                Ok(pause) => pause,
+                Err(fatal) => return fatal,
+            },
         };
     }
 }
@@ -287,7 +307,7 @@ async fn save_full(
     let (received_at, revision) = (Instant::now(), received.revision);
     let confirms = |end: &SeriesEnd| end.requested_at >= received_at && end.header.last >= revision;
     end.wait_for(confirms).await.map_err(Failure::error)?;
-    let saved = received.finish()?;
+    let saved = received.finish().await?;
     let pruned = series.prune(&options.file, options.keep as usize);
     report(saved);
     Ok(pruned?)
