@@ -10,6 +10,7 @@
 //!
 //! `bf4510d7.refused-copy.tar.gz` has a directory that its cluster has refused as an older copy. `COMMIT.backup.db.zst`
 //! is a backup that the version has saved, and `COMMIT.backup.json` has the keys of its cluster ([`backups`]).
+//! `a2804260.archive.tar.gz` has the same keys in the directories of `--follow` and `--every`.
 //!
 //! A later version never changes these files. For a new release, add its commit to [`COMMITS`], and its files.
 

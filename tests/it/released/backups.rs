@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::{path, read};
-use crate::support::{bellwether, run_ok};
+use crate::support::{bellwether, run_ok, unpack_into};
 
 /// The first version could not save a backup.
 const COMMITS: [&str; 5] = ["5cafb0b", "c134f28", "d3958dc", "bf4510d7", "a2804260"];
@@ -21,23 +21,37 @@ fn backups_of_released_versions_can_be_read() {
     for commit in COMMITS {
         let file = path(&format!("{commit}.backup.db.zst")).display().to_string();
         assert!(run_ok(&["snapshot", "status", &file]).contains("complete"), "{commit}");
+        expect_keys(commit, &file);
+    }
+}
 
-        for range in read::<Vec<Value>>(&format!("{commit}.backup.json")) {
-            let revision = range["body"]["revision"].as_str().expect("a revision");
-            let at = ["--from", &file, "--at", revision];
-            let at = if revision == "0" { &at[..2] } else { &at[..] };
-            let keys = range["reply"]["kvs"].as_array().expect("keys");
+#[test]
+fn continuous_and_scheduled_backups_of_a_released_version_can_be_read() {
+    let root = tempfile::tempdir().expect("a directory");
+    unpack_into(&path("a2804260.archive.tar.gz"), root.path());
+    for name in ["follow", "every"] {
+        let dir = root.path().join(name).display().to_string();
+        assert!(run_ok(&["snapshot", "status", &dir]).contains("all files are intact"), "{name}");
+        expect_keys("a2804260", &dir);
+    }
+}
 
-            let count = run_ok(&[&["ls", "--all", "--count"], at].concat());
-            assert_eq!(count.trim(), (keys.len() + BULK_KEYS).to_string(), "{commit} at {revision}");
-            for entry in keys {
-                let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };
-                let found = bellwether(&[&["get", &key, "--raw"], at].concat());
-                // `--raw` prints a string without its quotes.
-                let stored = decoded(&entry["value"]);
-                let expected = serde_json::from_slice::<String>(&stored).map_or(stored, String::into_bytes);
-                assert_eq!(found.stdout, expected, "{commit}: {key} at {revision}: {found:?}");
-            }
+fn expect_keys(commit: &str, file: &str) {
+    for range in read::<Vec<Value>>(&format!("{commit}.backup.json")) {
+        let revision = range["body"]["revision"].as_str().expect("a revision");
+        let at = ["--from", file, "--at", revision];
+        let at = if revision == "0" { &at[..2] } else { &at[..] };
+        let keys = range["reply"]["kvs"].as_array().expect("keys");
+
+        let count = run_ok(&[&["ls", "--all", "--count"], at].concat());
+        assert_eq!(count.trim(), (keys.len() + BULK_KEYS).to_string(), "{commit} at {revision}");
+        for entry in keys {
+            let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };
+            let found = bellwether(&[&["get", &key, "--raw"], at].concat());
+            // `--raw` prints a string without its quotes.
+            let stored = decoded(&entry["value"]);
+            let expected = serde_json::from_slice::<String>(&stored).map_or(stored, String::into_bytes);
+            assert_eq!(found.stdout, expected, "{commit}: {key} at {revision}: {found:?}");
         }
     }
 }
