@@ -178,6 +178,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
+            - {name: bellwether-tmp, mountPath: /tmp}
           # A node answers /livez within a second of its start, also while it reads a large store.
           startupProbe:
             httpGet: {path: /livez, port: health}
@@ -197,6 +198,8 @@ spec:
           lifecycle:
             preStop: {exec: {command: [sleep, "3"]}}
       volumes:
+        # The root file system is read-only, and commands such as `import -` need temporary files.
+        - {name: bellwether-tmp, emptyDir: {}}
         - name: secret
           secret: {secretName: bellwether}
   volumeClaimTemplates:

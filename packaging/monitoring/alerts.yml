@@ -68,6 +68,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no room for more data."
 
+      - alert: BellwetherSpaceLow
+        expr: group without (severity) (bellwether_finding{cause="disk-space", severity="warning"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is close to its quota, or to a full disk."
+
       - alert: BellwetherDiskFillsUp
         expr: predict_linear(bellwether_disk_free_bytes[6h], 86400) < 0
         for: 1h
@@ -152,7 +160,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.job }} has had no backup for eight days."
-      # A restarted node forgets the backup, so the past shows that there was one. After a day, it counts as turned off.
+      # Its node may be down, so the past shows that there was a backup. After a day, it counts as turned off.
       - alert: BellwetherContinuousBackupStopped
         expr: |
           min by (job) (min_over_time(bellwether_backup_lag_seconds[1d])) < 60

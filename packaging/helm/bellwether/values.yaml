@@ -52,6 +52,10 @@ backup:
 restore: ""
 # The time or the revision to restore, such as 2026-01-31T14:30:00Z. By default, the newest state.
 restoreAt: ""
+# Add exactly this number to the restored revision, instead of a jump that follows the clock.
+restoreBumpRevision: 0
+# Number the restored keys anew, for clients in Lua. Fencing tokens then go down.
+restoreLowerRevisions: false
 
 # Spread the members evenly over zones. Nodes without the label topology.kubernetes.io/zone then get none.
 spreadOverZones: false

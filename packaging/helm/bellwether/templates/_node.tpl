@@ -37,6 +37,11 @@
 {{- define "bellwether.nodeMounts" -}}
 - {name: data, mountPath: /data}
 - {name: secret, mountPath: /secret, readOnly: true}
+{{- $hasTmp := false }}
+{{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $hasTmp = true }}{{ end }}{{ end }}
+{{- if not $hasTmp }}
+- {name: bellwether-tmp, mountPath: /tmp}
+{{- end }}
 {{- include "bellwether.clientMounts" . }}
 {{- range .Values.extraVolumeMounts }}
 - {{ toJson . }}
@@ -62,13 +67,15 @@ around them. `--once` decides. There is one member meanwhile, because perhaps on
 {{- end -}}
 - name: restore
   {{- include "bellwether.container" . | nindent 2 }}
-  command: [bellwether, snapshot, restore, /backups/$(BACKUP), --once=/backups{{ if .Values.restoreAt }}, --at=$(RESTORE_AT){{ end }}]
+  command: [bellwether, snapshot, restore, /backups/$(BACKUP), --once=/backups{{ if .Values.restoreAt }}, --at=$(RESTORE_AT){{ end }}
+    {{- with .Values.restoreBumpRevision }}, {{ printf "--bump-revision=%d" (int64 .) }}{{ end }}
+    {{- if .Values.restoreLowerRevisions }}, --lower-revisions{{ end }}]
   env:
     - {name: BACKUP, value: {{ quote .Values.restore }}}
     - {name: RESTORE_AT, value: {{ default "" .Values.restoreAt | quote }}}
     {{- include "bellwether.nodeEnv" . | nindent 4 }}
   volumeMounts:
-    # Writable, because a compressed backup is unpacked there, and the restore is recorded.
+    # Writable, because a compressed backup may be unpacked there, and the restore is recorded.
     - {name: backups, mountPath: /backups}
     {{- include "bellwether.nodeMounts" . | nindent 4 }}
 {{- end }}

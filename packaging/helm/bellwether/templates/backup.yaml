@@ -24,7 +24,7 @@ spec:
       containers:
         - name: backup
           {{- include "bellwether.container" . | nindent 10 }}
-          # The schedule begins with a backup, and after a failure it would wait for a whole interval.
+          # A new cluster refuses the login until it has turned on authentication, and that would end the schedule.
           command:
             - sh
             - -c
@@ -36,8 +36,10 @@ spec:
             {{- include "bellwether.clientEnv" . | indent 12 }}
           volumeMounts:
             - {name: backups, mountPath: /backups}
+            - {name: tmp, mountPath: /tmp}
             {{- include "bellwether.clientMounts" . | indent 12 }}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
         {{- include "bellwether.clientVolumes" . | indent 8 }}
 {{- end }}

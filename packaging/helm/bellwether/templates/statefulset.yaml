@@ -100,6 +100,8 @@ spec:
           lifecycle:
             preStop: {exec: {command: [sleep, "3"]}}
       volumes:
+        # The root file system is read-only, and commands such as `import -` need temporary files.
+        - {name: bellwether-tmp, emptyDir: {}}
         - name: secret
           secret: {secretName: {{ .Values.clusterSecret | default $name }}}
         {{- with .Values.tlsSecret }}
