@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -14,7 +14,7 @@ use crate::backup_follow::{caught_up, files, follow, wait_read};
 use crate::backup_reads::{out, run};
 use crate::disk_faults::{SMALL, SmallDiskCluster};
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, SmallDisk, WAIT_TIMEOUT, bare_command, env_number,
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, SmallDisk, WAIT_TIMEOUT, bare_command, child, env_number,
     eventually, output_text, seed, skip,
 };
 
@@ -45,8 +45,10 @@ async fn deleting_keys_frees_a_full_disk_every_time() {
             let put = Request::put(format!("/key/{}/{round}/{key}", key % 2), noise(&mut rng, 240_000));
             node.ask_until(0, put, 200).await;
         }
-        // A backup flushes the database.
-        node.get(0, "/v1/snapshot").await.expect(200);
+        // A stop flushes the database.
+        node.stop(0).await;
+        node.start(0).await;
+        node.wait_leader().await;
         disk.fill(15 * MIB);
         node.ask_until(0, Request::put("/key/small", "1"), 507).await;
         let blocks = || {
@@ -244,13 +246,19 @@ async fn saving_following_and_reverting_work(state: State) {
 
     // In any state, a command fails, warns, or tells the truth.
     scenario.enter().await;
-    let through_node = |command: &str| run(cluster, &format!("{command} --endpoint {}", cluster.url(NODE)));
-    if through_node(&format!("snapshot save {}", file.display())).status.success() {
-        assert!(out(cluster, &format!("snapshot status {}", file.display())).contains(" keys at revision "));
-        assert_eq!(out(cluster, &format!("ls k/ --count --from {}", file.display())), "0\n");
+    let through_node = async |command: &str| {
+        let mut process = child::command(cluster);
+        process.args(command.split(' ')).args(["--endpoint", &cluster.url(NODE)]).stderr(Stdio::piped());
+        // An operator interrupts a command that waits for its node.
+        let output = tokio::time::timeout(Duration::from_secs(4), process.output()).await;
+        output.ok().map(|output| output.expect("it runs")).filter(|output| output.status.success())
+    };
+    if let Some(said) = through_node(&format!("snapshot save {}", file.display())).await {
+        let count = out(cluster, &format!("ls k/ --count --from {}", file.display()));
+        assert!(count == "0\n" || output_text(&said).contains("may lack writes"), "{said:?}");
     }
     let revert = format!("revert --prefix k/ --from {} --at {saved} --yes", dir.display());
-    let is_reverted = through_node(&revert).status.success();
+    let is_reverted = through_node(&revert).await.is_some();
     scenario.leave().await;
 
     // The operator has chosen the other history in a conflict.

@@ -4,7 +4,7 @@
 //! the test needs no root, and the mount ends with the test, even if the test is killed.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -52,10 +52,12 @@ impl SmallDisk {
 
     /// Fills the file system until at most `left` bytes are free.
     pub fn fill(&self, left: u64) {
-        let ballast = vec![0; self.free().saturating_sub(left) as usize];
-        // The node may write at the same time. Then this write ends early, with a full disk.
-        let _ = fs::write(self.ballast(), ballast);
-        assert!(self.free() <= left, "{} bytes are free", self.free());
+        let mut ballast = fs::File::options().append(true).create(true).open(self.ballast()).expect("a file");
+        // A node may give space back meanwhile.
+        while let Some(bytes) = self.free().checked_sub(left).filter(|bytes| *bytes > 0) {
+            // It may also write at the same time. Then this write ends early, with a full disk.
+            let _ = ballast.write_all(&vec![0; bytes as usize]);
+        }
     }
 
     pub fn make_room(&self) {

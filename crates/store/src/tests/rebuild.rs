@@ -96,14 +96,15 @@ async fn free_pages_are_released_but_none_that_a_reader_or_a_restart_needs() {
         fixture.apply_one(compact(fixture.store.revision()));
         fixture.flush_all().await;
         sweep_to_the_end(&fixture).await;
-        let hash = fixture.store.state_hash().expect("hashes");
         fixture.store.release_free_pages().await.expect("released");
         while reader.next_chunk().expect("a reader keeps its pages").is_some() {}
         drop(reader);
 
-        for _ in 0..2 {
-            fixture.store.release_free_pages().await.expect("released");
-        }
+        // The lists of the pages that the reader has held take a commit of their own, and are large in so small a file.
+        fixture.apply_one(put("last", "1"));
+        fixture.flush_all().await;
+        let hash = fixture.store.state_hash().expect("hashes");
+        fixture.store.release_free_pages().await.expect("released");
         let left = used_bytes(&fixture);
         assert!(left < full * 4 / 5, "values of {value_bytes} bytes: {left} of {full} bytes are left");
         assert_eq!(fixture.store.state_hash().expect("hashes"), hash);
