@@ -74,14 +74,12 @@ impl Consensus {
 
     /// Returns when this node knows a later term than now. The current leader then no longer leads.
     pub fn next_term(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut metrics = self.inner.raft.server_metrics();
-        let term = metrics.borrow_watched().vote.leader_id.term;
+        let term = self.inner.raft.server_metrics().borrow_watched().vote.leader_id.term;
+        let mut standing = self.inner.standing.clone();
         async move {
-            while metrics.borrow_watched().vote.leader_id.term <= term {
-                if metrics.changed().await.is_err() {
-                    // The engine has stopped, so this node learns of no later term.
-                    return pending().await;
-                }
+            if standing.wait_for(|standing| standing.vote.leader_id.term > term).await.is_err() {
+                // The engine has stopped, so this node learns of no later term.
+                pending().await
             }
         }
     }

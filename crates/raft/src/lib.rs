@@ -34,6 +34,7 @@ mod planted;
 mod purge;
 mod read_index;
 mod runtime;
+mod standing;
 mod state_machine;
 mod testing;
 mod ticks;
@@ -110,6 +111,7 @@ pub struct Consensus {
 
 struct Inner {
     raft: Raft,
+    standing: watch::Receiver<standing::Standing>,
     machine: StateMachine,
     pool: PeerPool,
     election: SharedElection,
@@ -203,6 +205,7 @@ impl Consensus {
             .map_err(io::Error::other)?;
         tokio::spawn(resume(raft.clone(), peer_events.returned));
         let inner = Inner {
+            standing: standing::follow(raft.server_metrics()),
             raft,
             machine,
             pool,
@@ -390,11 +393,11 @@ impl Consensus {
 
     /// Returns when the vote, the role or the membership changes after this call. Entries do not count.
     pub fn changes(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut metrics = self.inner.raft.server_metrics();
+        let mut standing = self.inner.standing.clone();
         // Earlier changes do not count.
-        metrics.borrow_and_update();
+        standing.mark_unchanged();
         async move {
-            if metrics.changed().await.is_err() {
+            if standing.changed().await.is_err() {
                 // The engine has stopped, so nothing changes any more.
                 std::future::pending().await
             }
