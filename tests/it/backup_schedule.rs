@@ -85,6 +85,7 @@ async fn a_directory_gives_its_newest_state_unless_its_clusters_are_unrelated() 
     write("3").await;
     save(&node, dir, 1).await;
     expect_failure(&run(&node, &from), 2, &format!("{} (1 keys at revision 3)", good.display()));
+    expect_failure(&run(&node, &format!("snapshot status {}", dir.display())), 0, "unrelated clusters");
 
     // A restored cluster continues both.
     node.stop(0).await;

@@ -135,8 +135,8 @@ impl Series {
         Ok(all)
     }
 
-    /// The series in a directory, oldest first, or the directory itself if it is a series. Those with other names are
-    /// left out, because that is how people protect one from `--keep`.
+    /// The series in a directory, oldest first, or the directory itself if it is a series. A renamed series is left
+    /// out, because renaming is how people protect one from `--keep`.
     pub fn all_in(dir: &Path) -> io::Result<Vec<Self>> {
         let mut all = Self::among(dir, |name| split(name).is_some())?;
         all.retain(|series| series.dir.ends_with(&series.name));

@@ -8,6 +8,7 @@ mod prefix;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bellwether_base::at::At;
+use bellwether_base::limits::MAX_VALUE_BYTES;
 use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Condition, Entry, KeyValue, LeaseId, ReadOptions, Ttl, Value, WriteOptions};
 use serde_json::json;
@@ -22,9 +23,6 @@ use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::{complete, output};
 use crate::cli::{Exit, Failure};
 use bellwether_backup::{History, KeyFilter, Keys};
-
-/// A plain put takes no value above this size.
-const LARGE_VALUE_BYTES: usize = 1 << 20;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -247,7 +245,7 @@ impl Revert {
             None => None,
         };
 
-        if value.as_bytes().len() > LARGE_VALUE_BYTES {
+        if value.as_bytes().len() > MAX_VALUE_BYTES {
             put_large(client, key, &value, present_lease.or(old_lease), seen).await?;
         } else {
             let unchanged = if present.is_some() { Ttl::Keep } else { Ttl::Forever };

@@ -1,5 +1,6 @@
 //! `snapshot status`: verifies a backup, and says what it holds.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use bellwether_base::env::Workers;
@@ -72,6 +73,11 @@ fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
         }
     }
     notes.iter().for_each(|note| output::note(format_args!("note: {note}")));
+    let of_files = scheduled.iter().filter_map(|file| file.cluster.as_deref());
+    let clusters: BTreeSet<&str> = spans.iter().map(|span| span.series.cluster()).chain(of_files).collect();
+    if clusters.len() > 1 {
+        warn_if_unrelated(dir);
+    }
     faults.iter().for_each(|fault| output::error(fault));
 
     match (faults.is_empty(), is_empty) {
@@ -83,6 +89,16 @@ fn describe_directory(dir: &Path, format: Format) -> Result<(), Failure> {
             .hint("if its first full backup is on its way, try again later")),
         _ if format.is_json() => Ok(()),
         (true, _) => output::line(format_args!("{}: all files are intact", dir.display())),
+    }
+}
+
+/// A restore would ask for a choice, which should not come as a surprise on that day.
+fn warn_if_unrelated(dir: &Path) {
+    if let Err(problem) = backups::open(dir, None, History::Short, false, drop)
+        && problem.is_usage
+    {
+        output::note(format_args!("warning: {}", problem.message));
+        problem.hint.iter().for_each(|hint| output::note(format_args!("To restore, {hint}")));
     }
 }
 
