@@ -8,14 +8,15 @@ use std::time::{Duration, Instant, SystemTime};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bellwether_testkit::in_every_state;
 use bellwether_testkit::states::{NODE, Scenario, State};
+use serde_json::json;
 use tokio::process::Child;
 
 use crate::backup_follow::{caught_up, files, follow, wait_read};
 use crate::backup_reads::{out, run};
 use crate::disk_faults::{SMALL, SmallDiskCluster};
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, SmallDisk, WAIT_TIMEOUT, bare_command, child, env_number,
-    eventually, output_text, seed, skip,
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, SHORT_LOGS, SmallDisk, WAIT_TIMEOUT, bare_command, child,
+    env_number, eventually, output_text, seed, skip,
 };
 
 const MIB: u64 = 1 << 20;
@@ -73,6 +74,70 @@ async fn deleting_keys_frees_a_full_disk_every_time() {
     node.start(0).await;
     node.wait_leader().await;
     assert!(out(&node, "export") == before, "the keys have changed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_every_second_small_key_frees_a_full_disk() {
+    let (node, mut rng) =
+        (Cluster::new(1, &[RESERVE, ("LOG_SEGMENT_BYTES", "1MiB"), LONGER_ELECTION_TIMEOUT]), Rng::new(1));
+    let Ok(disk) = SmallDisk::mount(&node.data_dir(0), 96 * MIB).inspect_err(|why| skip(why)) else { return };
+    node.start(0).await;
+    for batch in 0..100 {
+        let puts = (0..100).map(|n| {
+            let [key, value] = [format!("{}/{batch}/{n}", n % 2), noise(&mut rng, 700)];
+            json!({"request_put": {"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value)}})
+        });
+        let txn = json!({"success": Vec::from_iter(puts)}).to_string();
+        node.ask_until(0, Request::post("/v3/kv/txn", txn), 200).await;
+    }
+    // A stop flushes the database.
+    node.stop(0).await;
+    node.start(0).await;
+    node.wait_leader().await;
+    let kept = out(&node, "export --prefix 1/");
+    disk.fill(14 * MIB);
+    node.ask_until(0, Request::put("/key/small", "1"), 507).await;
+
+    out(&node, "del --prefix 0/ --yes");
+    out(&node, "compact --yes");
+    node.ask_until(0, Request::put("/key/small", "1"), 200).await;
+    node.kill9(0);
+    node.start(0).await;
+    node.wait_leader().await;
+    assert!(out(&node, "export --prefix 1/") == kept, "the keys have changed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_without_room_for_a_snapshot_keeps_running_and_says_so() {
+    let (cluster, mut rng) = (Cluster::new(3, &[SHORT_LOGS, &SMALL].concat()), Rng::new(1));
+    let Ok(disk) = SmallDisk::mount(&cluster.data_dir(2), 64 * MIB).inspect_err(|why| skip(why)) else {
+        return;
+    };
+    cluster.start_all().await;
+    cluster.wait_leader().await;
+    cluster.wait_equal_hashes().await;
+    cluster.stop(2).await;
+    let leader = cluster.wait_leader_among(&[0, 1]).await;
+    for key in 0..50 {
+        cluster.ask_until(leader, Request::put(format!("/key/{key}"), noise(&mut rng, 160_000)), 200).await;
+    }
+    // The leader keeps entries for an absent member for a while.
+    let write = async {
+        loop {
+            cluster.put(leader, "/key/a", "1").await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! { () = write => {}, _ = cluster.wait_logged(leader, "sending a snapshot") => {} }
+
+    // The snapshot itself fits, but not together with the new database.
+    disk.fill(10 * MIB);
+    cluster.start(2).await;
+    cluster.wait_logged(2, "no room for a snapshot").await;
+    assert!(cluster.runs(2) && disk.free() > 5 * MIB, "{} bytes are free", disk.free());
+
+    disk.make_room();
+    cluster.wait_equal_hashes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

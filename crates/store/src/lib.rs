@@ -80,6 +80,7 @@ mod range;
 mod read;
 mod rebuild;
 mod recent;
+mod release;
 mod relink;
 pub mod repair;
 mod reply;
@@ -333,7 +334,7 @@ impl Store {
         self.ask_worker(Job::Checkpoint).await
     }
 
-    async fn ask_worker(&self, job: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Job) -> io::Result<()> {
+    async fn ask_worker<T>(&self, job: impl FnOnce(oneshot::Sender<io::Result<T>>) -> Job) -> io::Result<T> {
         let (done, receiver) = oneshot::channel();
         let sent = self.inner.worker.send(job(done));
         match receiver.await {
@@ -548,10 +549,10 @@ impl Store {
         self.ask_worker(Job::Shrink).await
     }
 
-    /// Returns the space of removed rows to the file system, without the second copy that [`Store::shrink`] needs.
-    /// Space that a reader still holds is left for the next call.
-    pub async fn release_free_pages(&self) -> io::Result<()> {
-        self.ask_worker(Job::ReleaseFreePages).await
+    /// Returns some space of removed rows to the file system, without the second copy that [`Store::shrink`] needs.
+    /// Returns whether another call can gain more at once. Space that a reader still holds is left for a later one.
+    pub async fn release_space(&self) -> io::Result<bool> {
+        self.ask_worker(Job::ReleaseSpace).await
     }
 
     /// Flips a bit of the key's value in this node's database, leaving all checksums valid. Meant for the
@@ -578,7 +579,7 @@ impl Store {
 
     pub fn receive(&self) -> io::Result<SnapshotWriter> {
         self.inner.shared.check()?;
-        SnapshotWriter::new(&*self.inner.shared.disk)
+        SnapshotWriter::new(self.inner.shared.disk.clone())
     }
 
     /// Replaces the whole state, which is durable when this function returns. Apply no entries

@@ -52,7 +52,7 @@ pub struct Pages<'a> {
     file: &'a dyn File,
     /// The tree that has the roots of the others, by their names.
     catalog: Tree,
-    /// The same for the trees that redb keeps for itself.
+    /// The tree that has the roots of redb's own trees.
     system_catalog: Tree,
     budget_bytes: usize,
     /// The pages in which a single bit was wrong.

@@ -21,8 +21,8 @@ pub fn has_corrupt_file(disk: &dyn Disk) -> io::Result<bool> {
 }
 
 /// Begins to receive a snapshot for [`replace`].
-pub fn receive(disk: &dyn Disk) -> io::Result<SnapshotWriter> {
-    SnapshotWriter::new(disk)
+pub fn receive(disk: &Arc<dyn Disk>) -> io::Result<SnapshotWriter> {
+    SnapshotWriter::new(disk.clone())
 }
 
 /// Builds a database from the snapshot, and replaces the corrupt one with it. It is durable when this function

@@ -17,6 +17,7 @@ use super::database::{Database, NEW_STATE_FILE, STATE_FILE, View, invalid};
 use super::hash::MarkedState;
 use super::meta::Meta;
 use super::rebuild::{self, Rebuilder};
+use super::release::Reclaimable;
 use super::snapshot::{INCOMING_FILE, ReceivedSnapshot};
 use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
@@ -39,8 +40,6 @@ const CHECKPOINT_DIVISOR: u64 = 8;
 const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 /// No checkpoint is begun on a disk with less free space than this, in bytes.
 const CHECKPOINT_MIN_FREE_BYTES: u64 = 256 * 1024 * 1024;
-/// A commit without rows needs less free space than this, in bytes.
-const COMMIT_ROOM_BYTES: u64 = 4 * 1024 * 1024;
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -53,8 +52,8 @@ pub(super) enum Job {
     Checkpoint(Done),
     /// Make the database's file as small as possible.
     Shrink(Done),
-    /// Return the database's free pages to the file system.
-    ReleaseFreePages(Done),
+    /// Return some space of removed rows to the file system, and say whether there is more.
+    ReleaseSpace(oneshot::Sender<io::Result<bool>>),
     /// Corrupt the newest row of this key.
     InjectCorruption(Bytes, Done),
 }
@@ -69,7 +68,7 @@ pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Datab
         new_rows,
         checkpoint_writer: None,
         rebuilding: None,
-        may_have_free_pages: true,
+        reclaimable: Reclaimable::unknown(),
     };
     workers.spawn("state", move |jobs| flusher.run(jobs))
 }
@@ -83,8 +82,7 @@ pub(super) struct Flusher {
     new_rows: u64,
     checkpoint_writer: Option<CheckpointWriter>,
     rebuilding: Option<Rebuilder>,
-    /// False from a complete release of the free pages until a sweep removes more rows.
-    may_have_free_pages: bool,
+    pub(super) reclaimable: Reclaimable,
 }
 
 impl Flusher {
@@ -101,7 +99,7 @@ impl Flusher {
                     let _ = done.send(self.final_checkpoint());
                 }
                 Job::Shrink(done) => drop(done.send(self.shrink())),
-                Job::ReleaseFreePages(done) => drop(done.send(self.release_free_pages())),
+                Job::ReleaseSpace(done) => drop(done.send(self.release_space())),
                 Job::InjectCorruption(key, done) => drop(done.send(self.inject_corruption(&key))),
             }
         }
@@ -202,7 +200,7 @@ impl Flusher {
         let view = Arc::new(self.database.view()?);
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
         self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);
-        self.may_have_free_pages |= !swept.is_empty();
+        self.reclaimable.note_removed(swept.len());
         self.publish_view(view, entries, swept);
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();
@@ -346,6 +344,7 @@ impl Flusher {
         self.discard_checkpoints()?;
         self.new_rows = view.row_count()?;
         self.database = rebuilding.finish(view)?;
+        self.reclaimable = Reclaimable::packed();
         let view = Arc::new(self.database.view()?);
         tracing::info!("Rewrote {STATE_FILE}: {} bytes, {before} before", view.disk_bytes()?);
         self.publish_view(view, Vec::new(), Vec::new());
@@ -384,29 +383,6 @@ impl Flusher {
         disk.remove(NEW_STATE_FILE).map(|()| false)
     }
 
-    fn release_free_pages(&mut self) -> io::Result<()> {
-        if !self.may_have_free_pages {
-            return Ok(());
-        }
-
-        // The pages of a sweep become free with the first commit after all older views have ended.
-        let has_room = self.shared.disk.free_bytes().is_none_or(|free| free >= COMMIT_ROOM_BYTES);
-        let frees_all = has_room && self.database.view_count() == 1;
-        self.guarded(|flusher| if frees_all { flusher.commit_nothing() } else { Ok(()) })?;
-
-        // Not guarded, because a file system without holes is no failure of the store.
-        let released = self.database.release_free_pages();
-        self.may_have_free_pages = released.as_ref().is_ok_and(|is_done| !(*is_done && frees_all));
-        released.map(drop)
-    }
-
-    fn commit_nothing(&mut self) -> io::Result<()> {
-        let meta = self.shared.state.read().view.meta.clone();
-        self.database.write(|_| Ok((meta, ())))?;
-        self.publish_view(Arc::new(self.database.view()?), Vec::new(), Vec::new());
-        Ok(())
-    }
-
     /// Removes all checkpoints, because another database replaces the one that they belong to.
     fn discard_checkpoints(&mut self) -> io::Result<()> {
         self.checkpoint_writer = None;
@@ -425,6 +401,7 @@ impl Flusher {
         self.new_rows = state.rows_read;
         database.publish()?;
         self.database = database;
+        self.reclaimable = Reclaimable::packed();
         let old = {
             let mut current = self.shared.state.write();
             self.shared.installs.fetch_add(1, Ordering::AcqRel);

@@ -261,7 +261,7 @@ impl Node {
         let space = Arc::new(DiskSpace { config, disk, workers, log, store, consensus, health });
         tasks.spawn(compaction::compact(space.clone(), writes, lease));
         tasks.spawn(space.clone().limit_log());
-        tasks.spawn(space.clone().release_free_pages());
+        tasks.spawn(space.clone().release_space());
         tasks.spawn(space.clone().watch_space());
         tasks.spawn(space.watch_stalls());
     }

@@ -80,14 +80,19 @@ impl DiskSpace {
     }
 
     /// Lets deletions free a full disk, which has no room for a smaller copy of the database.
-    pub async fn release_free_pages(self: Arc<Self>) {
+    pub async fn release_space(self: Arc<Self>) {
         let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
         loop {
             ticks.tick().await;
-            if self.is_tight()
-                && let Err(error) = self.store.release_free_pages().await
-            {
-                tracing::warn!(%error, "deleted keys free no disk space until the database is defragmented");
+            while self.is_tight() {
+                match self.store.release_space().await {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => {
+                        tracing::warn!(%error, "deleted keys free no disk space until the database is defragmented");
+                        break;
+                    }
+                }
             }
         }
     }

@@ -27,6 +27,8 @@ use super::{RefusalKind, refusal};
 
 /// After this time, a heartbeat is answered without the disk. It is short enough for the shortest leases.
 const BUSY_DISK_TIMEOUT: Duration = Duration::from_millis(20);
+/// The time between two attempts at a snapshot that this disk refuses. The leader waits far longer for progress.
+const FAILED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
 
 /// The side of a running engine that answers other members.
 #[derive(Clone)]
@@ -246,6 +248,12 @@ impl RaftServer {
             let _turn = turn;
             write()
         };
-        self.consensus.inner.workers.run_blocking(in_turn).await.flatten().map_err(stopped)
+        let written = self.consensus.inner.workers.run_blocking(in_turn).await.flatten();
+        if let Err(error) = &written {
+            tracing::error!("cannot receive the snapshot: {error}");
+            // The leader begins again as soon as it has the response.
+            tokio::time::sleep(FAILED_SNAPSHOT_PAUSE).await;
+        }
+        written.map_err(stopped)
     }
 }

@@ -22,22 +22,48 @@ pub(crate) const INCOMING_FILE: &str = "snapshot.incoming";
 /// The number of responses that are copied into a database at once.
 const RESPONSES_PER_BATCH: usize = 1000;
 
+/// The room for the smallest database, and for what the log writes meanwhile, in bytes.
+const SPARE_BYTES: u64 = 2 * 1024 * 1024;
+
 /// A snapshot that is being received: written to disk, checked, and then installed.
 pub struct SnapshotWriter {
+    disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     written: u64,
+    /// The size of the sender's rows, once the header has arrived. The new database is at least as large.
+    database_bytes: Option<u64>,
 }
 
 impl SnapshotWriter {
     /// Makes a new file. An earlier writer may still use the old file, which has no name any more.
-    pub(crate) fn new(disk: &dyn Disk) -> io::Result<Self> {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         disk.remove(INCOMING_FILE)?;
-        Ok(Self { file: disk.open(INCOMING_FILE, true)?, written: 0 })
+        Ok(Self { file: disk.open(INCOMING_FILE, true)?, disk, written: 0, database_bytes: None })
     }
 
+    /// Fails with `StorageFull` as soon as the rest of the disk cannot hold the new database, and frees the file's
+    /// space. Only at this point is that harmless: an install that fails stops the node.
     pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
+        let needed = self.database_bytes.unwrap_or(0).saturating_add(chunk.len() as u64 + SPARE_BYTES);
+        if let Some(free) = self.disk.free_bytes().filter(|free| *free < needed) {
+            self.file.set_len(0)?;
+            let why = format!(
+                "the disk has no room for a snapshot: it needs more than {} MiB, and {} MiB are free. Free some space \
+                 outside of DATA_DIR, or enlarge the disk",
+                needed.saturating_add(self.written) >> 20,
+                (free + self.written) >> 20,
+            );
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+
         self.file.write_at(self.written, chunk)?;
         self.written += chunk.len() as u64;
+        if self.database_bytes.is_none() {
+            // The header may still be incomplete. If it is corrupt, `finish` says so.
+            let frames = frame::Reader::new(frame::SNAPSHOT, &self.file);
+            let header = frames.and_then(|mut frames| Meta::read(&frames.next()?.1));
+            self.database_bytes = header.ok().map(|meta| meta.stored_bytes());
+        }
         Ok(())
     }
 

@@ -155,7 +155,7 @@ async fn a_repair_keeps_the_corrupt_database_wherever_the_power_fails() {
     let corrupt = intact.contents(STATE_FILE);
     let repair = |disk: &FakeDisk| {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-        let mut writer = repair::receive(&*disk)?;
+        let mut writer = repair::receive(&disk)?;
         writer.write(&snapshot)?;
         repair::replace(&disk, &writer.finish()?)
     };

@@ -80,15 +80,19 @@ fn used_bytes(fixture: &Fixture) -> usize {
     bytes.chunks(4096).filter(|page| page.iter().any(|byte| *byte != 0)).count() * 4096
 }
 
+async fn release_all(fixture: &Fixture) {
+    while fixture.store.release_space().await.expect("released") {}
+}
+
 #[tokio::test]
 async fn free_pages_are_released_but_none_that_a_reader_or_a_restart_needs() {
-    // Every second run of keys is deleted. Small rows share their pages, so their runs are longer.
-    for (value_bytes, keys, run) in [(12_000, 100, 1), (200, 4000, 1000)] {
+    // Every second run of keys is deleted.
+    for (value_bytes, keys, run) in [(12_000, 100, 1), (200, 4000, 1000), (200, 4000, 1), (1300, 1000, 1)] {
         let mut fixture = Fixture::new();
         let puts = (0..keys).map(|n| put(format!("{}/{n}", n / run % 2), vec![7; value_bytes]));
         fixture.apply_uncompressed(puts.collect());
         fixture.flush_all().await;
-        fixture.store.release_free_pages().await.expect("released");
+        release_all(&fixture).await;
         let (full, mut reader) = (used_bytes(&fixture), fixture.store.image().expect("an image"));
 
         fixture.apply_one(delete("0/", "00"));
@@ -96,7 +100,7 @@ async fn free_pages_are_released_but_none_that_a_reader_or_a_restart_needs() {
         fixture.apply_one(compact(fixture.store.revision()));
         fixture.flush_all().await;
         sweep_to_the_end(&fixture).await;
-        fixture.store.release_free_pages().await.expect("released");
+        release_all(&fixture).await;
         while reader.next_chunk().expect("a reader keeps its pages").is_some() {}
         drop(reader);
 
@@ -104,10 +108,35 @@ async fn free_pages_are_released_but_none_that_a_reader_or_a_restart_needs() {
         fixture.apply_one(put("last", "1"));
         fixture.flush_all().await;
         let hash = fixture.store.state_hash().expect("hashes");
-        fixture.store.release_free_pages().await.expect("released");
+        release_all(&fixture).await;
         let left = used_bytes(&fixture);
         assert!(left < full * 4 / 5, "values of {value_bytes} bytes: {left} of {full} bytes are left");
         assert_eq!(fixture.store.state_hash().expect("hashes"), hash);
         assert_eq!(fixture.crash().store.state_hash().expect("hashes"), hash);
+    }
+}
+
+#[tokio::test]
+async fn a_crash_during_a_repack_changes_no_row() {
+    for operations in (0..).step_by(17) {
+        let mut fixture = Fixture::new();
+        let value = |n: usize| vec![n as u8; if n.is_multiple_of(97) { 9000 } else { n % 500 }];
+        fixture.apply_uncompressed((0..1500).map(|n| put(format!("{}/{n}", n % 2), value(n))).collect());
+        fixture.apply_one(delete("0/", "00"));
+        fixture.apply_one(compact(fixture.store.revision()));
+        fixture.flush_all().await;
+        sweep_to_the_end(&fixture).await;
+        let hash = fixture.store.state_hash().expect("hashes");
+
+        fixture.disk.stop_after(operations);
+        let mut step = Ok(true);
+        while let Ok(true) = step {
+            step = fixture.store.release_space().await;
+        }
+        let fixture = fixture.crash_with(operations);
+        assert_eq!(fixture.store.state_hash().expect("hashes"), hash, "after {operations}");
+        if step.is_ok() {
+            return;
+        }
     }
 }

@@ -169,7 +169,7 @@ impl Repair {
 
         let client =
             self.local.dial(url).await.map_err(|error| FetchError::Sender(root_cause(&error).to_string()))?;
-        let writer = repair::receive(&*self.local.disk).map_err(FetchError::Disk)?;
+        let writer = repair::receive(&self.local.disk).map_err(FetchError::Disk)?;
         let snapshot = fetch(client, request, writer, &self.workers).await?;
 
         match snapshot.applied.last {
