@@ -108,6 +108,7 @@ async fn deleting_every_second_small_key_frees_a_full_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits until the leader gives up on a follower: .ci/run slow"]
 async fn a_follower_without_room_for_a_snapshot_keeps_running_and_says_so() {
     let (cluster, mut rng) = (Cluster::new(3, &[SHORT_LOGS, &SMALL].concat()), Rng::new(1));
     let Ok(disk) = SmallDisk::mount(&cluster.data_dir(2), 64 * MIB).inspect_err(|why| skip(why)) else {
@@ -122,13 +123,12 @@ async fn a_follower_without_room_for_a_snapshot_keeps_running_and_says_so() {
         cluster.ask_until(leader, Request::put(format!("/key/{key}"), noise(&mut rng, 160_000)), 200).await;
     }
     // The leader keeps entries for an absent member for a while.
-    let write = async {
-        loop {
-            cluster.put(leader, "/key/a", "1").await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::select! { () = write => {}, _ = cluster.wait_logged(leader, "sending a snapshot") => {} }
+    let needed = cluster.data_dir(leader).join("log/00000001.seg");
+    eventually(WAIT_TIMEOUT, || async {
+        cluster.put(leader, "/key/a", "1").await;
+        if needed.exists() { Err("the log is not purged".to_owned()) } else { Ok(()) }
+    })
+    .await;
 
     // The snapshot itself fits, but not together with the new database.
     disk.fill(10 * MIB);

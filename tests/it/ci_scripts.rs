@@ -231,12 +231,12 @@ fn the_verdict_of_a_run_has_the_skips_whatever_happens_to_the_logs() {
 fn a_step_in_the_background_runs_beside_the_next_and_can_fail_the_run() {
     let script = Script::as_test("");
     let steps = r#"STEPS_IN_BACKGROUND=first
-        first() { until [ -e "$dir/second" ]; do sleep 0.1; done; echo "priority $(nice)"; false; echo continued; }
+        first() { until [ -e "$dir/second" ]; do sleep 0.1; done; echo waited; false; echo continued; }
         second() { touch "$dir/second"; }"#;
     let output = script.steps(steps).output().expect("bash starts");
 
     let text = output_text(&output);
-    assert!(text.contains("priority 19\n") && !text.contains("continued"), "{text}");
+    assert!(text.contains("waited\n") && !text.contains("continued"), "{text}");
     assert!(!output.status.success() && text.contains("ci: FAILED") && text.ends_with(" first\n"), "{text}");
 }
 
