@@ -2,7 +2,9 @@
 
 import asyncio
 import multiprocessing
+import socket
 import time
+from contextlib import ExitStack
 
 import bellwether
 import pytest
@@ -128,6 +130,22 @@ def test_it_does_not_fail_over_to_a_stranger(cluster):
         stranger.cli("node", "start", "node-1")
         cluster.cli("node", "kill", leader_of(cluster))
         assert client.get("a") == 1
+
+
+def test_a_follower_forwards_while_the_leader_has_no_free_connection():
+    with Cluster("--", "--max-connections=32") as cluster, ExitStack() as connections:
+        host, _, port = cluster.endpoints[int(leader_of(cluster)[-1]) - 1].removeprefix("http://").partition(":")
+
+        def accepts_a_watch():
+            connection = connections.enter_context(socket.create_connection((host, int(port))))
+            connection.sendall(b"GET /v1/watch HTTP/1.1\r\nHost: node\r\n\r\n")
+            return connection.recv(12).endswith(b"200")
+
+        while accepts_a_watch():
+            pass
+        with Client(cluster.endpoints) as client:
+            client.put("a", 1)
+            assert client.get("a") == 1
 
 
 def test_a_forked_process_can_use_its_parents_client(client):

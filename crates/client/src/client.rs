@@ -45,6 +45,10 @@ pub(crate) struct Inner {
     pub home: Mutex<Option<HomeCluster>>,
     /// A leader that other nodes name, but that this client cannot reach.
     pub unreachable_leader: Mutex<Option<String>>,
+    /// A node that has just refused a connection because it has too many. The next search for a route avoids it.
+    pub full_node: Mutex<Option<String>>,
+    /// Whether reads ask for the node's own state, whatever its default is.
+    pub reads_locally: AtomicBool,
     /// The index of the endpoint that answered the last read.
     pub reader: AtomicUsize,
     /// The revision and the cluster of the last list. A watch usually begins there.
@@ -127,6 +131,8 @@ impl Client {
             route: Mutex::default(),
             home: Mutex::default(),
             unreachable_leader: Mutex::default(),
+            full_node: Mutex::default(),
+            reads_locally: AtomicBool::new(false),
             reader: AtomicUsize::new(0),
             listed: Mutex::default(),
             uses_idempotency_keys: AtomicBool::new(false),

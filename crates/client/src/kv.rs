@@ -1,5 +1,6 @@
 //! Reads and writes of keys.
 
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use http::Method;
@@ -161,9 +162,20 @@ impl VersionRow<'_> {
 }
 
 impl Client {
+    /// Makes the reads that are not linearizable use the node's own state, even if its default is another one.
+    #[doc(hidden)]
+    pub fn read_locally(&self) {
+        self.inner.reads_locally.store(true, Ordering::Relaxed);
+    }
+
+    fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
+        let is_local = !options.linearizable && self.inner.reads_locally.load(Ordering::Relaxed);
+        Read::new(options.on(target).with_some("consistency", is_local.then_some("local")), options.timeout)
+    }
+
     /// Reads the value of `key`. Returns `None` if the key does not exist.
     pub async fn get(&self, key: &str, options: &ReadOptions) -> Result<Option<Entry>, Error> {
-        let mut read = Read::new(options.on(Target::of("/key", key)?), options.timeout);
+        let mut read = self.read_of(Target::of("/key", key)?, options);
         if options.raw {
             read.headers.push(("accept", OCTETS.to_owned()));
         }
@@ -305,7 +317,7 @@ impl Pages {
         if let Next::Cursor(cursor) = &self.next {
             target = target.with("cursor", cursor);
         }
-        let read = Read::new(self.options.on(target), self.options.timeout);
+        let read = self.client.read_of(target, &self.options);
         let response = found(self.client.read(Read { headers: self.cluster.headers(), ..read }).await?)?;
 
         let body: PageBody = parse(&response)?;

@@ -55,6 +55,7 @@ impl Client {
     /// what the other nodes know. A stale response does no harm: that node refuses the write, or names the new leader.
     async fn find_leader(&self) -> Result<Route, Error> {
         self.check_endpoints().await?;
+        let full_node = lock(&self.inner.full_node).take();
         let mut asked = JoinSet::new();
         for endpoint in self.inner.endpoints.clone() {
             let client = self.clone();
@@ -75,8 +76,13 @@ impl Client {
             if let Ok(status) = &answer {
                 self.inner.uses_idempotency_keys.store(status.node.idempotency_keys, Ordering::Relaxed);
                 self.inner.accepts_keys.store(status.accepts_keys(), Ordering::Relaxed);
-                if status.node.leads() {
-                    return Ok(Route { node: url, forwards: false });
+                // A node without room for a client still answers for its status, and still has its members' connections.
+                let is_usable = match &full_node {
+                    Some(full) => *full != url && (status.node.leads() || status.node.leader_id.is_some()),
+                    None => status.node.leads(),
+                };
+                if is_usable {
+                    return Ok(Route { node: url, forwards: !status.node.leads() });
                 }
             }
             answers.push((url, answer.map(|status| status.node)));

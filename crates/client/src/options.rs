@@ -116,7 +116,7 @@ impl WriteOptions {
 #[derive(Clone, Debug)]
 pub struct ReadOptions {
     /// The reply must be at least as new as every write that was acknowledged before the read began.
-    /// Otherwise the node answers from its own data, which may be old.
+    /// Otherwise the node decides. By default, it answers from its own data, which may be old.
     pub linearizable: bool,
     /// Waits until the node has applied this revision. With it, a client reads its own writes from any node.
     pub min_revision: Option<u64>,

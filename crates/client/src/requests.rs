@@ -246,6 +246,9 @@ impl Client {
             }
             ReplyKind::Final(error) => Attempt::Failed(error),
             ReplyKind::Retryable(refusal) => {
+                if response.headers().get(http::header::CONNECTION).is_some_and(|it| it == "close") {
+                    *lock(&self.inner.full_node) = Some(route.node.clone());
+                }
                 // A busy leader is still the leader. Any other refusal means that this node does not lead.
                 if response.status() != StatusCode::TOO_MANY_REQUESTS {
                     let leader = refusal.leader_url.as_deref().and_then(|url| self.route_to(url));

@@ -84,6 +84,8 @@ class Session:
         self._endpoints = settings.endpoints
         self._node: str | None = None
         self._leader: str | None = None
+        # A node that has just refused a connection because it has too many. It still answers for its status.
+        self._full_node: str | None = None
         # The fingerprint of the cluster, the endpoints that have belonged to it, and its id, which needs a login.
         self._cluster: str | None = None
         self._members: frozenset[str] = frozenset()
@@ -161,7 +163,10 @@ class Session:
         self._members |= frozenset(clusters.get(self._cluster or "", ()))
 
         answers = [it for it in answers if _fingerprint(it[1]) in (self._cluster, None)]
-        node, status = max(answers, key=lambda it: (it[1]["role"] == "leader", bool(it[1].get("leaderId"))))
+        full_node, self._full_node = self._full_node, None
+        node, status = max(
+            answers, key=lambda it: (bool(it[1].get("leaderId")), it[0] != full_node, it[1]["role"] == "leader")
+        )
         self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
         self._found_at = now()
         return node
@@ -183,7 +188,8 @@ class Session:
                 continue
 
             answers.append((node, status))
-            if status["role"] == "leader" and self._cluster and _fingerprint(status) == self._cluster:
+            is_usable = status["role"] == "leader" and node != self._full_node
+            if is_usable and self._cluster and _fingerprint(status) == self._cluster:
                 break
         if not answers:
             raise UnavailableError("; ".join(failures))
@@ -229,6 +235,8 @@ class Session:
                 self._token = None
 
         if not response.is_success:
+            if response.status_code == 503 and response.headers.get("Connection") == "close":
+                self._full_node = node
             failure = _failure(node, response)
             if own_cluster and failure.code == "other-cluster":
                 self._cluster_id = None
