@@ -4,7 +4,8 @@
 use bellwether_client::Value;
 
 use super::env::Names;
-use super::{Entry, Problem, is_string, typed};
+use super::writer::is_string;
+use super::{Entry, Problem, typed};
 
 /// Docker refuses a file with a longer line.
 const MAX_LINE_BYTES: usize = 64 * 1024 - 1;
@@ -21,7 +22,7 @@ pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Probl
         () => return Ok(line + "\n"),
     };
     let failure = Problem::error(format!("the value of {key:?} {why}, which Docker cannot read from a file"));
-    Err(failure.hint("use --format env and a shell, or export fewer keys"))
+    Err(failure.hint("use --output env and a shell, or export fewer keys"))
 }
 
 pub fn read(text: &str) -> Result<Vec<Entry>, String> {

@@ -11,16 +11,19 @@
 //!
 //! JSON Lines keep every value exactly, and a file of any size needs little memory. The other formats are for
 //! people and for other programs. They cannot tell the text `a` from the JSON value `"a"`. [`Losses`] finds
-//! what a format does not keep. An import also reads [`dumps`].
+//! what a format does not keep. An import also reads TOML and [`dumps`], and [`Kinds`] keeps plain text plain.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it runs outside of a node")]
 
 mod docker;
 pub mod dumps;
 mod env;
 pub mod json;
+mod kinds;
 mod losses;
 mod nested;
 pub mod properties;
+mod toml;
+mod writer;
 mod yaml;
 mod yaml_documents;
 
@@ -29,12 +32,14 @@ use std::io::BufRead;
 use std::path::Path;
 
 use bellwether_base::text::has_utf16_bom;
-use bellwether_client::{Key, KeyValue, LeaseId, Value};
+use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
+pub use self::kinds::Kinds;
 pub use self::losses::Losses;
-use self::nested::{Lines, Nested, Style};
+use self::nested::Lines;
+pub use self::writer::Writer;
 pub use self::yaml_documents::notes as notes_on_yaml;
 use bellwether_base::problem::Problem;
 
@@ -52,9 +57,25 @@ pub enum FileFormat {
     DockerEnv,
     /// name=value in each line, as Java reads it
     Properties,
+    /// As json, but in TOML
+    Toml,
 }
 
 impl FileFormat {
+    /// The formats of an export. TOML is only read, because it has no null.
+    pub const WRITTEN: [Self; 6] =
+        [Self::Json, Self::Jsonl, Self::Yaml, Self::Env, Self::DockerEnv, Self::Properties];
+
+    /// The format that an export writes to a file of this format.
+    pub fn as_written(self) -> Self {
+        if self == Self::Toml { Self::Json } else { self }
+    }
+
+    /// Whether its objects stand for several keys.
+    pub fn is_nested(self) -> bool {
+        matches!(self, Self::Json | Self::Yaml | Self::Toml)
+    }
+
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
@@ -69,100 +90,10 @@ impl FileFormat {
             Some("jsonl" | "ndjson") => Self::Jsonl,
             Some("yaml" | "yml") => Self::Yaml,
             Some("properties") => Self::Properties,
+            Some("toml") => Self::Toml,
             _ => Self::Json,
         }
     }
-}
-
-/// Turns keys into the text of a file. The keys must come in their order.
-pub enum Writer {
-    Lines,
-    Nested(Nested),
-    Env(env::Names),
-    DockerEnv(env::Names),
-    Properties,
-}
-
-impl Writer {
-    /// With `is_flat`, JSON and YAML have one field for each key.
-    pub fn new(format: FileFormat, is_flat: bool) -> Self {
-        match format {
-            FileFormat::Json => Self::Nested(Nested::new(Style::Json, is_flat)),
-            FileFormat::Yaml => Self::Nested(Nested::new(Style::Yaml, is_flat)),
-            FileFormat::Jsonl => Self::Lines,
-            FileFormat::Env => Self::Env(env::Names::default()),
-            FileFormat::DockerEnv => Self::DockerEnv(env::Names::default()),
-            FileFormat::Properties => Self::Properties,
-        }
-    }
-
-    /// Adds a key with its name in the file.
-    pub fn add(
-        &mut self,
-        name: &Key,
-        value: &Value,
-        lease: Option<LeaseId>,
-        text: &mut String,
-    ) -> Result<(), Problem> {
-        match self {
-            Self::Lines => text.push_str(&to_line(name, value, lease)),
-            Self::Nested(nested) => {
-                let (name, json) = as_text(name, value)?;
-                nested.add(name, &json, text)?;
-            }
-            Self::Env(names) => {
-                let (name, _) = as_text(name, value)?;
-                text.push_str(&names.line(
-                    name,
-                    &String::from_utf8_lossy(&value.plain()),
-                    is_string(value),
-                )?);
-            }
-            Self::DockerEnv(names) => {
-                let (key, _) = as_text(name, value)?;
-                text.push_str(&docker::line(names, key, value)?);
-            }
-            Self::Properties => {
-                let (key, _) = as_text(name, value)?;
-                text.push_str(&properties::line(key, &String::from_utf8_lossy(&value.plain())));
-            }
-        }
-        Ok(())
-    }
-
-    /// Completes the text after the last key.
-    pub fn end(self, text: &mut String) {
-        if let Self::Nested(nested) = self {
-            nested.end(text);
-        }
-    }
-}
-
-fn to_line(name: &Key, value: &Value, lease: Option<LeaseId>) -> String {
-    let fields = match value {
-        // As a string, the value keeps its line breaks.
-        Value::Json(json) if json.contains(['\n', '\r']) => Value::bytes(json.clone()).to_fields(),
-        value => value.to_fields(),
-    };
-    let lease = lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default();
-    format!("{{{},{fields}{lease}}}\n", name.to_fields())
-}
-
-/// The key, and its value as JSON.
-fn as_text<'a>(name: &'a Key, value: &'a Value) -> Result<(&'a str, Cow<'a, str>), Problem> {
-    let no_text = |what: &str| {
-        let failure = Problem::error(format!("{what} \"{name}\" is not text"));
-        failure.hint("--format jsonl can hold any bytes")
-    };
-    match (name.as_str(), value.to_json()) {
-        (None, _) => Err(no_text("the key")),
-        (_, (_, Some("base64"))) => Err(no_text("the value of")),
-        (Some(name), (json, _)) => Ok((name, json)),
-    }
-}
-
-fn is_string(value: &Value) -> bool {
-    matches!(value, Value::Bytes(_)) || value.as_bytes().starts_with(b"\"")
 }
 
 /// A key in a file.
@@ -234,6 +165,9 @@ pub fn read_document(
         FileFormat::Json => nested::read(text, &Lines::of(text), objects),
         FileFormat::Yaml => yaml_documents::to_json(text, document)
             .and_then(|(json, lines)| nested::read(&json, &lines, objects)),
+        FileFormat::Toml => {
+            toml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects))
+        }
         FileFormat::Env => env::read(&with_line_feeds(text)),
         FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
         FileFormat::Jsonl => read_lines(text.as_bytes()).collect(),
@@ -322,6 +256,7 @@ fn is_inexact(value: &Value) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
+    use bellwether_client::Key;
     use proptest::prelude::*;
     use proptest::test_runner::{Config, RngSeed, TestRunner};
 
@@ -523,7 +458,7 @@ mod tests {
             ..Config::default()
         };
         let outcome = TestRunner::new(config).run(&(any_keys(), any::<bool>()), |(keys, is_flat)| {
-            for &format in FileFormat::value_variants() {
+            for format in FileFormat::WRITTEN {
                 let Ok(text) = write(format, is_flat, &keys) else { continue };
                 let mut losses = Losses::new(format, is_flat);
                 for (key, value) in &keys {

@@ -60,7 +60,7 @@ impl Losses {
             return vec![Loss::Refused];
         };
 
-        let is_nested = matches!(self.format, FileFormat::Json | FileFormat::Yaml);
+        let is_nested = self.format.is_nested();
         let entry = match &entries[..] {
             [entry] if !is_nested || *name == entry.key.as_str() => entry,
             _ => {
@@ -79,7 +79,7 @@ impl Losses {
 
     /// One sentence for each kind of loss.
     pub fn notes(&self) -> Vec<String> {
-        const EXACT: &str = "--format jsonl keeps";
+        const EXACT: &str = "--output jsonl keeps";
         let note = |(loss, (count, first)): (&Loss, &(u64, String))| {
             let keys = format!("{}, such as {:?}", text::keys(*count), text::truncated(first));
             match loss {
@@ -98,11 +98,13 @@ impl Losses {
                     )
                 }
                 Loss::Quoted => {
-                    format!("an import will turn plain text into JSON strings in {keys}. {EXACT} it")
+                    format!(
+                        "there is plain text in {keys}. Where these keys do not exist, an import needs --raw, or it stores JSON strings. {EXACT} the difference"
+                    )
                 }
                 Loss::Type => format!(
-                    "an import will change the type of the value in {keys}, because the format has only text. \
-                     {EXACT} it"
+                    "where they do not exist, an import will change the type of the value in {keys}, because the format has \
+                     only text. {EXACT} it"
                 ),
             }
         };

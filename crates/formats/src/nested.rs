@@ -57,7 +57,7 @@ impl Nested {
             Style::Json => text.push_str(json),
             Style::Yaml => text.push_str(&yaml::value(json).map_err(|error| {
                 let failure = Problem::error(format!("the value of {key:?} is not valid text: {error}"));
-                failure.hint("--format jsonl can hold it")
+                failure.hint("--output jsonl can hold it")
             })?),
         }
         Ok(())
@@ -70,7 +70,7 @@ impl Nested {
         }
         if let Some(value) = self.values.iter().find(|value| key[value.len()..].starts_with('/')) {
             let why = format!("{value:?} has a value, and is also the parent of {key:?}");
-            return Err(Problem::error(why).hint("use --format jsonl, or --flat"));
+            return Err(Problem::error(why).hint("use --output jsonl, or --flat"));
         }
         self.values.push(key.to_owned());
         Ok(())
