@@ -21,10 +21,14 @@ pub struct FromSocket;
 #[derive(Clone, Copy)]
 pub struct IsTransfer;
 
-/// Marks a refusal that the client has asked for, such as that of a write which a follower must not forward. Unlike
-/// other responses with its status, it is no sign of a fault.
+/// Marks a refusal that the client has asked for, such as that of a write with `forward=false`. Unlike other responses
+/// with its status, it is no sign of a fault.
 #[derive(Clone, Copy)]
 pub struct ByDesign;
+
+/// Marks a follower's refusal of a write whose client has not said whether to forward it.
+#[derive(Clone, Copy)]
+pub struct Misdirected;
 
 /// The body of an application's response.
 pub enum ReplyBody {

@@ -1,5 +1,6 @@
 //! The node's counters and histograms, with names for Prometheus. Every module may count.
 
+pub mod background;
 mod calls;
 mod peers;
 pub mod quantile;
@@ -16,6 +17,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
+use self::background::BackgroundWork;
 use self::responses::Responses;
 use crate::clients::Clients;
 
@@ -68,6 +70,8 @@ pub struct Metrics {
     pub request_seconds: Family<RequestLabels, Histogram, fn() -> Histogram>,
     pub refused: Family<RefusalLabels, Counter>,
     pub responses: Responses,
+    #[doc(hidden)]
+    pub background: BackgroundWork,
     pub clients: Clients,
     /// Requests that were not done when their time was up.
     pub request_timeouts: Counter,
@@ -201,6 +205,7 @@ impl Default for Metrics {
             request_seconds: Family::new_with_constructor(request_histogram),
             refused: Family::default(),
             responses: Responses::default(),
+            background: BackgroundWork::default(),
             clients: Clients::default(),
             request_timeouts: Counter::default(),
             watch_streams: Gauge::default(),

@@ -177,6 +177,34 @@ pub enum Consistency {
     Linearizable,
 }
 
+/// The freshness of an HTTP read that asks for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum DefaultConsistency {
+    /// The node answers from its own data, which may lack the latest writes.
+    #[default]
+    Local,
+    /// A read has every write that was acknowledged before it, and fails without a quorum.
+    Linearizable,
+}
+
+impl DefaultConsistency {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Local => "local",
+            Self::Linearizable => "linearizable",
+        }
+    }
+}
+
+impl From<DefaultConsistency> for Consistency {
+    fn from(default: DefaultConsistency) -> Self {
+        match default {
+            DefaultConsistency::Local => Self::Local,
+            DefaultConsistency::Linearizable => Self::Linearizable,
+        }
+    }
+}
+
 /// A node's role, as it is reported to people.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {

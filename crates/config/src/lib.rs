@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bellwether_base::types::{Ack, ElectionPolicy, MemberName};
+use bellwether_base::types::{Ack, DefaultConsistency, ElectionPolicy, MemberName};
 use bellwether_raft::timing::Timing;
 use bellwether_wal::LogOptions;
 
@@ -99,6 +99,10 @@ pub struct Config {
     pub leader_placement: bool,
     /// `ACK`: the default acknowledgement, for requests that do not choose one.
     pub ack: Ack,
+    /// `FORWARD`: whether a follower forwards the HTTP writes that do not choose.
+    pub forward: bool,
+    /// `CONSISTENCY`
+    pub consistency: DefaultConsistency,
     /// `HEARTBEAT_MS`
     pub heartbeat: Duration,
     /// `ELECTION_TIMEOUT_MS`: after this silence, a node considers its leader lost. It is also the longest

@@ -24,7 +24,10 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     ("Network", &["port", "listen", "advertise", "cors"]),
     ("TLS", &["tls", "cert", "key-file", "ca-file", "crl", "cipher"]),
     ("Authentication", &["auth", "login"]),
-    ("Elections and replication", &["election", "heartbeat", "--leader", "--ack", "hash-check"]),
+    (
+        "Elections and replication",
+        &["election", "heartbeat", "--leader", "--ack", "--forward", "--consistency", "hash-check"],
+    ),
     ("Disk and history", &["segment", "entries", "log-max", "min-free", "quota", "history", "scrub"]),
     ("Limits", &["--max", "timeout", "threads", "cache", "watch"]),
 ];

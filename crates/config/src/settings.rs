@@ -7,7 +7,7 @@ use clap::builder::BoolishValueParser;
 
 use super::listen::ListenSettings;
 use super::{LogFormat, TlsSettings, units};
-use bellwether_base::types::{Ack, DEFAULT_LEADER_PRIORITY, ElectionPolicy};
+use bellwether_base::types::{Ack, DEFAULT_LEADER_PRIORITY, DefaultConsistency, ElectionPolicy};
 
 /// Bytes in a mebibyte, the unit of the defaults below.
 const MIB: u64 = 1024 * 1024;
@@ -122,6 +122,15 @@ pub struct Settings {
     /// When a write is acknowledged, unless the request chooses otherwise
     #[arg(long, env = "BELLWETHER_ACK", value_enum, value_name = "WHEN", default_value_t)]
     pub ack: Ack,
+
+    /// As a follower, forward HTTP writes to the leader instead of refusing them, unless the request chooses
+    /// otherwise. Set it in production, so that clients can use any node
+    #[arg(long, env = "BELLWETHER_FORWARD", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
+    pub forward: bool,
+
+    /// The consistency of HTTP reads, unless the request chooses otherwise
+    #[arg(long, env = "BELLWETHER_CONSISTENCY", value_enum, value_name = "LEVEL", default_value_t)]
+    pub consistency: DefaultConsistency,
 
     /// The time between two heartbeats of the leader. Use the same value on every node
     #[arg(long, env = "BELLWETHER_HEARTBEAT_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = 50)]

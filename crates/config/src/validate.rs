@@ -257,6 +257,8 @@ impl Settings {
             leader_priority: self.leader_priority,
             leader_placement: self.leader_placement,
             ack: self.ack,
+            forward: self.forward,
+            consistency: self.consistency,
             heartbeat: Duration::from_millis(self.heartbeat_ms),
             election_timeout: Duration::from_millis(self.election_timeout_ms),
             election_timeout_is_fixed: self.election_timeout_ms != super::settings::ELECTION_TIMEOUT_MS,

@@ -89,6 +89,8 @@ pub struct Facts {
     pub responses: Vec<Responses>,
     pub last_failed_status: u16,
     pub last_client_error: Option<ClientError>,
+    /// The sender of the last write that this node refused as a follower. Only the role root sees it.
+    pub last_misdirected_client: Option<String>,
     /// The time for which this node has known its present leader.
     pub leader_known_seconds: Option<u64>,
     pub most_connections: Option<ConnectionHolder>,
@@ -156,6 +158,19 @@ pub struct Facts {
     pub audit_records_lost: u64,
     /// With `BELLWETHER_FOLLOW_STATEFUL_SET`.
     pub stateful_set: Option<StatefulSet>,
+    pub failing_work: Vec<FailingWork>,
+}
+
+/// Background work whose last attempt has failed.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FailingWork {
+    /// Completes the sentence "This node cannot ...".
+    pub work: String,
+    /// The time from the first to the last failure in a row.
+    pub seconds: u64,
+    /// Only the role root sees it, because it may name files.
+    pub error: Option<String>,
 }
 
 /// The StatefulSet of a pod, as that pod sees it.
@@ -200,6 +215,8 @@ pub struct Responses {
     pub rejected: u64,
     /// Requests that were wrong or not allowed. A missing key or a condition that does not hold counts as served.
     pub client_errors: u64,
+    /// Writes that this node refused because it is a follower, and was not asked to forward them.
+    pub misdirected: u64,
 }
 
 /// A request that was wrong or not allowed.

@@ -28,8 +28,8 @@ use std::cmp::Reverse;
 use cluster::Cluster;
 pub use conflict::{Conflict, Neighbour, Side, SideNode};
 pub use facts::{
-    Attempt, Certificate, Client, ClientError, ConnectionHolder, Episodes, Facts, Latency, Member, Probe,
-    Refusal, Responses, StatefulSet, Survey, Unanswered,
+    Attempt, Certificate, Client, ClientError, ConnectionHolder, Episodes, Facts, FailingWork, Latency,
+    Member, Probe, Refusal, Responses, StatefulSet, Survey, Unanswered,
 };
 pub use report::{Cause, Finding, Report, Severity, Verdict};
 

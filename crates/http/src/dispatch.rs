@@ -55,7 +55,7 @@ impl Dispatcher {
             RouteMatch::OtherMethod => {
                 Err(ApiError::method_not_allowed(&routes::methods_of(request.uri().path())))
             }
-            RouteMatch::Nothing => Err(ApiError::not_found()),
+            RouteMatch::Nothing => Err(ApiError::no_route(request.uri().path())),
         };
         let mut response = answer.unwrap_or_else(|error| {
             let as_stream = event_source.and_then(|client| client.refusal(&error));
@@ -118,7 +118,9 @@ impl Dispatcher {
         };
 
         let route = (parts.method.as_str(), parts.uri.path());
-        let session = credentials::identify(&self.session, head, spec.terms.right, route).await?;
+        let identified = credentials::identify(&self.session, head, spec.terms.right, route).await;
+        let role = (spec.terms.right == AccessLevel::Root).then_some("the role root");
+        let session = identified.map_err(|error| ApiError::from(error).or_lacking(role))?;
         // The id helps to impersonate a member, so routes without a login neither show nor confirm it.
         let names_cluster = spec.terms.right != AccessLevel::None;
         if names_cluster {

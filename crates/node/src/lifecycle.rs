@@ -261,7 +261,7 @@ impl Node {
                 }
             };
             let exit = tokio::select! { biased;
-                why = directory.clone().until_lost(world.workers.clone()) => Exit::Failed(why),
+                why = directory.clone().until_lost(world.workers.clone(), self.shared.metrics.clone()) => Exit::Failed(why),
                 exit = as_member => exit,
             };
 

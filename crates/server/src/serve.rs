@@ -308,7 +308,11 @@ async fn run_once(
     let World { security, workers, .. } = world;
     let certificates = security.tls.clone().map(|tls| tls.keep_current(workers.clone(), metrics.clone()));
     let _certificates = certificates.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
-    let keys = security.tokens.as_ref().map(|tokens| tokens.keys().clone().keep(workers.clone(), |_| {}));
+    let keys = security.tokens.as_ref().map(|tokens| {
+        let (files, metrics) = (tokens.keys().clone(), metrics.clone());
+        let note = move |_: &_| metrics.background.note("reload its token keys", &files.last_reload());
+        tokens.keys().clone().keep(workers.clone(), note)
+    });
     let _keys = keys.map(|fresh| AbortOnDropHandle::new(tokio::spawn(fresh)));
     let spawn = |task: BoxFuture<'static, ()>| AbortOnDropHandle::new(tokio::spawn(task));
     let _notifying = spawn(notifier.clone().until_ready(node.clone()).boxed());

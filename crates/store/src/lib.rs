@@ -431,6 +431,12 @@ impl Store {
         if self.auth_enabled() { self.inner.shared.state.read().authorize(command) } else { Ok(()) }
     }
 
+    /// Explains a denial by [`Store::authorize`].
+    #[doc(hidden)]
+    pub fn missing_permission(&self, command: &Command) -> Option<String> {
+        self.inner.shared.state.read().missing_permission(command)
+    }
+
     /// The lease clock in milliseconds, as of the last applied entry.
     pub fn lease_clock_ms(&self) -> u64 {
         self.inner.shared.state.read().leases.clock_ms()

@@ -275,6 +275,9 @@ impl Flusher {
             None if due => self.begin_checkpoint(),
             None => return false,
         };
+        if !matches!(step, Ok(false)) {
+            self.shared.metrics.background.note("write a checkpoint of its index", &step);
+        }
         let ended = step.unwrap_or_else(|error| {
             if error.kind() != fenced_disk::CLOSED {
                 tracing::warn!(%error, "cannot write a checkpoint of the index; the next start will take longer");

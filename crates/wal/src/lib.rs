@@ -144,7 +144,8 @@ impl Log {
         let LogOptions { segment_bytes, cache_bytes, reserve_bytes } = options;
         let spare = SpareSlot::default();
         let found = found.recover(&*disk, &spare, segment_bytes)?;
-        let spare_maker = start_spare_maker(&disk, workers, &spare, segment_bytes, reserve_bytes);
+        let spare_maker =
+            start_spare_maker(&disk, workers, &spare, segment_bytes, reserve_bytes, metrics.clone());
         spare_maker.send(MakeSpare(Preallocation::Zeroed));
         let written = found.contents.checkpoint();
         let state = LogState::new(found.contents, found.frames, found.segments, cache_bytes);
@@ -367,11 +368,19 @@ fn start_spare_maker(
     spare: &SpareSlot,
     segment_bytes: u64,
     reserve_bytes: u64,
+    metrics: Arc<Metrics>,
 ) -> Worker<MakeSpare> {
     let (disk, spare) = (disk.clone(), spare.clone());
     workers.spawn("log-spare", move |requests: &mut Vec<MakeSpare>| {
         if let Some(MakeSpare(preallocation)) = requests.drain(..).next_back() {
-            segment::keep_spare(&*disk, &spare, segment_bytes, reserve_bytes, preallocation);
+            segment::keep_spare(
+                &*disk,
+                &spare,
+                segment_bytes,
+                reserve_bytes,
+                preallocation,
+                &metrics.background,
+            );
         }
     })
 }

@@ -23,6 +23,7 @@ use rand::Rng;
 use super::format::{self, Checkpoint, SegmentHeader};
 use bellwether_base::env::blocks::{BLOCK_BYTES, Blocks};
 use bellwether_base::env::{Disk, File, fenced_disk};
+use bellwether_base::metrics::background::BackgroundWork;
 use bellwether_base::types::LogIndex;
 
 pub(super) const DIRECTORY: &str = "log";
@@ -272,6 +273,7 @@ pub(super) fn keep_spare(
     bytes: u64,
     reserve: u64,
     preallocation: Preallocation,
+    background: &BackgroundWork,
 ) {
     if slot.lock().is_some() {
         return;
@@ -286,10 +288,14 @@ pub(super) fn keep_spare(
         return;
     }
     let made = fill(disk, bytes, preallocation).and_then(|spare| disk.sync_dir(DIRECTORY).map(|()| spare));
+    // This worker has outlived its log: the next log has removed the unfinished file, or will.
+    if made.as_ref().is_err_and(|error| matches!(error.kind(), io::ErrorKind::NotFound | fenced_disk::CLOSED))
+    {
+        return;
+    }
+    background.note("prepare its next log segment", &made);
     match made {
         Ok(spare) => *slot.lock() = Some(spare),
-        // This worker has outlived its log: the next log has removed the unfinished file, or will.
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | fenced_disk::CLOSED) => {}
         Err(error) => tracing::warn!(%error, "cannot prepare the next log segment; continuing without it"),
     }
 }

@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Access, FallocateFlags};
 use rustix::io::Errno;
 
 use super::blocks::are_blocks;
@@ -64,6 +64,12 @@ pub trait Disk: Send + Sync + 'static {
     /// The files that can still be created; `None` if unknown or unlimited.
     fn free_inodes(&self) -> Option<u64> {
         None
+    }
+    /// Fails if this process may no longer read and write a file or a directory that exists. Open files would go on
+    /// working.
+    #[doc(hidden)]
+    fn check_access(&self, _path: &str) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -348,6 +354,14 @@ impl Disk for RealDisk {
     fn free_inodes(&self) -> Option<u64> {
         // File systems that create inodes on demand, such as btrfs, report a total of zero.
         rustix::fs::statvfs(&self.root).ok().filter(|stat| stat.f_files > 0).map(|stat| stat.f_favail)
+    }
+
+    fn check_access(&self, path: &str) -> io::Result<()> {
+        let path = self.root.join(path);
+        match rustix::fs::access(&path, Access::READ_OK | Access::WRITE_OK) {
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
+            Err(errno) => Err(cannot("write to", &path)(errno.into())),
+        }
     }
 }
 

@@ -213,6 +213,10 @@ impl Disk for FailingDisk {
     fn free_bytes(&self) -> Option<u64> {
         self.inner.free_bytes()
     }
+
+    fn check_access(&self, path: &str) -> io::Result<()> {
+        self.inner.check_access(path)
+    }
 }
 
 #[cfg(test)]

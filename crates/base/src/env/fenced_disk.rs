@@ -160,6 +160,10 @@ impl Disk for FencedDisk {
     fn free_inodes(&self) -> Option<u64> {
         self.inner.free_inodes()
     }
+
+    fn check_access(&self, path: &str) -> io::Result<()> {
+        self.inner.check_access(path)
+    }
 }
 
 struct FencedFile {

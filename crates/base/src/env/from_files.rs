@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Workers;
@@ -29,13 +30,15 @@ pub struct FromFiles<T> {
     /// Read before the value was loaded for the first time.
     stamps: Stamps,
     must_reload: AtomicBool,
+    last_reload: Mutex<Result<(), String>>,
 }
 
 impl<T: Send + Sync + 'static> FromFiles<T> {
     pub fn load(name: &'static str, files: Vec<PathBuf>, load: Load<T>) -> Result<Arc<Self>, String> {
         let stamps = stamps(&files);
         let value = watch::Sender::new(Arc::new(load()?));
-        Ok(Arc::new(Self { name, files, load, value, stamps, must_reload: AtomicBool::new(false) }))
+        let must_reload = AtomicBool::new(false);
+        Ok(Arc::new(Self { name, files, load, value, stamps, must_reload, last_reload: Mutex::new(Ok(())) }))
     }
 
     pub fn now(&self) -> Arc<T> {
@@ -51,6 +54,12 @@ impl<T: Send + Sync + 'static> FromFiles<T> {
         self.must_reload.store(true, Ordering::Relaxed);
     }
 
+    /// The error of the last reload, if the old value is still in use because of it.
+    #[doc(hidden)]
+    pub fn last_reload(&self) -> Result<(), String> {
+        self.last_reload.lock().clone()
+    }
+
     /// Checks the files forever. After each check, `after` receives the current value.
     pub async fn keep(self: Arc<Self>, workers: Workers, mut after: impl FnMut(&T)) {
         let (checked, mut seen) = (self.clone(), self.stamps.clone());
@@ -64,20 +73,22 @@ impl<T: Send + Sync + 'static> FromFiles<T> {
 
     fn check(&self, seen: &mut Stamps) {
         let stamps = stamps(&self.files);
-        let must_reload = self.must_reload.swap(false, Ordering::Relaxed);
-        if stamps == *seen && !must_reload {
+        let is_due = self.must_reload.swap(false, Ordering::Relaxed) || stamps != *seen;
+        // A `chmod` or a `chown` may repair the files without changing their stamps.
+        if !is_due && self.last_reload.lock().is_ok() {
             return;
         }
         *seen = stamps;
-        match (self.load)() {
-            Ok(value) => {
-                self.value.send_replace(Arc::new(value));
-                tracing::info!("{} were reloaded", self.name);
+
+        let reloaded = (self.load)().map(|value| drop(self.value.send_replace(Arc::new(value))));
+        match &reloaded {
+            Ok(()) => tracing::info!("{} were reloaded", self.name),
+            Err(why) if is_due => {
+                tracing::error!("{} could not be reloaded, so the old ones stay in use: {why}", self.name);
             }
-            Err(why) => {
-                tracing::error!("{} could not be reloaded, so the old ones stay in use: {why}", self.name)
-            }
+            Err(_) => {}
         }
+        *self.last_reload.lock() = reloaded;
     }
 }
 

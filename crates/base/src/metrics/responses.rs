@@ -28,6 +28,8 @@ pub enum ServiceOutcome {
     Rejected,
     /// The request was wrong or not allowed, so only a change of the client or of its permissions helps.
     ClientError(IpAddr),
+    /// A follower has refused a write, because it was not asked to forward it.
+    Misdirected(IpAddr),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,7 @@ pub struct Tally {
     pub failed: u64,
     pub rejected: u64,
     pub client_errors: u64,
+    pub misdirected: u64,
 }
 
 pub struct Responses {
@@ -53,8 +56,10 @@ pub struct Responses {
     failed: AtomicU64,
     rejected: AtomicU64,
     client_errors: AtomicU64,
+    misdirected: AtomicU64,
     last_failed_status: AtomicU16,
     last_client_error: Mutex<Option<ClientError>>,
+    last_misdirected_client: Mutex<Option<IpAddr>>,
 }
 
 impl Default for Responses {
@@ -68,8 +73,10 @@ impl Default for Responses {
             failed: AtomicU64::default(),
             rejected: AtomicU64::default(),
             client_errors: AtomicU64::default(),
+            misdirected: AtomicU64::default(),
             last_failed_status: AtomicU16::default(),
             last_client_error: Mutex::default(),
+            last_misdirected_client: Mutex::default(),
         }
     }
 }
@@ -94,15 +101,19 @@ impl Responses {
                 *self.last_client_error.lock() = Some(ClientError { status, client });
                 &self.client_errors
             }
+            Some(ServiceOutcome::Misdirected(client)) => {
+                *self.last_misdirected_client.lock() = Some(client);
+                &self.misdirected
+            }
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn tally(&self) -> Tally {
-        let [served, failed, rejected, client_errors] =
-            [&self.served, &self.failed, &self.rejected, &self.client_errors]
+        let [served, failed, rejected, client_errors, misdirected] =
+            [&self.served, &self.failed, &self.rejected, &self.client_errors, &self.misdirected]
                 .map(|count| count.load(Ordering::Relaxed));
-        Tally { served, failed, rejected, client_errors }
+        Tally { served, failed, rejected, client_errors, misdirected }
     }
 
     pub fn last_failed_status(&self) -> u16 {
@@ -111,6 +122,10 @@ impl Responses {
 
     pub fn last_client_error(&self) -> Option<ClientError> {
         *self.last_client_error.lock()
+    }
+
+    pub fn last_misdirected_client(&self) -> Option<IpAddr> {
+        *self.last_misdirected_client.lock()
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {

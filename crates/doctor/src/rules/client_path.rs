@@ -70,7 +70,9 @@ impl Streak {
         // A client that waits for each timeout has few failures, but no success either.
         let is_total = affected > 1 && sum(|second| second.served) == 0;
         let total = sum(|it| {
-            [it.served, it.failed, it.rejected, it.client_errors].into_iter().fold(0, u64::saturating_add)
+            [it.served, it.failed, it.rejected, it.client_errors, it.misdirected]
+                .into_iter()
+                .fold(0, u64::saturating_add)
         });
         (is_total || affected >= SUSTAINED_SECONDS && is_ongoing).then(|| Self {
             count: sum(kind),
@@ -78,6 +80,11 @@ impl Streak {
             seconds: affected,
             age_seconds: seconds.len(),
         })
+    }
+
+    /// Whether a program sends these requests, and not a person who tries something.
+    fn is_persistent(&self) -> bool {
+        self.seconds >= SUSTAINED_SECONDS && self.age_seconds >= CLIENT_ERROR_SECONDS
     }
 
     fn is_most(&self) -> bool {
@@ -160,12 +167,9 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
 /// The node works, but an application whose password, role or revision is no longer valid does not.
 pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let streak = Streak::find(facts, |second| second.client_errors)?;
+        let streak = Streak::find(facts, |second| second.client_errors).filter(Streak::is_persistent)?;
         let node = &facts.node_id;
         let last = facts.last_client_error.as_ref()?;
-        if streak.seconds < SUSTAINED_SECONDS || streak.age_seconds < CLIENT_ERROR_SECONDS {
-            return None;
-        }
 
         let client =
             last.address.as_ref().map(|address| format!(" came from {address} and")).unwrap_or_default();
@@ -191,6 +195,35 @@ pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
                 streak.count, streak.total, last.status
             ),
             advice: advice.to_owned(),
+            command: cluster.command("top"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
+/// An application that writes to one address works only for as long as that node happens to lead.
+pub fn follower_writes(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let streak = Streak::find(facts, |second| second.misdirected).filter(Streak::is_persistent)?;
+        let node = &facts.node_id;
+        let client = facts
+            .last_misdirected_client
+            .as_ref()
+            .map(|address| format!(" The last one came from {address}."));
+        Some(Finding {
+            severity: Severity::Warning,
+            cause: Cause::FollowerWrites,
+            nodes: vec![node.clone()],
+            title: format!("A client keeps writing to the follower {node}."),
+            evidence: format!(
+                "It has refused {} writes with 503 in {}.{}",
+                streak.count,
+                words::span(streak.age_seconds as u64),
+                client.unwrap_or_default()
+            ),
+            advice: "Set BELLWETHER_FORWARD=true on every node, so that followers forward writes to the leader, or add \
+                     ?forward=true to that client's requests."
+                .to_owned(),
             command: cluster.command("top"),
         })
     };

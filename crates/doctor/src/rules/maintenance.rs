@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bellwether_base::env::tls::Renewal;
 
 use crate::cluster::Cluster;
-use crate::facts::{Certificate, Facts, Refusal, Unanswered};
+use crate::facts::{Certificate, Facts, FailingWork, Refusal, Unanswered};
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
@@ -14,6 +14,35 @@ const DAY_SECONDS: u64 = 86_400;
 /// A daily backup has been missed.
 const BACKUP_NOTE_DAYS: u64 = 2;
 const BACKUP_WARNING_DAYS: u64 = 8;
+/// A certificate and its key are replaced one after the other, so a shorter failure is normal.
+const FAILING_SECONDS: u64 = 3;
+
+/// One rule for all work that no client waits for, so that new work needs no new rule.
+pub fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for Facts { node_id: node, failing_work, .. } in &cluster.nodes {
+        for FailingWork { work, seconds, error } in
+            failing_work.iter().filter(|it| it.seconds >= FAILING_SECONDS)
+        {
+            let error = match error {
+                Some(error) => format!("The last error: {}.", error.trim_end_matches('.')),
+                None => "Its log has the error, and a user with the role root sees it here.".to_owned(),
+            };
+            findings.push(Finding {
+                severity: Severity::Warning,
+                cause: Cause::BackgroundWork,
+                nodes: vec![node.clone()],
+                title: format!("{node} cannot {work}."),
+                evidence: format!("This has been failing for {}. {error}", words::span(*seconds)),
+                advice: format!(
+                    "Repair that on the machine of {node} before you restart it, or it may not start again."
+                ),
+                command: cluster.command("doctor"),
+            });
+        }
+    }
+    findings
+}
 
 pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {

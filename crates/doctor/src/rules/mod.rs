@@ -80,6 +80,7 @@ fn independent_causes(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(clock::skew(cluster));
 
     findings.extend(maintenance::certificates(cluster));
+    findings.extend(maintenance::background_work(cluster));
     findings.extend(maintenance::settings(cluster));
     findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(maintenance::versions(cluster));
@@ -129,8 +130,9 @@ fn add_unexplained_effects(cluster: &Cluster<'_>, mut findings: Vec<Finding>) ->
     // Suppressed by any serious finding about a certificate, because rejected members also fail their handshakes.
     findings.extend(client_path::rejected_logins(cluster, &findings));
 
-    // This reads no findings. But it names nodes, so in stage 1 it could suppress `availability::not_examined`.
+    // These read no findings. But they name nodes, so in stage 1 they could suppress `availability::not_examined`.
     findings.extend(client_path::client_errors(cluster));
+    findings.extend(client_path::follower_writes(cluster));
 
     // Suppressed by any serious finding that names the endpoint's node.
     findings.extend(client_path::endpoints(cluster, &findings));

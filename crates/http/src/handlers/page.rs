@@ -42,7 +42,7 @@ pub fn file(request: &Request<'_>) -> ApiResult {
 fn file_reply(name: &str) -> ApiResult {
     let text = match name {
         RECORDING => web::recording("").into(),
-        _ => Bytes::from_static(web::file(name).ok_or_else(ApiError::not_found)?),
+        _ => Bytes::from_static(web::file(name).ok_or_else(|| ApiError::no_route("/ui/"))?),
     };
     let kind = HeaderValue::from_static(match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",

@@ -12,8 +12,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{percent, reply};
-use bellwether_api::ByDesign;
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_api::{ByDesign, Misdirected};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
 use bellwether_node::RelayError;
@@ -42,6 +42,7 @@ struct Fields {
     /// `Retry-After`, `Allow`, `Location`, `ETag`.
     headers: HeaderMap,
     is_by_design: bool,
+    is_misdirected: bool,
 }
 
 /// The content of the body, in either format.
@@ -100,6 +101,20 @@ impl ApiError {
 
     pub fn not_found() -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", "Not found")
+    }
+
+    /// For a path that no route has. It may be the path of another store.
+    pub fn no_route(path: &str) -> Self {
+        const KEYS: [&str; 6] = ["/v1/kv", "/v2/keys", "/v1/key", "/kv", "/key", "/api/"];
+        const CONSOLES: [&str; 5] = ["/ui", "/console", "/dashboard", "/admin", "/index.html"];
+        let begins_with = |paths: &[&str]| paths.iter().any(|start| path.starts_with(start));
+        Self::not_found().with_hint(if begins_with(&KEYS) {
+            "a key is at /key/NAME, and /v1/keys?prefix=PREFIX lists keys"
+        } else if begins_with(&CONSOLES) {
+            "the web console is at /"
+        } else {
+            "/openapi.json lists all routes, and the web console is at /"
+        })
     }
 
     pub fn not_relayed(member: &str, error: RelayError) -> Self {
@@ -267,8 +282,25 @@ impl ApiError {
 
     /// Says how to reach the leader, if one is known.
     pub fn or_advise(self, advice: &'static str) -> Self {
-        let knows_leader = !matches!(self.0.body.leader_id.as_deref(), None | Some(NO_LEADER));
-        if knows_leader { self.with_hint(advice).by_design() } else { self }
+        if self.knows_leader() { self.with_hint(advice).by_design() } else { self }
+    }
+
+    fn knows_leader(&self) -> bool {
+        !matches!(self.0.body.leader_id.as_deref(), None | Some(NO_LEADER))
+    }
+
+    /// See [`Misdirected`].
+    pub fn or_misdirected(mut self, is_undecided: bool) -> Self {
+        self.0.is_misdirected = is_undecided && self.knows_leader();
+        self
+    }
+
+    /// Says what the caller lacks, if this is a denial.
+    pub fn or_lacking(self, permission: Option<&str>) -> Self {
+        match permission.filter(|_| self.0.status == StatusCode::FORBIDDEN) {
+            Some(permission) => self.with_hint(format!("permission denied: this needs {permission}")),
+            None => self,
+        }
     }
 
     /// See [`ByDesign`].
@@ -332,6 +364,9 @@ impl ApiError {
             let content_type = HeaderValue::from_static("application/problem+json");
             response.headers_mut().insert(header::CONTENT_TYPE, content_type);
         }
+        if self.0.is_misdirected {
+            response.extensions_mut().insert(Misdirected);
+        }
         if self.0.is_by_design {
             response.extensions_mut().insert(ByDesign);
         }
@@ -374,7 +409,7 @@ impl From<Error> for ApiError {
             }
             Error::NoQuorum { role, why } => unavailable("no-quorum", "No quorum")
                 .with_role(role)
-                .with_hint(format!("{why}; local reads still work")),
+                .with_hint(format!("{why}; local reads still work, with consistency=local or --local")),
             Error::NotReady { why } => unavailable("not-ready", "Not ready").with_hint(why),
             Error::Stopping => unavailable("not-ready", "Not ready").with_hint("this node is stopping"),
             Error::StateDiffers { why } => unavailable("state-differs", "State differs")

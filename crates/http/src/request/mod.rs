@@ -84,7 +84,7 @@ pub enum Idempotency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forwarding {
     Never,
-    /// With `forward=true`. Otherwise the refusal shows how the cluster works.
+    /// With `forward=true`, or with the setting `FORWARD`. Otherwise the refusal shows how the cluster works.
     OnRequest,
     /// Also waits for a leader, because a client must not lose its lease when the leader changes.
     Always,
@@ -163,10 +163,21 @@ impl<'a> Request<'a> {
             // must show them all.
             Some("linearizable" | "strong" | "read_your_writes") => Consistency::Linearizable,
             Some("stale" | "eventual") => Consistency::Stale,
-            _ => Consistency::Local,
+            Some(_) => Consistency::Local,
+            None => self.session.config().consistency.into(),
         };
         let min_revision = self.query.number(MIN_REVISION);
         ReadOptions { consistency, min_revision, timeout: self.timeout(), awaits_leader: false }
+    }
+
+    /// Whether a follower passes this write on to the leader. A client that asks for a redirect has chosen, too.
+    fn forwards(&self) -> bool {
+        let is_default = || {
+            self.session.config().forward
+                && self.contract.supports.forwarding == Forwarding::OnRequest
+                && !self.query.flag(REDIRECT)
+        };
+        self.query.chosen_flag(FORWARD).unwrap_or_else(is_default)
     }
 
     /// An empty page for the rows of the reply.
@@ -186,12 +197,13 @@ impl<'a> Request<'a> {
             Forwarding::Never if is_write => {
                 error.or_advise("send the request to leaderUrl, or add ?redirect=true")
             }
-            Forwarding::OnRequest if !self.query.flag(FORWARD) => {
-                error.or_advise("send the request to leaderUrl, or add ?forward=true or ?redirect=true")
-            }
+            Forwarding::OnRequest if !self.forwards() => error
+                .or_advise("send the request to leaderUrl, or add ?forward=true or ?redirect=true")
+                .or_misdirected(self.query.chosen_flag(FORWARD).is_none()),
             // This node has tried to reach the leader. A read does that by itself.
             _ => error,
         };
+        let error = error.or_lacking(self.session.missing_permission());
         let has_short_timeout = self.query.time(TIMEOUT).is_some_and(|timeout| timeout < FAIR_TIMEOUT);
         let expects_timeout = has_short_timeout || self.query.number(MIN_REVISION).is_some();
         let error = match error.status() {

@@ -80,7 +80,11 @@ impl<'a> Query<'a> {
 
     /// False if the request does not have it.
     pub fn flag(&self, param: Param) -> bool {
-        value!(self, param, Flag).is_some_and(|flag| *flag)
+        self.chosen_flag(param).unwrap_or(false)
+    }
+
+    pub fn chosen_flag(&self, param: Param) -> Option<bool> {
+        value!(self, param, Flag).copied()
     }
 
     pub fn number(&self, param: Param) -> Option<u64> {

@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{Response, StatusCode};
 use serde::Serialize;
 
-use super::params::{ACK, FORWARD};
+use super::params::ACK;
 use super::{Forwarding, Idempotency, Request, conditions, idempotency};
 use crate::reply;
 use crate::reply::error::ApiError;
@@ -116,11 +116,14 @@ impl<'a> Request<'a> {
     /// Makes a write with the condition, the idempotency key and the forwarding that this request asks for.
     pub async fn write<W: Write>(&self, write: W) -> Result<CompletedWrite<'a, W::Result>, ApiError> {
         let writer = self.writer::<W>()?;
-        let WriteOutcome { result, metadata } =
-            write.submit(&writer).await.map_err(|error| match writer.condition {
-                Some(_) => ApiError::from(error).of_key(&self.key().unwrap_or_default()),
-                None => ApiError::from(error),
-            })?;
+        let WriteOutcome { result, metadata } = write.submit(&writer).await.map_err(|error| {
+            let lacked = writer.keyed.as_ref().and_then(Session::missing_permission);
+            let error = ApiError::from(error).or_lacking(lacked);
+            match writer.condition {
+                Some(_) => error.of_key(&self.key().unwrap_or_default()),
+                None => error,
+            }
+        })?;
         Ok(CompletedWrite { result, ack: writer.options.ack, metadata, session: self.session })
     }
 
@@ -140,7 +143,7 @@ impl<'a> Request<'a> {
             Forwarding::Always => WriteOptions::committed(timeout),
             Forwarding::OnRequest | Forwarding::Never => {
                 let ack = effective_ack(self.ack(), W::NEEDS_RESULT || condition.is_some());
-                WriteOptions { ack, timeout, forward: self.query.flag(FORWARD), awaits_leader: false }
+                WriteOptions { ack, timeout, forward: self.forwards(), awaits_leader: false }
             }
         };
         Ok(Writer { unkeyed: self.session, keyed, condition, options })

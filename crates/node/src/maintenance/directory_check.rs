@@ -14,13 +14,16 @@ use parking_lot::Mutex;
 use bellwether_base::advice::MOVE_ASIDE;
 use bellwether_base::env::fenced_disk::FencedDisk;
 use bellwether_base::env::planted::{Bug, is_planted};
-use bellwether_base::env::{Workers, disk};
+use bellwether_base::env::{Disk, Workers, disk};
+use bellwether_base::metrics::Metrics;
 use bellwether_store::Store;
 use bellwether_store::repair::has_corrupt_file;
 use bellwether_wal::{EntryOffset, Log};
 
 /// The time between two checks. For this long, the node may still acknowledge writes that its directory will not have.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The paths in which a change of the directory's owner or mode shows, with or without `-R`.
+const NEEDED_PATHS: [&str; 3] = ["", "log", "state.redb"];
 
 pub struct DirectoryCheck {
     disk: Arc<FencedDisk>,
@@ -80,8 +83,12 @@ impl DirectoryCheck {
     }
 
     /// Returns when the directory is lost.
-    pub async fn until_lost(self: Arc<Self>, workers: Workers) -> String {
-        let checks = workers.steps("directory", move || self.check().cloned());
+    pub async fn until_lost(self: Arc<Self>, workers: Workers, metrics: Arc<Metrics>) -> String {
+        let checks = workers.steps("directory", move || {
+            let access = NEEDED_PATHS.into_iter().try_for_each(|path| self.disk.check_access(path));
+            metrics.background.note("write to its data directory", &access);
+            self.check().cloned()
+        });
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             match checks.next().await {

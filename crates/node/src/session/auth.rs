@@ -16,7 +16,7 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -89,6 +89,8 @@ pub struct Session {
     pub(super) remote: Option<Arc<Remote>>,
     /// The key of the caller's write, if it has one.
     pub(super) idempotency_key: Option<IdempotencyKey>,
+    /// The reason for this session's first denial. The error cannot carry it, because it is part of the log's replies.
+    missing_permission: OnceLock<Box<str>>,
 }
 
 impl Node {
@@ -99,6 +101,7 @@ impl Node {
             admitted: Admitted::Anybody,
             remote: None,
             idempotency_key: None,
+            missing_permission: OnceLock::new(),
         }
     }
 }
@@ -115,7 +118,20 @@ impl Session {
 
     /// Returns a session of the same caller on this connection.
     pub fn on(&self, remote: Option<&Arc<Remote>>) -> Self {
-        Self { remote: remote.cloned(), ..self.clone() }
+        Self { remote: remote.cloned(), missing_permission: OnceLock::new(), ..self.clone() }
+    }
+
+    /// The permission that the caller lacked, if this session has denied anything.
+    #[doc(hidden)]
+    pub fn missing_permission(&self) -> Option<&str> {
+        self.missing_permission.get().map(AsRef::as_ref)
+    }
+
+    /// Like [`Session::check`], for a request that ends if it is denied.
+    fn require(&self, access: Access<'_>) -> Result<()> {
+        self.check(access).inspect_err(|_| {
+            self.missing_permission.get_or_init(|| access.describe().into());
+        })
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
@@ -195,7 +211,7 @@ impl Session {
 
     /// Fails unless the caller has the permission now. For an operation that is reported only if it is denied.
     pub(super) fn authorize(&self, operation: &'static str, access: Access<'_>) -> Result<()> {
-        self.check(access).inspect_err(|error| {
+        self.require(access).inspect_err(|error| {
             let kind = if matches!(access, Access::Write(_) | Access::WriteKey(_)) {
                 Kind::Write
             } else {
@@ -282,12 +298,17 @@ impl<'a> Tracked<&'a Session> {
     /// Fails unless the caller has the permission now. A denial ends this request.
     pub fn authorize(&mut self, access: Access<'_>) -> Result<()> {
         let session = self.session;
-        session.check(access).inspect_err(|error| self.finish(Outcome::Failed(error)))
+        session.require(access).inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
     /// Like [`Tracked::authorize`], with all permissions that a command needs.
     pub fn authorize_command(&mut self, command: &log::Command) -> Result<()> {
         let allowed = self.session.check_command(command);
+        if allowed.is_err()
+            && let Some(missing) = self.session.store().missing_permission(command)
+        {
+            self.session.missing_permission.get_or_init(|| missing.into());
+        }
         allowed.inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 

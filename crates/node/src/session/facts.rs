@@ -12,7 +12,9 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::env::{process, secret};
 use bellwether_base::error::Result;
 use bellwether_base::types::{MemberId, Role};
-use bellwether_doctor::{Certificate, Client, ClientError, ConnectionHolder, Facts, Member, Refusal};
+use bellwether_doctor::{
+    Certificate, Client, ClientError, ConnectionHolder, Facts, FailingWork, Member, Refusal,
+};
 use bellwether_raft::election::Condition;
 use bellwether_raft::view::{MemberView, View};
 use bellwether_store::Access;
@@ -130,6 +132,9 @@ impl Session {
             responses: recent.responses(leader_known_for.unwrap_or_default().saturating_sub(FAILOVER)),
             last_failed_status: node.metrics.responses.last_failed_status(),
             last_client_error: self.last_client_error(),
+            last_misdirected_client: (node.metrics.responses.last_misdirected_client())
+                .filter(|_| self.may(Access::Root))
+                .map(|address| address.to_string()),
             leader_known_seconds: leader_known_for.map(|time| time.as_secs()),
             connections: node.metrics.clients.used(Resource::Connections) as u64,
             most_connections: self.most_connections(),
@@ -175,10 +180,20 @@ impl Session {
                 .age(BackupKind::Changes, &node.world)
                 .map(|age| age.as_secs()),
             stateful_set: vitals.stateful_set.lock().clone(),
+            failing_work: self.failing_work(),
             audit_error: node.requests.audit_error(),
             audit_records_lost: node.requests.lost_records(),
             ..Facts::default()
         }
+    }
+
+    fn failing_work(&self) -> Vec<FailingWork> {
+        let failing = self.metrics().background.failing().into_iter().map(|it| FailingWork {
+            work: it.work.to_owned(),
+            seconds: (it.last_at - it.first_at).as_secs(),
+            error: self.may(Access::Root).then_some(it.last_error),
+        });
+        failing.collect()
     }
 
     /// Only `root` learns the client's address.
@@ -324,6 +339,8 @@ fn shared_settings(config: &Config) -> BTreeMap<String, String> {
         ("HEARTBEAT_MS", ms(config.heartbeat)),
         ("ELECTION_TIMEOUT_MS", or_unset(timeout.map(ms))),
         ("ACK", config.ack.as_str().to_owned()),
+        ("FORWARD", config.forward.to_string()),
+        ("CONSISTENCY", config.consistency.as_str().to_owned()),
         ("QUOTA_BACKEND_BYTES", config.quota_backend_bytes.to_string()),
         ("MAX_REQUEST_BYTES", config.max_request_bytes.to_string()),
         ("MAX_TXN_OPS", config.max_txn_ops.to_string()),

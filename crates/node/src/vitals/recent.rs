@@ -167,6 +167,7 @@ impl Recent {
             failed: pair[1].failed - pair[0].failed,
             rejected: pair[1].rejected - pair[0].rejected,
             client_errors: pair[1].client_errors - pair[0].client_errors,
+            misdirected: pair[1].misdirected - pair[0].misdirected,
         });
         seconds.collect()
     }

@@ -69,6 +69,7 @@ impl Series {
         let (p99_read_ms, worst_read_ms) = outcomes.reads.take_tail_ms().unzip();
         // The first count lacks refusals before a session, and the second those within a stream.
         let failures = rate(now.failed, start.failed).max(rate(now.responses.failed, start.responses.failed));
+        let failures = rounded(failures + rate(now.responses.misdirected, start.responses.misdirected));
         let (stats, resident_bytes) = sizes();
         let point = Point {
             ago_seconds: 0,

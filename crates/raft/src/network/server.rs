@@ -29,6 +29,7 @@ use super::{RefusalKind, refusal};
 const BUSY_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 /// The time between two attempts at a snapshot that this disk refuses. The leader waits far longer for progress.
 const FAILED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+const RECEIVING: &str = "receive the leader's snapshot";
 
 /// The side of a running engine that answers other members.
 #[derive(Clone)]
@@ -224,6 +225,8 @@ impl RaftServer {
             meter.add(bytes, part.expected_bytes);
         }
 
+        self.consensus.inner.metrics.background.note(RECEIVING, &io::Result::Ok(()));
+
         // To read everything back and sync it takes too long for the thread that answers votes.
         let finished = self.consensus.inner.workers.run("snapshot-check", move || writer.finish()).await;
         let received = finished.map_err(stopped)?.map_err(malformed)?;
@@ -250,6 +253,7 @@ impl RaftServer {
         };
         let written = self.consensus.inner.workers.run_blocking(in_turn).await.flatten();
         if let Err(error) = &written {
+            self.consensus.inner.metrics.background.note(RECEIVING, &written);
             tracing::error!("cannot receive the snapshot: {error}");
             // The leader begins again as soon as it has the response.
             tokio::time::sleep(FAILED_SNAPSHOT_PAUSE).await;

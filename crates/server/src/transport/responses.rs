@@ -3,7 +3,8 @@
 //! The rule ignores causes, so it also covers unforeseen faults: a status of 429 or 5xx, or no response within a
 //! second, is a failure unless the client has asked for it. For example, a follower's 503 for a write that it must not
 //! forward is marked [`ByDesign`], but the same status because of a limit is not. Any other error counts against the
-//! client, unless it is a normal result, such as a missing key.
+//! client, unless it is a normal result, such as a missing key. A write that reaches a follower without saying whether
+//! to forward it is counted apart, as [`Misdirected`].
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,8 +14,8 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use bellwether_api::ByDesign;
 use bellwether_api::credentials::Head;
+use bellwether_api::{ByDesign, Misdirected};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 use bellwether_node::session::FAIR_TIMEOUT;
@@ -67,6 +68,9 @@ impl PendingRequest {
             _ if is_normal_result(status, code, is_by_design) => Some(ServiceOutcome::Served),
             _ if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
                 Some(ServiceOutcome::ClientError(self.client))
+            }
+            _ if response.extensions().get::<Misdirected>().is_some() => {
+                Some(ServiceOutcome::Misdirected(self.client))
             }
             _ if is_by_design => None,
             // This deadline is the client's own.

@@ -13,6 +13,7 @@ use crate::state::StoreState;
 use crate::types::KeyRange;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, Command, Delete, Put, Txn, Unauthorized, txn_op};
+use bellwether_base::text::truncated;
 
 use super::{UserPermissions, Users};
 
@@ -40,6 +41,31 @@ pub enum Access<'a> {
     WriteKey(&'a [u8]),
     /// The role root.
     Root,
+}
+
+impl Access<'_> {
+    /// Completes the sentence "This needs ...".
+    #[doc(hidden)]
+    pub fn describe(self) -> String {
+        let name = |key: &[u8]| format!("{:?}", truncated(&String::from_utf8_lossy(key)));
+        let keys = |range: &KeyRange| match range {
+            KeyRange::One(key) => format!("the key {}", name(key)),
+            KeyRange::Between(start, end) if KeyRange::end_of_prefix(start).as_ref() == Some(end) => {
+                format!("all keys with the prefix {}", name(start))
+            }
+            KeyRange::Between(start, end) => format!("all keys from {} up to {}", name(start), name(end)),
+            KeyRange::From(start) if **start <= [0][..] => "all keys".to_owned(),
+            KeyRange::From(start) => format!("all keys from {} on", name(start)),
+        };
+        match self {
+            Access::Open | Access::Login => "a login".to_owned(),
+            Access::Read(range) => format!("the permission to read {}", keys(range)),
+            Access::ReadKey(key) => format!("the permission to read the key {}", name(key)),
+            Access::Write(range) => format!("the permission to write {}", keys(range)),
+            Access::WriteKey(key) => format!("the permission to write the key {}", name(key)),
+            Access::Root => "the role root".to_owned(),
+        }
+    }
 }
 
 impl<'a> From<Option<&'a log::Caller>> for Principal<'a> {
@@ -90,16 +116,33 @@ impl UserPermissions {
         };
         if allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
     }
+
+    fn require(&self, access: Access<'_>) -> Result<(), MissingPermission> {
+        self.allow(access).map_err(|_| access.describe())
+    }
 }
+
+type MissingPermission = String;
 
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
     pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
-        let Some(permissions) =
-            self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))?
-        else {
-            return Ok(());
-        };
+        match self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))? {
+            Some(permissions) => {
+                self.require_all(permissions, command).map_err(|_| Unauthorized::PermissionDenied)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The first permission that the command's caller lacks, as [`Access::describe`] names it.
+    pub fn missing_permission(&self, command: &Command) -> Option<MissingPermission> {
+        let permissions =
+            self.applied.users.permissions_of(Principal::from(command.caller.as_ref())).ok()??;
+        self.require_all(permissions, command).err()
+    }
+
+    fn require_all(&self, permissions: &UserPermissions, command: &Command) -> Result<(), MissingPermission> {
         match &command.op {
             Some(Op::Put(put)) => {
                 authorize_put(permissions, put).and_then(|()| self.authorize_lease(permissions, put.lease))
@@ -107,8 +150,8 @@ impl StoreState {
             Some(Op::Delete(delete)) => authorize_delete(permissions, delete),
             // The reply reveals the value, so an increment also needs the permission to read.
             Some(Op::Increment(log::Increment { key, .. })) => permissions
-                .allow(Access::WriteKey(key))
-                .and_then(|()| permissions.allow(Access::ReadKey(key))),
+                .require(Access::WriteKey(key))
+                .and_then(|()| permissions.require(Access::ReadKey(key))),
             Some(Op::Txn(txn)) => {
                 // A check of a lease may take a step for each permission, and many puts can share one lease.
                 let mut leases = BTreeSet::new();
@@ -126,15 +169,16 @@ impl StoreState {
                 | Op::LeaseExpire(_)
                 | Op::LeaseTick(_)
                 | Op::StateCheck(_),
-            ) => permissions.allow(Access::Root),
+            ) => permissions.require(Access::Root),
         }
     }
 
     /// The end of a lease deletes its keys, so the caller needs the permission to write all of them. A caller that
     /// may not end the lease may not attach a key to it either.
-    fn authorize_lease(&self, permissions: &UserPermissions, id: i64) -> Result<(), Unauthorized> {
+    fn authorize_lease(&self, permissions: &UserPermissions, id: i64) -> Result<(), MissingPermission> {
         let is_allowed = permissions.write.contain_all(|start| self.leases.first_key_from(id, start));
-        if is_allowed { Ok(()) } else { Err(Unauthorized::PermissionDenied) }
+        // The caller may not know the names of these keys.
+        if is_allowed { Ok(()) } else { Err("the permission to write every key of the lease".to_owned()) }
     }
 }
 
@@ -143,13 +187,13 @@ fn authorize_txn(
     permissions: &UserPermissions,
     txn: &Txn,
     leases: &mut BTreeSet<i64>,
-) -> Result<(), Unauthorized> {
+) -> Result<(), MissingPermission> {
     for compare in &txn.compares {
-        permissions.allow(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
+        permissions.require(Access::Read(&KeyRange::of_request(&compare.key, &compare.range_end)))?;
     }
     txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.op {
         Some(txn_op::Op::Range(range)) => {
-            permissions.allow(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
+            permissions.require(Access::Read(&KeyRange::of_request(&range.key, &range.range_end)))
         }
         Some(txn_op::Op::Put(put)) => {
             leases.insert(put.lease);
@@ -162,13 +206,13 @@ fn authorize_txn(
 }
 
 /// Checks everything but the lease.
-fn authorize_put(permissions: &UserPermissions, put: &Put) -> Result<(), Unauthorized> {
-    permissions.allow(Access::WriteKey(&put.key))?;
-    if put.prev_kv { permissions.allow(Access::ReadKey(&put.key)) } else { Ok(()) }
+fn authorize_put(permissions: &UserPermissions, put: &Put) -> Result<(), MissingPermission> {
+    permissions.require(Access::WriteKey(&put.key))?;
+    if put.prev_kv { permissions.require(Access::ReadKey(&put.key)) } else { Ok(()) }
 }
 
-fn authorize_delete(permissions: &UserPermissions, delete: &Delete) -> Result<(), Unauthorized> {
+fn authorize_delete(permissions: &UserPermissions, delete: &Delete) -> Result<(), MissingPermission> {
     let range = KeyRange::of_request(&delete.key, &delete.range_end);
-    permissions.allow(Access::Write(&range))?;
-    if delete.prev_kv { permissions.allow(Access::Read(&range)) } else { Ok(()) }
+    permissions.require(Access::Write(&range))?;
+    if delete.prev_kv { permissions.require(Access::Read(&range)) } else { Ok(()) }
 }

@@ -168,7 +168,12 @@ impl Tls {
     pub async fn keep_current(self, workers: Workers, metrics: Arc<Metrics>) {
         self.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         let mut warned_on = BTreeMap::new();
-        self.setup.keep(workers, |setup| report_dates(setup, &metrics, &mut warned_on)).await;
+        let files = self.setup.clone();
+        let checking = self.setup.keep(workers, |setup| {
+            report_dates(setup, &metrics, &mut warned_on);
+            metrics.background.note("reload its certificates", &files.last_reload());
+        });
+        checking.await;
     }
 }
 
