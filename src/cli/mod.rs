@@ -32,7 +32,7 @@ use self::commands::{
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
-use self::ui::help;
+use self::ui::{grammar, help, pointers};
 
 /// The version, and the commit if the build knew it (`build.rs`).
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| match option_env!("BUILD_COMMIT") {
@@ -49,6 +49,9 @@ Example:
   bellwether node kill node-1        kill one node and watch the others
   bellwether status                  show which node is the leader
   bellwether bench put               measure the speed of writes
+
+Commands that connect to a cluster share --endpoint, the other connection flags and --output (-o). You can put them \
+before or after the command.
 
 Exit codes: 0 success, 1 error (also if the output cannot be written), 2 invalid usage, \
 3 key not found, 4 precondition failed, 5 no leader, 6 timed out or outcome unknown, \
@@ -93,7 +96,7 @@ enum Command {
     Watch(watch::Watch),
     /// Export keys to a JSON, JSON Lines, YAML, .env or .properties file
     Export(export::Export),
-    /// Import keys from a JSON, YAML, .env or .properties file, a dump, or a running etcd
+    /// Import keys from a JSON, YAML, TOML, .env or .properties file, a dump, or etcd
     Import(import::Import),
     /// Render a file from a template and keys, optionally after each change
     Template(template::Template),
@@ -165,10 +168,13 @@ impl Cli {
             arguments.insert(1, etcd::PROGRAM.into());
         }
 
-        let matches = help::arranged(Self::command()).try_get_matches_from(&arguments);
+        let mut program = help::arranged(Self::command());
+        let arguments = grammar::with_flags_after_command(&program, arguments);
+        let matches = program.try_get_matches_from_mut(&arguments);
         matches.and_then(|matches| Self::from_arg_matches(&matches)).unwrap_or_else(|error| {
-            let first_word = arguments.get(1).and_then(|word| word.to_str()).unwrap_or_default();
-            help::suggestion(&error, first_word).unwrap_or_else(|| help::print(&error)).end_process()
+            pointers::for_usage_error(&program, &error, &arguments)
+                .unwrap_or_else(|| help::print(&error))
+                .end_process()
         })
     }
 

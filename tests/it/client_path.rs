@@ -14,7 +14,7 @@ use crate::support::{
 };
 
 /// Waits until `doctor` has a finding of this cause.
-async fn finding(endpoints: &str, cause: &str) -> Value {
+pub async fn finding(endpoints: &str, cause: &str) -> Value {
     eventually(WAIT_TIMEOUT, || async {
         let output = bellwether(&["doctor", "--output=json", "--endpoint", endpoints]);
         let report: Value = serde_json::from_slice(&output.stdout).map_err(|_| output_text(&output))?;
@@ -40,7 +40,7 @@ async fn send_from(host: u8, port: u16, request: &str) -> std::io::Result<(Optio
 }
 
 /// Opens watches from this address until one is refused.
-async fn leak(host: u8, port: u16) -> std::io::Result<Vec<Raw>> {
+pub async fn leak(host: u8, port: u16) -> std::io::Result<Vec<Raw>> {
     let mut leaked = Vec::new();
     while let (Some(200), watch) = send_from(host, port, "GET /v1/watch").await? {
         leaked.push(watch);

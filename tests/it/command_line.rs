@@ -2,9 +2,11 @@
 //! accept the addresses of nodes.
 
 mod completion;
+mod grammar;
 mod guidance;
 mod json;
 mod messages;
+mod plain_text;
 mod temporary;
 pub mod user;
 

@@ -83,7 +83,7 @@ async fn each_format_round_trips() {
 
     put(&client, "c/on/below", Value::string("x")).await;
     let (code, printed) = run(&cluster, dir, "export c/").await;
-    assert!(code == Some(1) && printed.contains("\"on\"") && printed.contains("--format jsonl"), "{printed}");
+    assert!(code == Some(1) && printed.contains("\"on\"") && printed.contains("--output jsonl"), "{printed}");
     put(&client, "c/bytes", Value::bytes(&b"\xff\0"[..])).await;
     run_ok(&cluster, dir, "export c/ --file keys.jsonl").await;
     run_ok(&cluster, dir, "import keys.jsonl --prefix exact/").await;

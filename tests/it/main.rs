@@ -72,6 +72,7 @@ mod openapi;
 mod openssl_certificates;
 mod overload;
 mod process_environment;
+mod production;
 mod quota;
 mod reassigned_address;
 mod relay;

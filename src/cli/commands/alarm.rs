@@ -17,16 +17,17 @@ pub struct Alarm {
     action: AlarmAction,
 
     #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
 #[derive(Debug, Subcommand)]
 enum AlarmAction {
     /// List the active alarms
-    List {
-        #[command(flatten)]
-        format: FormatArgs,
-    },
+    #[command(alias = "ls")]
+    List,
     /// Clear the alarms. An alarm that a node has raised itself remains until its cause is fixed
     Disarm,
 }
@@ -71,9 +72,9 @@ impl Alarm {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let active = list(&client)?;
-        if let AlarmAction::List { format } = self.action {
+        if let AlarmAction::List = self.action {
             let alarms: Vec<ActiveAlarm> = active.into_iter().map(ActiveAlarm::from).collect();
-            return output::records(format.format(), &alarms, ["ALARM", "MEMBER"], ActiveAlarm::cells);
+            return output::records(self.format.format(), &alarms, ["ALARM", "MEMBER"], ActiveAlarm::cells);
         }
 
         for AlarmMember { member, alarm } in &active {
@@ -82,7 +83,7 @@ impl Alarm {
             endpoints::request(Call::Write, Admin::Alarm(&body).perform(&client))?;
         }
         match list(&client)?.first() {
-            None => output::done("no alarm is active"),
+            None => self.format.done("no alarm is active", json!({"cleared": active.len()})),
             Some(AlarmMember { alarm, .. }) => {
                 Err(Failure::error(format!("the alarm {} is still active", output::cell(alarm)))
                     .hint("it ends with its cause, which `bellwether doctor` shows"))

@@ -10,7 +10,7 @@ use bellwether_load::target::{Address, Freshness, Route};
 use bellwether_load::{AnyTarget, Distribution, Extent, Load, Outcome, Pace, Workload};
 use http::HeaderValue;
 
-use crate::cli::connect::endpoints::{self, Access, Call, Identity};
+use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
@@ -101,17 +101,12 @@ pub struct Bench {
     seed: u64,
 
     /// The format of the results
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t)]
     output: Format,
 }
 
 #[derive(Debug, clap::Args)]
 struct TargetArgs {
-    /// All nodes, comma separated, such as node-1:4000 [default: from the context, or the nodes of
-    /// `bellwether up`]
-    #[arg(long, visible_alias = "endpoint", env = "BELLWETHER_ENDPOINT", value_name = "URLS")]
-    endpoints: Option<String>,
-
     /// Use etcd's protocol with these nodes, of Bellwether or of etcd
     #[arg(long, value_name = "ENDPOINTS")]
     etcd: Option<String>,
@@ -129,13 +124,13 @@ struct TargetArgs {
     body: Body,
 
     #[command(flatten)]
-    identity: Identity,
+    endpoints: Endpoints,
 }
 
 impl TargetArgs {
     fn access(&self) -> Result<Access, Failure> {
-        let named = self.etcd.as_ref().or(self.endpoints.as_ref());
-        self.identity.access(named.map(String::as_str), DEFAULT_ENDPOINTS)
+        let named = self.etcd.as_ref().or(self.endpoints.endpoint.as_ref());
+        self.endpoints.identity.access(named.map(String::as_str), DEFAULT_ENDPOINTS)
     }
 }
 

@@ -6,11 +6,13 @@ use std::time::Duration;
 use bellwether_base::at::At;
 use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Error};
+use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::{input, output};
+use crate::cli::ui::input;
+use crate::cli::ui::output::{self, FormatArgs};
 
 const EXAMPLE: &str = "\
 Example:
@@ -34,31 +36,38 @@ pub struct Compact {
     #[arg(long, short)]
     yes: bool,
 
+    /// Show how far the history would be deleted, and delete nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    format: FormatArgs,
+
     #[command(flatten)]
     endpoints: Endpoints,
 }
 
 impl Compact {
     pub fn run(self) -> Result<(), Failure> {
-        if !self.yes && !io::stdin().is_terminal() {
+        if !self.yes && !self.dry_run && !io::stdin().is_terminal() {
             return Err(Failure::usage("a compaction cannot be undone").hint("without a terminal, add --yes"));
         }
         let client = self.endpoints.client()?;
-        let outcome = endpoints::block_on(async {
-            let Some(revision) = endpoints::until_signal(Call::Read, self.choose(&client)).await? else {
-                return Ok("the history before that is already gone".to_owned());
-            };
-            let compact = async { Ok(Admin::Compact { revision }.perform(&client).await) };
-            match endpoints::until_signal(Call::Write, compact).await? {
-                Ok(_) => Ok(format!("the history before revision {revision} is deleted")),
-                Err(Error::Invalid { .. }) if is_compacted(&client, revision).await => {
-                    Ok(format!("the history before revision {revision} is already gone"))
-                }
-                Err(error) => Err(error.into()),
-            }
-        })?;
-        output::done(outcome)?;
-        output::note("note: the nodes free the space in the background, which takes some seconds");
+        let Some(revision) = endpoints::run(Call::Read, self.choose(&client))? else {
+            return self.format.done("the history before that is already gone", json!({"revision": null}));
+        };
+        let outcome = if self.dry_run {
+            endpoints::run(Call::Read, preview(&client, revision))?
+        } else {
+            endpoints::run(Call::Write, compact(&client, revision))?
+        };
+        self.format.done(
+            format_args!("the history before revision {revision} {outcome}"),
+            json!({"revision": revision}),
+        )?;
+        if !self.dry_run {
+            output::note("note: the nodes free the space in the background, which takes some seconds");
+        }
         Ok(())
     }
 
@@ -74,10 +83,32 @@ impl Compact {
                 Err(error) => return Err(error.into()),
             },
         };
-        if !self.yes && !input::confirm(&format!("Delete the history before revision {revision}?")).await? {
+        if !self.yes
+            && !self.dry_run
+            && !input::confirm(&format!("Delete the history before revision {revision}?")).await?
+        {
             return Err(Failure::error("nothing was deleted"));
         }
         Ok(Some(revision))
+    }
+}
+
+const ALREADY_GONE: &str = "is already gone";
+
+async fn preview(client: &Client, revision: u64) -> Result<&'static str, Failure> {
+    if is_compacted(client, revision).await {
+        return Ok(ALREADY_GONE);
+    }
+    // This refuses a future revision, as the compaction would.
+    revision_of_read(client, Some(revision)).await?;
+    Ok("would be deleted")
+}
+
+async fn compact(client: &Client, revision: u64) -> Result<&'static str, Failure> {
+    match (Admin::Compact { revision }).perform(client).await {
+        Ok(_) => Ok("is deleted"),
+        Err(Error::Invalid { .. }) if is_compacted(client, revision).await => Ok(ALREADY_GONE),
+        Err(error) => Err(error.into()),
     }
 }
 

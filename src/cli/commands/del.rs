@@ -8,7 +8,8 @@ use serde_json::json;
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
 use crate::cli::connect::ranges;
-use crate::cli::ui::{complete, input, output};
+use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::{complete, input, output, pointers};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,6 +31,10 @@ pub struct Del {
     #[arg(long, short)]
     yes: bool,
 
+    /// With --prefix: list the keys, and delete nothing
+    #[arg(long, requires = "prefix")]
+    dry_run: bool,
+
     /// Delete every key of the store: --prefix '' --all
     #[arg(long, requires = "prefix")]
     all: bool,
@@ -44,13 +49,16 @@ pub struct Del {
 impl Del {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
+        if self.dry_run {
+            return endpoints::run(Call::Read, self.preview(&client, &self.range()?));
+        }
         if self.prefix {
             return self.delete_range(&client, &self.range()?);
         }
         let options = self.write.options();
         let written = endpoints::request(Call::Write, client.delete(&self.key, &options))?;
         let written = written.ok_or_else(|| Failure::not_a_key(&self.key))?;
-        output::written(&written, &self.key, self.write.json)
+        output::written(&written, &self.key, self.write.format)
     }
 
     /// An empty prefix means every key. It needs a second flag, because it may come from a variable that a script
@@ -76,7 +84,27 @@ impl Del {
             let delete = async { Ok(client.delete_range(range, &options).await?) };
             endpoints::until_signal(Call::Write, delete).await
         })?;
-        output::done(shown(&deleted, self.write.json))
+        if deleted.deleted == 0 {
+            pointers::note_pattern(&self.key);
+        }
+        self.write
+            .format
+            .done(shown(&deleted), json!({ "deleted": deleted.deleted, "revision": deleted.revision }))
+    }
+
+    async fn preview(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
+        let options =
+            ReadOptions { linearizable: true, timeout: self.write.timeout, ..ReadOptions::default() };
+        let mut pages = client.pages(range, &options).with_rows(ranges::PAGE_ROWS).keys_only();
+        let mut preview = Preview::new(self.write.format.format());
+        while let Some(page) = pages.next().await? {
+            page.entries.iter().try_for_each(|entry| preview.add(&Difference::deletion(&entry.key)))?;
+        }
+        if preview.count() == 0 {
+            pointers::note_pattern(&self.key);
+        }
+        let summary = format!("{} would be deleted", output::keys(preview.count()));
+        preview.end(summary)
     }
 }
 
@@ -90,12 +118,11 @@ async fn confirm(client: &Client, range: &KeyRange) -> Result<(), Failure> {
     Err(Failure::error("nothing was deleted"))
 }
 
-fn shown(deleted: &Deleted, json: bool) -> String {
+fn shown(deleted: &Deleted) -> String {
     let keys = output::keys(deleted.deleted);
-    match (json, deleted.revision) {
-        (true, revision) => json!({ "deleted": deleted.deleted, "revision": revision }).to_string(),
-        (false, Some(revision)) => format!("ok revision {revision}, {keys} deleted"),
-        (false, None) => format!("ok, {keys} deleted"),
+    match deleted.revision {
+        Some(revision) => format!("ok revision {revision}, {keys} deleted"),
+        None => format!("ok, {keys} deleted"),
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use clap::{Args, Command, ValueEnum};
+use clap::{Args, Command, CommandFactory, ValueEnum};
 
-use crate::cli::Failure;
+use crate::cli::ui::help::GROUPS;
 use crate::cli::ui::output;
+use crate::cli::{Cli, Failure};
 use bellwether_api::policy::{AccessLevel, DeadlineClass, Limit, RequestPolicy};
 use bellwether_config::WrittenSettings;
 use bellwether_http::routes::HTTP;
@@ -28,6 +29,8 @@ enum Page {
     Surfaces,
     /// The table in docs/reference/etcd-compatibility.md
     EtcdFlags,
+    /// The table in docs/reference/command-line.md
+    Commands,
 }
 
 impl Docs {
@@ -43,8 +46,24 @@ impl Page {
             Page::Configuration => configuration(),
             Page::Surfaces => surfaces(),
             Page::EtcdFlags => bellwether_etcd::flags::table::markdown(),
+            Page::Commands => commands(),
         }
     }
+}
+
+/// All commands in the order of the help, with their actions.
+fn commands() -> String {
+    let program = Cli::command();
+    let mut text = "| command | purpose |\n|---|---|\n".to_owned();
+    for name in GROUPS.iter().flat_map(|(_, names)| *names) {
+        let command = program.find_subcommand(name).expect("each name in a group is a command");
+        let actions: Vec<String> =
+            command.get_subcommands().map(|action| format!("`{}`", action.get_name())).collect();
+        let actions = if actions.is_empty() { String::new() } else { format!(": {}", actions.join(", ")) };
+        text +=
+            &format!("| `{name}` | {}{actions} |\n", command.get_about().expect("a command has a summary"));
+    }
+    text
 }
 
 const CONFIGURATION: &str = "\
@@ -192,11 +211,12 @@ mod tests {
     fn the_pages_in_the_repository_are_up_to_date() {
         for page in Page::value_variants() {
             let name = page.to_possible_value().expect("none is skipped").get_name().to_owned();
-            let is_part = matches!(page, Page::EtcdFlags);
+            let is_part = matches!(page, Page::EtcdFlags | Page::Commands);
             let file = match page {
                 Page::Configuration => "configuration",
                 Page::Surfaces => "routes",
                 Page::EtcdFlags => "etcd-compatibility",
+                Page::Commands => "command-line",
             };
             let path = format!("{}/docs/reference/{file}.md", env!("CARGO_MANIFEST_DIR"));
             let (text, expected) = (std::fs::read_to_string(path).unwrap_or_default(), page.text());

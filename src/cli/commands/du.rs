@@ -12,9 +12,10 @@ use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::output::{self, FormatArgs};
+use crate::cli::ui::pointers;
 use bellwether_backup::{self as backups, KeyFilter, Keys};
 
 /// A smaller history is not worth a compaction, and its estimate is mostly error.
@@ -26,6 +27,9 @@ pub struct Du {
     /// Show only keys with this prefix, such as app/
     #[arg(default_value = "")]
     prefix: String,
+
+    #[command(flatten)]
+    _prefix: AlwaysPrefix,
 
     #[command(flatten)]
     at: AtArgs,
@@ -69,6 +73,9 @@ impl Du {
             ),
             None => self.fetch_usage()?,
         };
+        if usage.keys == 0 {
+            pointers::note_pattern(&self.prefix);
+        }
         if self.format.format().is_json() {
             return output::json(&usage);
         }

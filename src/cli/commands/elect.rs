@@ -11,6 +11,7 @@ use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::follow::{Outage, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs};
+use crate::cli::ui::pointers;
 use crate::cli::{Exit, Failure};
 
 /// A candidate that has won learns that within this time.
@@ -20,7 +21,7 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether elect scheduler -- ./scheduler     run the scheduler on one machine at a time
   bellwether elect scheduler                    show the machine that leads
-  bellwether elect scheduler --follow           print a line whenever that changes
+  bellwether elect scheduler --watch            print a line whenever that changes
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. The exit code is \
 that of the command. If the leadership is lost, the command gets SIGTERM, and after a fifth of --ttl \
@@ -36,9 +37,13 @@ pub struct Elect {
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
 
+    /// Store that text as it is, as etcdctl does, and not as a JSON string
+    #[arg(long)]
+    raw: bool,
+
     /// Show the leader now and after each change, without taking part
-    #[arg(long, conflicts_with_all = ["command", "value", "timeout", "ttl"])]
-    follow: bool,
+    #[arg(long, alias = "follow", conflicts_with_all = ["command", "value", "raw", "timeout", "ttl"])]
+    watch: bool,
 
     #[command(flatten)]
     hold: HoldArgs,
@@ -57,7 +62,7 @@ pub struct Elect {
 impl Elect {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
-        if self.follow {
+        if self.watch {
             return endpoints::run(
                 Call::Read,
                 follow(&client, &self.name, self.hold.start, self.format.format()),
@@ -68,12 +73,19 @@ impl Elect {
                 Call::Read,
                 self.hold.start.begin(async || client.leader(&self.name).await),
             )?;
-            let leader = leader
-                .ok_or_else(|| Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)))?;
+            let Some(leader) = leader else {
+                pointers::note_verb(
+                    &self.name,
+                    "an election",
+                    "`bellwether ls elections/` lists the elections",
+                );
+                return Err(Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)));
+            };
             return show(&self.name, &leader, self.format.format());
         }
         let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let value = Value::string(&self.value.unwrap_or_else(machine));
+        let text = self.value.unwrap_or_else(machine);
+        let value = if self.raw { Value::bytes(text) } else { Value::string(&text) };
         let elect = self.hold.acquire(async |options| client.elect(&self.name, value.clone(), options).await);
         let acquire = async {
             tokio::select! { biased;

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use bellwether_client::{Key, ReadOptions};
 use bytes::Bytes;
+use clap::ValueEnum;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use indicatif::ProgressBar;
 
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::connect::source::{Pages, Selection, Source};
-use crate::cli::ui::output;
 use crate::cli::ui::output::shell;
+use crate::cli::ui::{output, pointers};
 use crate::cli::{Failure, cannot};
 use bellwether_backup::KeyFilter;
 use bellwether_base::env::target::Target;
@@ -26,9 +28,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether export config/ --format yaml       print all keys below config/
+  bellwether export config/ --output yaml       print all keys below config/
   bellwether export --file keys.jsonl           save all keys, exactly as they are
-  bellwether export app/ --format docker-env    print variables for `docker run --env-file`
+  bellwether export app/ --output docker-env    print variables for `docker run --env-file`
 
 All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
 would not restore a name or a value. Locks and elections are left out. Only jsonl marks the keys that have a lease; \
@@ -47,8 +49,11 @@ pub struct Export {
     file: Option<PathBuf>,
 
     /// The format [default: from the file extension, otherwise json]
-    #[arg(long, value_enum, value_name = "FORMAT")]
+    #[arg(long = "output", short = 'o', alias = "format", value_name = "FORMAT", value_parser = written_format())]
     format: Option<FileFormat>,
+
+    #[command(flatten)]
+    _prefix: AlwaysPrefix,
 
     /// Write each key with its prefix
     #[arg(long)]
@@ -72,10 +77,17 @@ pub struct Export {
     endpoints: Endpoints,
 }
 
+fn written_format() -> impl TypedValueParser<Value = FileFormat> {
+    let names =
+        PossibleValuesParser::new(FileFormat::WRITTEN.iter().filter_map(ValueEnum::to_possible_value));
+    names.try_map(|name| FileFormat::from_str(&name, false))
+}
+
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
-        let selection = Selection { wanted: KeyFilter::prefix(&self.prefix), at: self.at, options };
+        let selection =
+            Selection { wanted: KeyFilter::prefix(&self.prefix), at: self.at, options, is_local: false };
         let mut source = Source::open(&self.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             self.export(source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?).await
@@ -84,7 +96,7 @@ impl Export {
 
     fn format(&self) -> FileFormat {
         let by_name = || self.file.as_deref().map_or(FileFormat::Json, FileFormat::of);
-        self.format.unwrap_or_else(by_name)
+        self.format.unwrap_or_else(by_name).as_written()
     }
 
     async fn export(&self, mut pages: Pages<'_>) -> Result<(), Failure> {
@@ -134,13 +146,17 @@ impl Export {
                 ),
                 _ => format!(
                     "note: {leases} keys have a lease. They are exported without it, so an import would keep them forever. \
-                     Add --skip-leased, or use --format jsonl"
+                     Add --skip-leased, or use --output jsonl"
                 ),
             });
         }
         if out.is_file() {
             self.note_flags_of_import();
         }
+        if count == 0 {
+            pointers::note_pattern(&self.prefix);
+        }
+        // Scripts read this line, so it keeps the older spelling of `--into`.
         let goes_back = match self.left_out() {
             "" => String::new(),
             prefix => format!(", to import with {}", shell::flag("--prefix", prefix)),
@@ -151,10 +167,10 @@ impl Export {
     /// Names the flags without which an import would read the file in another way.
     fn note_flags_of_import(&self) {
         let format = self.format();
-        if self.file.as_deref().is_some_and(|file| FileFormat::of(file) != format) {
+        if self.file.as_deref().is_some_and(|file| FileFormat::of(file).as_written() != format) {
             output::note(format_args!("note: an import of this file needs --format {}", format.name()));
         }
-        if self.flat && matches!(format, FileFormat::Json | FileFormat::Yaml) {
+        if self.flat && format.is_nested() {
             output::note("note: an import of this file needs --flat");
         }
     }

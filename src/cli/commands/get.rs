@@ -7,8 +7,8 @@ use crate::cli::connect::best_effort::ExpiringKeys;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::source::{Pages, Source};
-use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use crate::cli::ui::{complete, pointers};
 use bellwether_backup::KeyFilter;
 
 const EXAMPLES: &str = "\
@@ -16,7 +16,9 @@ Examples:
   bellwether get config/ --prefix           print all keys below config/ with their values
   bellwether get name --at '1 hour ago'     print an earlier value
   bellwether get name --from backup.db      print the value in a backup
-  name=$(bellwether get name --raw)         use a string in a script, without its quotes";
+  name=$(bellwether get name -o raw)        use a string in a script, without its quotes
+
+--output raw prints the text of a JSON string, and any other value byte for byte, without a newline at the end.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -29,9 +31,8 @@ pub struct Get {
     #[arg(long)]
     prefix: bool,
 
-    /// Print the text of a JSON string without its quotes, and any other value byte for byte, without a newline
-    /// at the end
-    #[arg(long, conflicts_with_all = ["json", "output"])]
+    /// The older spelling of --output raw
+    #[arg(long, conflicts_with_all = ["json", "output"], hide = true)]
     raw: bool,
 
     #[command(flatten)]
@@ -54,11 +55,12 @@ impl Get {
         endpoints::run(Call::Read, async {
             if self.prefix {
                 let pages = source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?;
-                return print_all(client.as_ref(), pages, format).await;
+                return print_all(client.as_ref(), &self.key, pages, format).await;
             }
             let entry = source.get(&selection).await?.ok_or_else(|| Failure::not_a_key(&self.key))?;
             output::bytes(&shown(&self.key, &entry, format))?;
             let mut expiring = ExpiringKeys::for_format(format);
+            note_plain_text(u64::from(is_plain_text(&entry.value)), format);
             expiring.add(&self.key, entry.lease);
             expiring.note(client.as_ref()).await;
             Ok(())
@@ -66,14 +68,42 @@ impl Get {
     }
 }
 
-async fn print_all(client: Option<&Client>, mut pages: Pages<'_>, format: Format) -> Result<(), Failure> {
+async fn print_all(
+    client: Option<&Client>,
+    prefix: &str,
+    mut pages: Pages<'_>,
+    format: Format,
+) -> Result<(), Failure> {
     let (mut list, mut expiring) = (List::new(format), ExpiringKeys::for_format(format));
+    let mut texts = 0;
     while let Some(page) = pages.next().await? {
+        texts += page.entries.iter().filter(|entry| is_plain_text(&entry.value)).count() as u64;
         list.add(page.entries.iter().map(|entry| item(entry, format)))?;
         page.entries.iter().for_each(|entry| expiring.add(&entry.key, entry.lease));
     }
+    if list.is_empty() {
+        pointers::note_pattern(prefix);
+    }
+    note_plain_text(texts, format);
     expiring.note(client).await;
     list.end()
+}
+
+fn is_plain_text(value: &Value) -> bool {
+    matches!(value, Value::Bytes(bytes) if std::str::from_utf8(bytes).is_ok())
+}
+
+/// Scripts parse the default output as JSON, so plain text must keep the quotes that it gets there.
+fn note_plain_text(values: u64, format: Format) {
+    let subject = match values {
+        _ if format != Format::Table => return,
+        0 => return,
+        1 => "1 value is".to_owned(),
+        _ => format!("{values} values are"),
+    };
+    output::note(format_args!(
+        "note: {subject} plain text, and stored without the quotes. --output raw prints only the text, and --output json marks it"
+    ));
 }
 
 /// One of several keys.

@@ -4,6 +4,7 @@ mod etcd;
 mod source;
 mod writes;
 
+use std::cell::RefCell;
 use std::iter;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,12 +21,12 @@ use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
-use crate::cli::ui::output;
-use crate::cli::ui::output::shell;
+use crate::cli::ui::output::{self, FormatArgs, shell};
+use crate::cli::ui::preview::Preview;
 use crate::cli::{Exit, Failure};
 use bellwether_base::limits::MAX_TXN_OPS;
 use bellwether_base::limits::MAX_VALUE_BYTES;
-use bellwether_formats::{Entry, FileFormat, Objects};
+use bellwether_formats::{Entry, FileFormat, Kinds, Objects};
 
 /// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
 const MAX_CONCURRENT_BATCHES: usize = 8;
@@ -34,14 +35,18 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether import config.yaml --prefix config/ --dry-run    show what would change
-  bellwether import config.yaml --prefix config/ --delete     make config/ equal to the file
+  bellwether import config.yaml --into config/ --dry-run      show what would change
+  bellwether import config.yaml --into config/ --delete       make config/ equal to the file
+  bellwether import routes.toml --into traefik/ --raw         store strings as plain text
   bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
 
-In JSON and YAML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file has complete names, without `/`. \
+In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file has complete names, without `/`. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4.
+
+A value that you have not edited since an export keeps its bytes, and a key with plain text gets plain text again. \
+Other strings become JSON strings, unless you add --raw. The dates of TOML become strings.
 
 The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded. In .env and .properties files, a \
 value is a number only if programs print it with the same digits, so 3.10 stays text.
@@ -59,7 +64,7 @@ pub struct Import {
 
     /// Copy the keys of a running etcd, with their leases, and follow its changes until Ctrl-C or SIGTERM.
     /// Takes endpoints or a context. With endpoints, the connection flags apply to both clusters
-    #[arg(long, value_name = "ENDPOINTS", group = "place", conflicts_with_all = ["format", "flat", "dry_run", "since"])]
+    #[arg(long, value_name = "ENDPOINTS", group = "place", conflicts_with_all = ["format", "flat", "raw", "since"])]
     etcd: Option<String>,
 
     /// With --etcd: end as soon as everything is copied
@@ -67,8 +72,12 @@ pub struct Import {
     until_caught_up: bool,
 
     /// Put this before each name in the file, such as config/
-    #[arg(long, group = "place")]
-    prefix: Option<String>,
+    #[arg(long, alias = "prefix", value_name = "PREFIX", group = "place")]
+    into: Option<String>,
+
+    /// Store all strings as plain text, without quotes, as etcd's clients expect
+    #[arg(long)]
+    raw: bool,
 
     /// The format of the file [default: from the file extension, otherwise json]
     #[arg(long, value_enum, value_name = "FORMAT")]
@@ -78,7 +87,7 @@ pub struct Import {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..), conflicts_with = "etcd")]
     document: Option<u16>,
 
-    /// Store the objects in a JSON or YAML file as values, instead of one key for each of their fields
+    /// Store the objects in a JSON, YAML or TOML file as values, instead of one key for each of their fields
     #[arg(long)]
     flat: bool,
 
@@ -91,11 +100,11 @@ pub struct Import {
     #[arg(long)]
     dry_run: bool,
 
-    /// Remove the keys below --prefix that the file does not have. With --etcd: those that etcd does not have
+    /// Remove the keys below --into that the file does not have. With --etcd: those that etcd does not have
     #[arg(long, requires = "place")]
     delete: bool,
 
-    /// Let --delete remove keys from the whole store: --prefix '' --delete --all
+    /// Let --delete remove keys from the whole store: --into '' --delete --all
     #[arg(long, requires = "delete", conflicts_with = "etcd")]
     all: bool,
 
@@ -108,6 +117,9 @@ pub struct Import {
     since: Option<u64>,
 
     #[command(flatten)]
+    output: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -118,7 +130,7 @@ impl Import {
             return endpoints::block_on(self.copy(etcd));
         }
         if self.prefix().ends_with(char::is_alphanumeric) {
-            let hint = format!("write {}", shell::flag("--prefix", &format!("{}/", self.prefix())));
+            let hint = format!("write {}", shell::flag("--into", &format!("{}/", self.prefix())));
             return Err(Failure::usage("the prefix and the names would become one word").hint(hint));
         }
         let client = self.endpoints.client()?;
@@ -137,7 +149,12 @@ impl Import {
         let call = if self.dry_run { Call::Read } else { Call::Write };
         let tally = endpoints::run(call, self.import(&client, &source, &names));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
-        output::done(tally)?;
+        if tally.quoted > 0 && tally.plain > 0 {
+            output::note(format_args!(
+                "note: other keys have plain text, but these get JSON strings, with quotes: {}. --raw stores plain text",
+                output::keys(tally.quoted)
+            ));
+        }
         if tally.ephemeral > 0 {
             output::note(format_args!(
                 "note: left out, because they were meant to end and would now stay forever: {}. --permanent imports them",
@@ -158,13 +175,13 @@ impl Import {
 
     /// An empty prefix is more often an unset variable than intended.
     fn check_delete_scope(&self) -> Result<(), Failure> {
-        match (self.delete && self.prefix.as_deref() == Some(""), self.all) {
+        match (self.delete && self.into.as_deref() == Some(""), self.all) {
             (true, false) => {
                 Err(Failure::usage("the prefix is empty, so --delete would remove all other keys")
                     .hint("to make the whole store equal to the file, add --all"))
             }
             (false, true) => Err(Failure::usage("--all is for the whole store, whatever the prefix")
-                .hint("leave it out, or write --prefix '' --delete --all")),
+                .hint("leave it out, or write --into '' --delete --all")),
             _ => Ok(()),
         }
     }
@@ -175,7 +192,12 @@ impl Import {
         let signals = &mut Signals::ending()?;
         let mirror =
             endpoints::until_signal_with(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
-        mirror.await?.run(signals, self.until_caught_up).await
+        let mirror = mirror.await?;
+        if self.dry_run {
+            return endpoints::until_signal_with(signals, Call::Read, mirror.preview(self.output.format()))
+                .await;
+        }
+        mirror.run(signals, self.until_caught_up, self.output).await
     }
 
     /// `etcd` is the name of a context, or a list of nodes.
@@ -187,7 +209,7 @@ impl Import {
     }
 
     fn prefix(&self) -> &str {
-        self.prefix.as_deref().unwrap_or_default()
+        self.into.as_deref().unwrap_or_default()
     }
 
     async fn import(&self, client: &Client, source: &Source, names: &Names) -> Result<Tally, Failure> {
@@ -197,22 +219,29 @@ impl Import {
             client,
             options,
             since: self.since,
-            is_dry: self.dry_run,
+            preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format()))),
+            kinds: Kinds { format: source.inexact_format, is_raw: self.raw },
             includes_leased: self.permanent,
             bar,
         };
-        let (writes, mut tally) = (&writes, Tally::default());
-        let put = |batch: Result<_, Failure>| async move { writes.put(batch?).await };
+        let mut tally = Tally::default();
+        let put = |batch: Result<_, Failure>| async { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
         let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
         let mut written = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
         while let Some(written) = written.next().await {
             tally.add(written?);
         }
+        drop(written);
         if self.delete {
-            tally.add(self.delete_others(writes, names).await?);
+            tally.add(self.delete_others(&writes, names).await?);
         }
+
         writes.bar.finish_and_clear();
+        match writes.preview {
+            Some(preview) => preview.into_inner().end(tally)?,
+            None => self.output.done(tally, tally.to_json())?,
+        }
         Ok(tally)
     }
 
@@ -274,7 +303,7 @@ fn batches(
 /// The bytes that a key takes in a transaction, which names it in a condition and in an operation.
 fn size(entry: &Entry) -> usize {
     /// The names of the fields, and a revision.
-    const FIELDS: usize = 100;
+    const FIELDS: usize = 120;
     2 * entry.key.len() + entry.value.to_fields().len() + FIELDS
 }
 
@@ -301,6 +330,6 @@ mod tests {
     fn a_prefix_ends_with_a_separator() {
         let import: Import = crate::cli::parse(&["a.json", "--prefix", "config"]).expect("parses");
         let why = import.run().expect_err("joins two words").to_string();
-        assert!(why.contains("--prefix config/"), "{why}");
+        assert!(why.contains("--into config/"), "{why}");
     }
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
-use crate::cli::ui::{complete, output};
+use crate::cli::ui::complete;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -36,10 +36,9 @@ impl Incr {
     pub fn run(self) -> Result<(), Failure> {
         let (client, options) = (self.endpoints.client()?, self.write.options());
         let count = endpoints::request(Call::Write, client.increment(&self.key, self.by, &options))?;
-        match self.write.json {
-            true => output::done(json!({"key": self.key, "value": count.value, "revision": count.revision})),
-            false => output::done(count.value),
-        }
+        self.write
+            .format
+            .done(count.value, json!({"key": self.key, "value": count.value, "revision": count.revision}))
     }
 }
 

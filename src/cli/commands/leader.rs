@@ -1,18 +1,22 @@
 //! `bellwether leader move`: moves the leadership to another node while clients write.
 
 use clap::Subcommand;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::{complete, output};
+use crate::cli::ui::complete;
+use crate::cli::ui::output::FormatArgs;
 
 #[derive(Debug, clap::Args)]
 pub struct Leader {
     #[command(subcommand)]
     action: LeaderAction,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -34,6 +38,8 @@ impl Leader {
         let client = self.endpoints.client()?;
         let response: Value =
             endpoints::request(Call::Write, Admin::MoveLeader { to: to.as_deref() }.send(&client))?;
-        output::done(format_args!("{} leads now", response["leaderId"].as_str().unwrap_or("nobody")))
+        let leader = response["leaderId"].as_str();
+        self.format
+            .done(format_args!("{} leads now", leader.unwrap_or("nobody")), json!({"leaderId": leader}))
     }
 }

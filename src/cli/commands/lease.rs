@@ -12,6 +12,7 @@ use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output::{self, Format, FormatArgs};
+use crate::cli::ui::preview::{Difference, Preview};
 use crate::cli::{Exit, Failure};
 
 const EXAMPLES: &str = "\
@@ -27,6 +28,9 @@ A key with a lease is deleted when the lease ends. `bellwether put --lease ID` a
 pub struct Lease {
     #[command(subcommand)]
     action: Action,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -49,19 +53,18 @@ enum Action {
     Revoke {
         /// The ID of the lease, as `lease grant` or `lease list` prints it
         lease: LeaseId,
+
+        /// List its keys, and revoke nothing
+        #[arg(long)]
+        dry_run: bool,
     },
     /// List all leases
     #[command(alias = "ls")]
-    List {
-        #[command(flatten)]
-        format: FormatArgs,
-    },
+    List,
     /// Show a lease with its keys
     Show {
         /// The ID of the lease, as `lease grant` or `lease list` prints it
         lease: LeaseId,
-        #[command(flatten)]
-        format: FormatArgs,
     },
     /// Keep a lease alive while a command runs, and revoke it after that
     ///
@@ -85,25 +88,36 @@ impl Lease {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let missing = |lease| Failure::new(Exit::NotFound, format!("lease not found: {lease}"));
+        let format = self.format;
         match self.action {
             Action::Grant { ttl } => {
                 let lease = endpoints::request(Call::Write, client.grant_lease(ttl))?;
-                output::done(lease.id)
+                format.done(lease.id, json!({"lease": lease.id.to_string(), "ttl": lease.ttl.as_secs()}))
             }
             Action::Renew { lease } => {
                 let renewed = endpoints::request(Call::Write, client.renew_lease(lease))?;
                 let ttl = renewed.ok_or_else(|| missing(lease))?.ttl;
-                output::done(format_args!("ok, ends in {}s", ttl.as_secs()))
+                let json = json!({"lease": lease.to_string(), "ttl": ttl.as_secs()});
+                format.done(format_args!("ok, ends in {}s", ttl.as_secs()), json)
             }
-            Action::Revoke { lease } => match endpoints::request(Call::Write, client.revoke_lease(lease))? {
-                true => output::done("ok"),
-                false => Err(missing(lease)),
-            },
-            Action::List { format } => {
+            Action::Revoke { lease, dry_run: true } => {
+                let keys =
+                    endpoints::request(Call::Read, client.lease(lease))?.ok_or_else(|| missing(lease))?.keys;
+                let mut preview = Preview::new(format.format());
+                keys.iter().try_for_each(|key| preview.add(&Difference::deletion(key)))?;
+                preview.end(format_args!("{} would be deleted", output::keys(keys.len() as u64)))
+            }
+            Action::Revoke { lease, dry_run: false } => {
+                match endpoints::request(Call::Write, client.revoke_lease(lease))? {
+                    true => format.done("ok", json!({"lease": lease.to_string()})),
+                    false => Err(missing(lease)),
+                }
+            }
+            Action::List => {
                 let leases = endpoints::request(Call::Read, client.leases())?;
                 list(&leases, format.format())
             }
-            Action::Show { lease, format } => {
+            Action::Show { lease } => {
                 let found = endpoints::request(Call::Read, client.lease(lease))?;
                 show(&found.ok_or_else(|| missing(lease))?, format.format())
             }

@@ -13,6 +13,7 @@ use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use crate::cli::ui::pointers;
 use crate::cli::{Exit, Failure};
 
 /// A shorter wait is not worth a note.
@@ -73,13 +74,16 @@ impl Lock {
         let client = self.endpoints.client()?;
         let Some(name) = &self.name else { return list(&client, self.format.format()) };
         if self.release {
-            return endpoints::run(Call::Write, release(&client, name, self.token));
+            return endpoints::run(Call::Write, release(&client, name, self.token, self.format));
         }
         if self.command.is_empty() {
             let (status, holder) = endpoints::request(
                 Call::Read,
                 self.hold.start.begin(async || client.lock_holder(name).await),
             )?;
+            if status.fencing_token.is_none() {
+                pointers::note_verb(name, "a lock", "`bellwether lock --list` lists the locks");
+            }
             return show(name, &status, &holder, self.format.format());
         }
 
@@ -97,7 +101,12 @@ impl Lock {
     }
 }
 
-async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(), Failure> {
+async fn release(
+    client: &Client,
+    name: &str,
+    expected: Option<u64>,
+    format: FormatArgs,
+) -> Result<(), Failure> {
     let (status, holder) = client.lock_holder(name).await?;
     let Some(token) = status.fencing_token else {
         return Err(Failure::new(Exit::NotFound, format!("nobody holds the lock {name:?}")));
@@ -108,7 +117,8 @@ async fn release(client: &Client, name: &str, expected: Option<u64>) -> Result<(
         return Err(Failure::new(Exit::PreconditionFailed, format!("the lock {name:?} has changed hands"))
             .hint("nothing was released; `bellwether lock --list` shows the holder"));
     }
-    output::done(format_args!("Released the lock {name:?} with fencing token {token}{}", about(&holder)))
+    let text = format!("Released the lock {name:?} with fencing token {token}{}", about(&holder));
+    format.done(text, json!({"name": name, "fencingToken": token, "holder": holder}))
 }
 
 /// Prints the lock's holder, once it is clear that this process has to wait.

@@ -9,17 +9,17 @@ use serde_json::json;
 
 use crate::cli::Failure;
 use crate::cli::connect::best_effort::ExpiringKeys;
-use crate::cli::connect::endpoints::{self, Call, Endpoints, ReadArgs};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints, ReadArgs};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::source::{Selection, Source};
-use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
+use crate::cli::ui::{complete, pointers};
 use bellwether_backup::KeyFilter;
 
 const EXAMPLES: &str = "\
 Examples:
   bellwether ls config/                     show the keys and prefixes below config/
-  bellwether ls -a --output raw             print the names of all keys, for a script
+  bellwether ls -r --output raw             print the names of all keys, for a script
 
 The list is in the order of the keys. --output raw prints only names.";
 
@@ -31,8 +31,8 @@ pub struct Ls {
     prefix: String,
 
     /// List recursively, instead of grouping keys by their next `/`
-    #[arg(long, short)]
-    all: bool,
+    #[arg(long, short, alias = "all", short_alias = 'a')]
+    recursive: bool,
 
     /// Leave out the values
     #[arg(long)]
@@ -41,6 +41,9 @@ pub struct Ls {
     /// Print only the number of all keys that begin with PREFIX
     #[arg(long)]
     count: bool,
+
+    #[command(flatten)]
+    _prefix: AlwaysPrefix,
 
     #[command(flatten)]
     read: ReadArgs,
@@ -55,13 +58,17 @@ pub struct Ls {
 impl Ls {
     pub fn run(self) -> Result<(), Failure> {
         let keys_only = self.keys_only || self.format.format() == Format::Raw;
-        let is_listed = |key: &[u8]| self.all || !key[self.prefix.len()..].contains(&b'/');
+        let is_listed = |key: &[u8]| self.recursive || !key[self.prefix.len()..].contains(&b'/');
         let value = &|key: &[u8]| !keys_only && !self.count && is_listed(key);
         let selection = self.read.selection(KeyFilter { value, ..KeyFilter::prefix(&self.prefix) }, false);
         let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             if self.count {
-                return output::line(source.count(&selection).await?);
+                let count = source.count(&selection).await?;
+                if count == 0 {
+                    pointers::note_pattern(&self.prefix);
+                }
+                return output::line(count);
             }
             self.print(&mut source, &selection, keys_only).await
         })
@@ -76,10 +83,10 @@ impl Ls {
         let (format, client) = (self.format.format(), source.client());
         let shape = |pages: Pages| {
             let pages = if keys_only { pages.keys_only() } else { pages };
-            if self.all { pages.with_rows(PAGE_ROWS) } else { pages }
+            if self.recursive { pages.with_rows(PAGE_ROWS) } else { pages }
         };
         let mut pages = source.pages(selection, shape).await?;
-        let mut level = Level { depth: (!self.all).then_some(self.prefix.len()), open: None, left: 0 };
+        let mut level = Level { depth: (!self.recursive).then_some(self.prefix.len()), open: None, left: 0 };
         let (mut list, mut expiring) = (List::new(format), ExpiringKeys::for_format(format));
         while let Some(page) = pages.next().await? {
             let items = level.add(page);
@@ -94,6 +101,9 @@ impl Ls {
             }
         }
         list.add(level.open.map(Item::Prefix).iter().map(|item| item.shown(format, keys_only)))?;
+        if list.is_empty() {
+            pointers::note_pattern(&self.prefix);
+        }
         expiring.note(client.as_ref()).await;
         list.end()
     }

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use bellwether_client::internal::Admin;
 use bellwether_client::{Client, parse_endpoint};
@@ -17,6 +18,9 @@ pub struct Member {
     action: MemberAction,
 
     #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -24,10 +28,7 @@ pub struct Member {
 enum MemberAction {
     /// List all members
     #[command(alias = "ls")]
-    List {
-        #[command(flatten)]
-        format: FormatArgs,
-    },
+    List,
     /// Add a member at URL. Start it there with `bellwether serve --join`. It copies the data and then
     /// becomes a voter
     Add {
@@ -114,7 +115,7 @@ impl Member {
             *url = parse_endpoint(url, is_secure)?;
         }
         let request = match &action {
-            MemberAction::List { format } => return list(&client, format.format()),
+            MemberAction::List => return list(&client, self.format.format()),
             MemberAction::Add { url, learner } => Admin::AddMember { url, is_learner: *learner },
             MemberAction::Promote { member } => Admin::PromoteMember(member),
             MemberAction::Remove { member } => Admin::RemoveMember(member),
@@ -123,7 +124,7 @@ impl Member {
         };
         let response: MembersResponse = endpoints::request(Call::Write, request.send(&client))?;
         let done = match &action {
-            MemberAction::List { .. } => return Ok(()),
+            MemberAction::List => return Ok(()),
             MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
                 let id = response.member_id.as_deref().unwrap_or_default();
                 let any = response.members.iter().find(|member| member.started);
@@ -138,7 +139,7 @@ impl Member {
             }
             MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
         };
-        output::done(done)
+        self.format.done(done, json!({"memberId": response.member_id, "members": response.members}))
     }
 }
 

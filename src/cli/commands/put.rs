@@ -5,14 +5,14 @@ use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
 use crate::cli::Failure;
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
+use crate::cli::ui::value::KindArgs;
 use crate::cli::ui::{complete, input, output};
 use bellwether_base::limits::MAX_VALUE_BYTES;
-use bellwether_base::text::strip_bom;
-use bellwether_formats::json;
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether put color --string red         store a string
+  bellwether put color --string red         store a JSON string
+  bellwether put traefik/rule --raw web     store plain text, as etcdctl does
   bellwether put limits '{\"cpu\": 2}'       store JSON
   bellwether put job --string ready --ttl 30s";
 
@@ -27,13 +27,8 @@ pub struct Put {
     #[arg(allow_hyphen_values = true)]
     value: String,
 
-    /// Store VALUE as a JSON string
-    #[arg(long, short = 's', conflicts_with = "raw")]
-    string: bool,
-
-    /// Store VALUE as bytes instead of JSON
-    #[arg(long)]
-    raw: bool,
+    #[command(flatten)]
+    kind: KindArgs,
 
     /// Write only if the key does not exist
     #[arg(long, conflicts_with = "if_match")]
@@ -66,7 +61,7 @@ impl Put {
         options.ttl = self.lease.map(Ttl::Lease).or(self.ttl).unwrap_or_default();
         endpoints::run(Call::Write, async {
             let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
-            output::written(&written, &self.key, self.write.json)?;
+            output::written(&written, &self.key, self.write.format)?;
             if options.ttl == Ttl::Forever && !self.if_absent {
                 best_effort::note_removed_ttl(&client, &self.key, &written).await;
             }
@@ -90,18 +85,7 @@ impl Put {
             let (has, most) = (bytes.len(), MAX_VALUE_BYTES);
             return Err(Failure::usage(format!("the value has {has} bytes; the maximum is {most}")));
         }
-        if self.raw {
-            return Ok(Value::bytes(bytes));
-        }
-        let text = String::from_utf8(strip_bom(bytes.into()).into())
-            .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
-        match self.string {
-            true => Ok(Value::string(&text)),
-            false => match json::check(&text) {
-                Ok(json) => Ok(Value::Json(json.get().to_owned())),
-                Err(why) => Err(not_json(&text, &why)),
-            },
-        }
+        self.kind.value(bytes)
     }
 }
 
@@ -111,18 +95,6 @@ fn ttl(text: &str) -> Result<Ttl, String> {
         "keep" => Ok(Ttl::Keep),
         text => endpoints::ttl(text).map(Ttl::For).map_err(|why| format!("{why}, or keep")),
     }
-}
-
-/// A bare word is the usual mistake, because shells remove the quotes that JSON needs.
-fn not_json(text: &str, why: &str) -> Failure {
-    /// A hint does not repeat longer values.
-    const SHOWN_BYTES: usize = 40;
-    let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
-    if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
-        return failure.hint("use --string to store text as a JSON string");
-    }
-    let quoted = serde_json::Value::from(text);
-    failure.hint(format!("to store a JSON string, write '{quoted}' or add --string"))
 }
 
 #[cfg(test)]
@@ -152,9 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_word_is_refused_with_both_fixes() {
+    fn a_bare_word_is_refused_with_its_fixes() {
         let failure = format!("{:?}", put(&["name", "Alice"]).value().expect_err("no JSON"));
-        assert!(failure.contains("--string") && failure.contains(r#"'\"Alice\"'"#), "{failure}");
+        assert!(
+            failure.contains("--string") && failure.contains("--raw") && failure.contains(r#"'\"Alice\"'"#),
+            "{failure}"
+        );
         assert!(failure.contains("Usage"));
     }
 }

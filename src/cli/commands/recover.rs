@@ -22,6 +22,10 @@ pub struct Recover {
     #[arg(long)]
     apply: bool,
 
+    /// Has no effect, because this is the default
+    #[arg(long = "dry-run", conflicts_with = "apply", hide = true)]
+    _dry_run: bool,
+
     #[command(flatten)]
     new: Restore,
 }

@@ -4,14 +4,14 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use bellwether_client::{Registration, Value};
+use bellwether_client::Registration;
 
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output;
-use bellwether_formats::json;
+use crate::cli::ui::value::KindArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,9 +33,8 @@ pub struct Register {
     #[arg(allow_negative_numbers = true)]
     value: String,
 
-    /// Store VALUE as a JSON string
-    #[arg(long, short = 's')]
-    string: bool,
+    #[command(flatten)]
+    kind: KindArgs,
 
     /// If this process dies, the key is deleted after this time
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = endpoints::ttl)]
@@ -54,7 +53,7 @@ pub struct Register {
 
 impl Register {
     pub fn run(self) -> Result<(), Failure> {
-        let (client, value) = (self.endpoints.client()?, self.value()?);
+        let (client, value) = (self.endpoints.client()?, self.kind.value(self.value.clone().into_bytes())?);
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;
             let register =
@@ -75,16 +74,6 @@ impl Register {
             registration.end().await;
             end
         })
-    }
-
-    fn value(&self) -> Result<Value, Failure> {
-        if self.string {
-            return Ok(Value::string(&self.value));
-        }
-        let json = json::check(&self.value).map_err(|why| {
-            Failure::usage(format!("the value is not valid JSON: {why}")).hint("use --string to store text")
-        })?;
-        Ok(Value::Json(json.get().to_owned()))
     }
 
     async fn work(&self, signals: &mut Signals) -> Result<(), Failure> {

@@ -36,6 +36,10 @@ pub struct Resolve {
     #[arg(long, short)]
     yes: bool,
 
+    /// Show whose data would be kept and set aside, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+
     #[command(flatten)]
     endpoints: Endpoints,
 }
@@ -68,6 +72,9 @@ impl Resolve {
             output::line(cell(&format!(
                 "{name} starts a new cluster with its data, as a voter. Writes that only members which are down have are lost"
             )))?;
+        }
+        if self.dry_run {
+            return Ok(());
         }
         if !self.yes && io::stdin().is_terminal() && !endpoints::run(Call::Read, input::confirm("Continue?"))?
         {

@@ -20,7 +20,8 @@ use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
-use crate::cli::ui::{complete, output};
+use crate::cli::ui::complete;
+use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::{Exit, Failure};
 use bellwether_backup::{History, KeyFilter, Keys};
 
@@ -80,6 +81,9 @@ pub struct Revert {
     since: Option<u64>,
 
     #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -118,7 +122,8 @@ impl Revert {
         }
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::key(&self.key))?;
-        output::done(endpoints::run(Call::Write, self.revert(&client, backup))?)
+        let done = endpoints::run(Call::Write, self.revert(&client, backup))?;
+        self.format.done(&done, json!({"key": self.key, "message": done}))
     }
 
     fn at(&self) -> Option<At> {
@@ -145,7 +150,12 @@ impl Revert {
 
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::prefix(&self.key))?;
-        let reverting = |revision| PrefixRevert { revision, is_dry: self.dry_run, is_confirmed: self.yes };
+        let reverting = |revision| PrefixRevert {
+            revision,
+            is_dry: self.dry_run,
+            is_confirmed: self.yes,
+            format: self.format,
+        };
         endpoints::block_on(async {
             let mut signals = Signals::ending()?;
             if let Some(old) = backup {

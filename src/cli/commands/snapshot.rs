@@ -12,8 +12,9 @@ use std::time::Duration;
 use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Download};
 use clap::{ArgGroup, Subcommand};
+use serde_json::json;
 
-use self::download::{Destination, name_of, write_to};
+use self::download::{Destination, SavedBackup, name_of, write_to};
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
 use crate::cli::local::restore::Restore;
@@ -89,6 +90,9 @@ struct Save {
     data_dir: Vec<PathBuf>,
 
     #[command(flatten)]
+    format: output::FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -159,7 +163,7 @@ impl Save {
             note_if_auth_off_in_etcd(&access, &client).await;
             Ok(saved)
         };
-        self.report(endpoints::run(Call::Read, saving)?)
+        self.report(&endpoints::run(Call::Read, saving)?)
     }
 
     /// A backup that may be stale or partial never replaces an existing file, which may be the better backup.
@@ -204,19 +208,17 @@ impl Save {
             output::note(AUTH_OFF_IN_ETCD);
         }
         let last = node.last.map_or_else(|| "no entry".to_owned(), |last| format!("entry {last}"));
-        self.report(format!(
-            "{}: revision {}, from {} with {last}",
-            path.display(),
-            node.revision,
-            dir.display()
-        ))?;
+        let detail = format!("from {} with {last}", dir.display());
+        self.report(&SavedBackup { path: path.clone(), revision: node.revision, detail })?;
         stopped::require_no_gaps(node)
     }
 
     /// Prints the line about a backup, but not into the backup.
-    fn report(&self, saved: String) -> Result<(), Failure> {
+    fn report(&self, saved: &SavedBackup) -> Result<(), Failure> {
         if self.file != Path::new("-") {
-            return output::done(saved);
+            return self
+                .format
+                .done(saved, json!({"file": saved.path.to_string_lossy(), "revision": saved.revision}));
         }
         output::note(saved);
         Ok(())

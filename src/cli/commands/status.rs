@@ -20,27 +20,32 @@ use bellwether_doctor::{Cause, Survey, diagnose};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::every_member;
 use crate::cli::ui::findings::{flags, paragraph};
-use crate::cli::ui::{log_format, output};
+use crate::cli::ui::log_format;
+use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
 
 /// The timeout for the verdict, for which a node queries the other members.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The address of a member for a user who has not logged in.
 const HIDDEN: &str = "-";
+const READY_REPLICA: &str = "ok, as a read replica";
 
 #[derive(Debug, clap::Args)]
 pub struct Status {
-    /// Print one JSON object per node
-    #[arg(long)]
-    json: bool,
-
     /// Fail if a node that responds is not ready
     #[arg(long)]
     ready: bool,
 
+    /// Fail unless every voter responds and is ready. Wait for this between the steps of a rolling restart
+    #[arg(long)]
+    all_ready: bool,
+
     /// Refresh every second, with request rates and fsync latency, until Ctrl-C
-    #[arg(long, conflicts_with_all = ["json", "ready"])]
+    #[arg(long, conflicts_with_all = ["json", "output", "ready", "all_ready"])]
     watch: bool,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -81,28 +86,32 @@ impl Status {
             return Err(Error::Unreachable { why }.into());
         }
         let silent = silent(&rows);
-        // `--ready` is for scripts that poll.
+        // These flags are for scripts that poll.
+        let is_gate = self.ready || self.all_ready;
         let health =
-            if self.ready { None } else { endpoints::run(Call::Read, async { Ok(health(&rows).await) })? };
-        match self.json {
-            true => {
-                rows.iter().try_for_each(|row| output::line(row.json(health.as_ref())))?;
-                silent.iter().try_for_each(|member| output::line(silent_json(member)))?;
-            }
-            false => output::print(table(&rows, &silent, &unreachable))?,
+            if is_gate { None } else { endpoints::run(Call::Read, async { Ok(health(&rows).await) })? };
+        let format = self.format.format_with(Format::Jsonl);
+        let mut nodes =
+            rows.iter().map(|row| row.json(health.as_ref())).chain(silent.iter().map(silent_json));
+        match format {
+            Format::Table => output::print(table(&rows, &silent, &unreachable))?,
+            Format::Json => output::line(serde_json::Value::from_iter(nodes))?,
+            Format::Jsonl => nodes.try_for_each(output::line)?,
+            Format::Raw => rows.iter().try_for_each(|row| output::line(output::cell(&row.status.node_id)))?,
         }
-        for row in rows.iter().filter(|_| !self.json) {
+        let has_notes = format == Format::Table;
+        for row in rows.iter().filter(|_| has_notes) {
             // Nobody wonders why a single node leads.
             if let Some(reason) = row.leader_reason.as_ref().filter(|reason| reason.name != "only-voter") {
                 output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
             }
         }
-        if let Some(health) = health.filter(|health| health.verdict != "healthy" && !self.json) {
+        if let Some(health) = health.filter(|health| health.verdict != "healthy" && has_notes) {
             health.print(&flags(&self.endpoints));
         }
         // A node that is behind may not know the newest format yet.
         let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
-        if let Some(format) = format.filter(|format| format.rollback_possible && !self.json) {
+        if let Some(format) = format.filter(|format| format.rollback_possible && has_notes) {
             output::note(log_format::describe(format));
         }
         if let Err(mixed) = endpoints::run(Call::Read, async { Ok(client.check_endpoints().await) })? {
@@ -111,14 +120,57 @@ impl Status {
         if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
             return Err(Failure::error(format!("{} is not ready", row.status.node_id)));
         }
-        if let Some(row) = rows.iter().find(|row| self.ready && row.awaits_peers()) {
+        if let Some(row) = rows.iter().find(|row| is_gate && row.awaits_peers()) {
             return Err(Failure::error(format!("{} is ready, but {AWAIT_PEERS}", row.status.node_id)));
+        }
+        if self.all_ready {
+            endpoints::run(Call::Read, require_all_voters(&rows, &silent))?;
         }
         if rows.iter().any(|row| row.status.leads() || row.status.leader_id.is_some()) {
             return Ok(());
         }
         Err(Failure::new(Exit::NoLeader, "there is no leader")
             .hint("a majority of the nodes must run and reach each other"))
+    }
+}
+
+/// Fails unless every voter is ready as a voter. A node that has lost its disk has the voter's name, but is a learner.
+async fn require_all_voters(rows: &[Row], silent: &[MemberStatus]) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Members {
+        members: Vec<Member>,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Member {
+        node_id: String,
+        voter: bool,
+    }
+
+    let newest =
+        rows.iter().max_by_key(|row| (row.status.leads(), row.status.term)).expect("a node has responded");
+    let voters: Vec<String> = match get::<Members>(&newest.client, Admin::Members).await {
+        Some(listed) => listed.members.into_iter().filter(|it| it.voter).map(|it| it.node_id).collect(),
+        // Without a login, the other members are only known once they have been silent for a while.
+        None if newest.status.members.is_empty() => {
+            return Err(Failure::error("the members are not known, so a voter may be down")
+                .hint("with authentication, log in with --user NAME"));
+        }
+        None => rows
+            .iter()
+            .map(|row| &row.status.node_id)
+            .chain(silent.iter().map(|it| &it.node_id))
+            .cloned()
+            .collect(),
+    };
+
+    let is_ready = |name: &String| {
+        rows.iter()
+            .any(|row| row.status.node_id == *name && row.ready.as_ref().is_ok_and(|it| it != READY_REPLICA))
+    };
+    match voters.iter().find(|name| !is_ready(name)) {
+        Some(name) => Err(Failure::error(format!("the voter {name} is down or not ready"))),
+        None => Ok(()),
     }
 }
 
@@ -146,7 +198,7 @@ async fn readiness(node: &Client, endpoint: &str) -> Result<String, String> {
         return ready;
     }
     match node.exchange(endpoint, Method::GET, "/readyz/replica", String::new()).await {
-        Ok((200, _)) => Ok("ok, as a read replica".to_owned()),
+        Ok((200, _)) => Ok(READY_REPLICA.to_owned()),
         Ok((503, why)) => Err(why.trim_start_matches("[-]replica failed: ").to_owned()),
         _ => ready,
     }

@@ -1,5 +1,6 @@
 //! `bellwether template`: makes a file from a template and keys, and again when the keys change.
 
+mod check;
 mod pending;
 mod render;
 
@@ -28,8 +29,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether template app.conf.tmpl                                           print the result
-  bellwether template app.conf.tmpl --output-file app.conf --watch -- nginx -s reload
+  bellwether template app.conf.tmpl           print the result
+  bellwether template nginx.tmpl --file nginx.conf --watch --keep-going \\
+      --check 'nginx -t -c \"$BELLWETHER_NEW_FILE\"' -- nginx -s reload
 
 Templates are written for MiniJinja, which has the syntax of Jinja and most of its filters:
   port = {{ get(\"config/port\", 8080) }}
@@ -42,22 +44,31 @@ with a prefix: `key`, `name` (the key without the prefix) and `value`. All value
 Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
 template's directory.
 
-If the command fails, `bellwether template` exits with its exit code. The next run then runs the command again, \
-even if the file stays the same.";
+If the command fails, `bellwether template` exits with its exit code, unless you add --keep-going. The next run \
+then runs the command again, even if the file stays the same.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Template {
     /// The file with the template
-    file: PathBuf,
+    template: PathBuf,
 
     /// Write to this file instead of standard output, and only if its content changes
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "file", alias = "output-file", value_name = "FILE")]
     output_file: Option<PathBuf>,
 
     /// Keep running, and render again after each change
     #[arg(long)]
     watch: bool,
+
+    /// A shell command that must accept each new version first, which it finds in the file $BELLWETHER_NEW_FILE. If it
+    /// fails, the old file stays, and --watch goes on
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<OsString>,
+
+    /// With --watch: wait for the cluster and for missing keys, and go on after the command has failed
+    #[arg(long, requires = "watch")]
+    keep_going: bool,
 
     #[command(flatten)]
     debounce: DebounceArgs,
@@ -79,8 +90,8 @@ impl Template {
             return Err(Failure::usage("--debounce needs --watch"));
         }
         let client = self.endpoints.client()?;
-        let source = render::read(&self.file).map_err(cannot("read", &self.file))?;
-        let renderer = Renderer { file: self.file.clone(), source };
+        let source = render::read(&self.template).map_err(cannot("read", &self.template))?;
+        let renderer = Renderer { file: self.template.clone(), source };
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;
             self.follow(&client, &renderer, &mut signals).await
@@ -109,7 +120,7 @@ impl Template {
                     problem.clear();
                 }
                 Err(RenderError::Cluster(error)) if !error.is_temporary() => return Err(error.into()),
-                Err(error) if last.is_none() => return Err(error.into()),
+                Err(error) if last.is_none() && !self.keep_going => return Err(error.into()),
                 // The last version stays until the cluster responds and all keys exist again.
                 Err(error) => report_once(error, &mut problem),
             }
@@ -137,17 +148,27 @@ impl Template {
             (Err(RenderError::Cluster(error)), _) => Err(error),
             rendered => Ok(rendered),
         };
-        self.start.begin(render).await
+        StartArgs { wait_for_cluster: self.start.wait_for_cluster || self.keep_going }.begin(render).await
     }
 
     /// Writes a version, and runs the command unless it has succeeded for this version before.
     async fn publish(&self, text: &str, signals: &mut Signals) -> Result<(), Failure> {
+        let is_installed =
+            |path: &PathBuf| path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes());
+        let is_new = !self.output_file.as_ref().is_some_and(is_installed);
+        if let Some(check) = self.check.as_ref().filter(|_| is_new) {
+            let checked = check::run(check, text, self.output_file.as_deref(), signals).await;
+            if checked.is_err() && signals.end().is_none() {
+                output::note("the check has rejected the new version; the last version stays");
+                return if self.watch { or_go_on(checked, signals) } else { checked };
+            }
+            checked?;
+        }
+
         let Some(path) = &self.output_file else {
             output::bytes(text.as_bytes())?;
-            return self.run_command(signals).await;
+            return self.run_command(signals).await.map(drop);
         };
-
-        let is_new = !(path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes()));
         let target = is_new.then(|| Target::open(path)).transpose().map_err(cannot("write to", path))?;
         let needs_marker = !self.command.is_empty() && target.as_ref().is_none_or(Target::is_file);
         let pending = needs_marker.then(|| PendingMarker::of(path));
@@ -156,19 +177,32 @@ impl Template {
             target.write(text.as_bytes()).map_err(cannot("write to", path))?;
         }
 
-        if is_new || pending.as_ref().is_some_and(PendingMarker::is_set) {
-            self.run_command(signals).await?;
+        if (is_new || pending.as_ref().is_some_and(PendingMarker::is_set))
+            && self.run_command(signals).await?
+        {
             pending.iter().for_each(PendingMarker::clear);
         }
         Ok(())
     }
 
-    async fn run_command(&self, signals: &mut Signals) -> Result<(), Failure> {
+    /// Returns whether the command has succeeded.
+    async fn run_command(&self, signals: &mut Signals) -> Result<bool, Failure> {
         if self.command.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
-        child::run_to_success(Job::new(&self.command, Vec::new()), signals).await
+        let ran = child::run_to_success(Job::new(&self.command, Vec::new()), signals).await;
+        if ran.is_err() && self.keep_going {
+            or_go_on(ran, signals)?;
+            output::note("the command runs again after the next change");
+            return Ok(false);
+        }
+        ran.map(|()| true)
     }
+}
+
+/// Ignores the exit code of a command. A signal still ends the watch, and so does a command that cannot be started.
+fn or_go_on(ran: Result<(), Failure>, signals: &mut Signals) -> Result<(), Failure> {
+    ran.or_else(|failure| if failure.is_passed() && signals.end().is_none() { Ok(()) } else { Err(failure) })
 }
 
 /// Reports an error, but not a second time in a row.

@@ -1,6 +1,7 @@
 //! `bellwether txn`: makes several changes at once, under conditions.
 
 mod conditions;
+mod preview;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,11 +25,11 @@ use bellwether_base::text::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:
-  bellwether txn --if-missing running/7 --delete tasks/7 --put running/7='\"host-1\"'
-  bellwether txn --if-revision stock=12 --put stock=7 --else-get stock
+  bellwether txn --if-absent running/7 --delete tasks/7 --put running/7='\"host-1\"'
+  bellwether txn --if-match stock=12 --put stock=7 --else-get stock
 
 If all conditions hold, all operations take effect at one revision, in the order of their flags. Otherwise \
-only those of the --else flags do, and the exit code is 4. Values are JSON, as for `bellwether put`.
+only those of the --else flags do, and the exit code is 4. Values are JSON unless you add --raw, as for `bellwether put`.
 
 A file can have everything that POST /v1/txn takes, also keys that contain `=`:
   {\"if\":[{\"key\":\"stock\",\"is\":\">\",\"version\":3}],\"then\":[{\"deletePrefix\":\"tmp/\"}]}";
@@ -46,6 +47,14 @@ pub struct Txn {
     #[arg(long, value_name = "TIME", value_parser = endpoints::ttl, conflicts_with = "file")]
     ttl: Option<Duration>,
 
+    /// Take the values of the flags as plain text instead of JSON, as etcdctl does
+    #[arg(long, conflicts_with = "file")]
+    raw: bool,
+
+    /// Check the conditions and list the operations that would run, but run none
+    #[arg(long)]
+    dry_run: bool,
+
     #[command(flatten)]
     format: FormatArgs,
 
@@ -57,20 +66,28 @@ pub struct Txn {
 #[derive(Debug)]
 struct Parts(Vec<Part>);
 
-/// A condition or an operation, as `POST /v1/txn` takes it.
+/// A condition or an operation.
 #[derive(Clone, Debug)]
 struct Part {
     list: &'static str,
-    json: String,
+    /// As `POST /v1/txn` takes it, but without a value.
+    fields: String,
+    /// The key and the value as the user wrote them. `--raw` decides about the value, and may come later.
+    value: Option<(String, String)>,
 }
 
 impl Part {
-    /// Only a put takes the time to live.
-    fn with_ttl(&self, ttl: Option<Duration>) -> String {
-        match ttl.zip(self.json.strip_prefix("{\"put\":")) {
-            Some((ttl, rest)) => format!("{{\"ttl\":\"{}s\",\"put\":{rest}", ttl.as_secs()),
-            None => self.json.clone(),
+    fn to_json(&self, is_raw: bool, ttl: Option<Duration>) -> Result<String, Failure> {
+        let mut fields = self.fields.clone();
+        if let Some((key, text)) = &self.value {
+            let value = if is_raw { Value::bytes(text.clone()) } else { json_value(key, text)? };
+            fields += &format!(",{}", value.to_fields());
+            // Only a put takes the time to live.
+            fields.extend(
+                ttl.filter(|_| self.list != IF).map(|ttl| format!(",\"ttl\":\"{}s\"", ttl.as_secs())),
+            );
         }
+        Ok(format!("{{{fields}}}"))
     }
 }
 
@@ -82,28 +99,29 @@ const ELSE: &str = "else";
 type Flag = (&'static str, &'static str, &'static str, fn(&str) -> Result<Part, String>);
 
 const FLAGS: [Flag; 10] = [
-    ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| {
-        with_value(text).map(|(key, value)| condition(key, &value.to_fields()))
-    }),
-    ("if-revision", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
+    ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| with_value(IF, "key", text)),
+    ("if-match", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
         with_revision(text).map(|(key, revision)| condition(key, &format!("\"revision\":{revision}")))
     }),
     ("if-exists", "KEY", "Only if the key exists", |key| Ok(condition(key, "\"exists\":true"))),
-    ("if-missing", "KEY", "Only if the key does not exist", |key| Ok(condition(key, "\"exists\":false"))),
-    ("put", "KEY=JSON", "Store a value", |text| put(THEN, text)),
+    ("if-absent", "KEY", "Only if the key does not exist", |key| Ok(condition(key, "\"exists\":false"))),
+    ("put", "KEY=JSON", "Store a value", |text| with_value(THEN, "put", text)),
     ("delete", "KEY", "Delete a key", |key| Ok(operation(THEN, "delete", key))),
     ("get", "KEY", "Read a key", |key| Ok(operation(THEN, "get", key))),
-    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| put(ELSE, text)),
+    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| with_value(ELSE, "put", text)),
     ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(operation(ELSE, "delete", key))),
     ("else-get", "KEY", "Otherwise, read a key", |key| Ok(operation(ELSE, "get", key))),
 ];
 
+/// The flags that had other names, with those.
+const OLDER_NAMES: [(&str, &str); 2] = [("if-match", "if-revision"), ("if-absent", "if-missing")];
+
 fn condition(key: &str, fields: &str) -> Part {
-    Part { list: IF, json: format!("{{\"key\":{},{fields}}}", json!(key)) }
+    Part { list: IF, fields: format!("\"key\":{},{fields}", json!(key)), value: None }
 }
 
 fn operation(list: &'static str, name: &str, key: &str) -> Part {
-    Part { list, json: json!({ name: key }).to_string() }
+    Part { list, fields: format!("\"{name}\":{}", json!(key)), value: None }
 }
 
 /// Splits a string at its first `=`.
@@ -111,13 +129,17 @@ fn split(text: &str) -> Result<(&str, &str), String> {
     text.split_once('=').ok_or_else(|| "write the key, = and the value".to_owned())
 }
 
-fn with_value(text: &str) -> Result<(&str, Value), String> {
-    let (key, json) = split(text)?;
-    let not_json = |error| {
+fn with_value(list: &'static str, name: &str, text: &str) -> Result<Part, String> {
+    let (key, value) = split(text)?;
+    Ok(Part { value: Some((key.to_owned(), value.to_owned())), ..operation(list, name, key) })
+}
+
+fn json_value(key: &str, text: &str) -> Result<Value, Failure> {
+    Value::json(text).map_err(|error| {
         let example = format!("{key}=\"text\"");
-        format!("the value is {error}; a string needs quotes: {}", shell::word(&example))
-    };
-    Ok((key, Value::json(json).map_err(not_json)?))
+        Failure::usage(format!("the value of {key:?} is {error}"))
+            .hint(format!("add --raw for plain text. A JSON string needs quotes: {}", shell::word(&example)))
+    })
 }
 
 fn with_revision(text: &str) -> Result<(&str, u64), String> {
@@ -125,15 +147,11 @@ fn with_revision(text: &str) -> Result<(&str, u64), String> {
     Ok((key, revision.parse().map_err(|_| format!("{revision:?} is no revision"))?))
 }
 
-fn put(list: &'static str, text: &str) -> Result<Part, String> {
-    let (key, value) = with_value(text)?;
-    Ok(Part { list, json: format!("{{\"put\":{},{}}}", json!(key), value.to_fields()) })
-}
-
 impl Args for Parts {
     fn augment_args(command: Command) -> Command {
         command.args(FLAGS.map(|(name, value, help, part)| {
-            let flag = Arg::new(name).long(name).value_name(value).help(help);
+            let older = OLDER_NAMES.into_iter().filter(|(new, _)| *new == name).map(|(_, older)| older);
+            let flag = Arg::new(name).long(name).aliases(older).value_name(value).help(help);
             flag.action(ArgAction::Append).value_parser(part).conflicts_with("file")
         }))
     }
@@ -166,6 +184,9 @@ impl Txn {
         let text = self.text()?;
         let txn = Transaction::json(&text)
             .map_err(|error| Failure::usage(format!("the transaction is {error}")))?;
+        if self.dry_run {
+            return endpoints::run(Call::Read, preview::run(&client, &text, self.format.format()));
+        }
         endpoints::run(Call::Write, async {
             let reply = client.txn(&txn, &WriteOptions::default()).await?;
             print(&reply, self.format.format())?;
@@ -187,14 +208,14 @@ impl Txn {
         if self.parts.0.is_empty() {
             return Err(Failure::usage("the transaction is empty").hint("add flags such as --put, or a file"));
         }
-        let list = |name: &str| {
+        let mut lists = Vec::new();
+        for name in [IF, THEN, ELSE] {
             let parts = self.parts.0.iter().filter(|part| part.list == name);
-            format!(
-                "\"{name}\":[{}]",
-                parts.map(|part| part.with_ttl(self.ttl)).collect::<Vec<_>>().join(",")
-            )
-        };
-        Ok(format!("{{{}}}", [IF, THEN, ELSE].map(list).join(",")))
+            let parts: Vec<String> =
+                parts.map(|part| part.to_json(self.raw, self.ttl)).collect::<Result<_, _>>()?;
+            lists.push(format!("\"{name}\":[{}]", parts.join(",")));
+        }
+        Ok(format!("{{{}}}", lists.join(",")))
     }
 }
 
@@ -338,9 +359,16 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_is_not_json_needs_a_flag() {
+        let refusal = transaction(&["--put", "name=Alice"]).expect_err("no JSON").to_string();
+        assert!(refusal.contains("--raw") && refusal.contains("name=\"text\""), "{refusal}");
+        let expected = Transaction::new().then(Op::put("name", Value::bytes("Alice")));
+        assert_eq!(transaction(&["--put", "name=Alice", "--raw"]).expect("plain text"), expected);
+    }
+
+    #[test]
     fn a_mistake_is_a_usage_error() {
         for (arguments, says) in [
-            (&["--put", "name=Alice"][..], "name=\"text\""),
             (&["--put", "name"][..], "the key, = and the value"),
             (&["--if-revision", "name=x"][..], "no revision"),
             (&["file", "--delete", "name"][..], "cannot be used with"),

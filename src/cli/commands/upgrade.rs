@@ -20,16 +20,16 @@ pub struct Upgrade {
     action: UpgradeAction,
 
     #[command(flatten)]
+    format: FormatArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
 #[derive(Debug, Subcommand)]
 enum UpgradeAction {
     /// Show the format of the cluster's log, and the oldest version to which you can roll back
-    Status {
-        #[command(flatten)]
-        flags: FormatArgs,
-    },
+    Status,
     /// Use the newest format, once all members run the new version. This ends the possibility of a rollback
     Finish,
 }
@@ -38,21 +38,21 @@ impl Upgrade {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let format = match self.action {
-            UpgradeAction::Status { .. } => endpoints::run(Call::Read, format(&client))?.0,
+            UpgradeAction::Status => endpoints::run(Call::Read, format(&client))?.0,
             UpgradeAction::Finish => endpoints::run(Call::Write, finish(&client))?,
         };
         if format.newest < BATCH_FORMAT {
             output::note(format_args!("This is about an earlier upgrade, because {OLDER_CLUSTER}"));
         }
         match self.action {
-            UpgradeAction::Status { flags } if flags.format().is_json() => output::json(&json!({
+            _ if self.format.format().is_json() => output::json(&json!({
                 "inUse": format.in_use,
                 "readByAll": format.read_by_all,
                 "newest": format.newest,
                 "rollbackPossible": format.rollback_possible,
                 "oldestVersion": oldest_reader(format.in_use),
             })),
-            UpgradeAction::Status { .. } => output::line(describe(format)),
+            UpgradeAction::Status => output::line(describe(format)),
             UpgradeAction::Finish => output::done(describe(format)),
         }
     }

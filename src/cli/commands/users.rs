@@ -2,6 +2,8 @@
 //!
 //! These commands call etcd's Auth service through its JSON gateway, so they work with any node.
 
+use std::io::{self, IsTerminal};
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use bellwether_client::Client;
@@ -12,8 +14,9 @@ use serde_json::{Value, json};
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ROOT};
-use crate::cli::ui::input::new_password;
-use crate::cli::ui::output;
+use crate::cli::ui::input::{self, new_password};
+use crate::cli::ui::output::{self, Format, FormatArgs};
+use crate::cli::ui::pointers;
 use bellwether_node::session::ops::KeyRange;
 
 /// Turn authentication on or off
@@ -21,6 +24,9 @@ use bellwether_node::session::ops::KeyRange;
 pub struct Auth {
     #[command(subcommand)]
     action: AuthAction,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -42,6 +48,9 @@ enum AuthAction {
 pub struct User {
     #[command(subcommand)]
     action: UserAction,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -95,6 +104,9 @@ enum UserAction {
 pub struct Role {
     #[command(subcommand)]
     action: RoleAction,
+
+    #[command(flatten)]
+    format: FormatArgs,
 
     #[command(flatten)]
     endpoints: Endpoints,
@@ -184,20 +196,43 @@ fn call(client: &Client, path: &str, body: &Value) -> Result<Value, Failure> {
 }
 
 /// Sends a call that changes something, and prints what was done.
-fn change(client: &Client, path: &str, body: &Value, done: &str) -> Result<(), Failure> {
+fn change(client: &Client, format: FormatArgs, path: &str, body: &Value, done: &str) -> Result<(), Failure> {
     call(client, path, body)?;
-    output::done(done)
+    format.done(done, json!({"message": done}))
 }
 
-/// Prints the strings of a field, one per line. A response omits a field that is empty.
-fn print_all(response: &Value, field: &str) -> Result<(), Failure> {
-    let mut all = response[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-    all.try_for_each(|name| output::line(output::cell(name)))
+/// Prints the strings of a field. A response omits a field that is empty.
+fn print_all(response: &Value, field: &str, format: FormatArgs) -> Result<(), Failure> {
+    let names: Vec<&str> =
+        response[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    match format.format() {
+        Format::Json => output::json(&names),
+        Format::Jsonl => names.iter().try_for_each(output::json),
+        Format::Table | Format::Raw => names.iter().try_for_each(|name| output::line(output::cell(name))),
+    }
+}
+
+/// The password for `user add` and `user passwd`. etcdctl takes `NAME:PASSWORD` there, which must not become a name
+/// by accident. But a name may have a colon, so a script that supplies a password is only warned.
+fn password_for(user: &str) -> Result<String, Failure> {
+    if !user.contains(':') {
+        return new_password(user);
+    }
+    let password = if io::stdin().is_terminal() { String::new() } else { input::password_from_stdin()? };
+    if password.is_empty() {
+        return Err(Failure::usage("the argument is only the user's name, and not NAME:PASSWORD").hint(
+            "leave the password out, and type it when you are asked. For a name with a colon, pipe the password in",
+        ));
+    }
+    output::note(
+        "warning: the colon and the text after it are part of the user's name, and not its password",
+    );
+    Ok(password)
 }
 
 impl Auth {
     pub fn run(self) -> Result<(), Failure> {
-        let client = &self.endpoints.client()?;
+        let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
             AuthAction::Enable => {
                 let has_root = |response: &Value, field: &str| {
@@ -210,18 +245,20 @@ impl Auth {
                 if !has_root(&call(client, "user/get", &json!({"name": ROOT}))?, "roles") {
                     call(client, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
                 }
-                change(client, "enable", &json!({}), "Authentication is on. Log in with --user root")
+                change(client, format, "enable", &json!({}), "Authentication is on. Log in with --user root")
             }
-            AuthAction::Disable => change(client, "disable", &json!({}), "Authentication is off"),
+            AuthAction::Disable => change(client, format, "disable", &json!({}), "Authentication is off"),
             AuthAction::RotateKey => {
                 endpoints::request(Call::Write, Admin::RotateKey.perform(client))?;
-                output::done(
-                    "A new key signs tokens. Earlier tokens and saved logins are invalid for new requests, but open watches continue",
-                )
+                let done = "A new key signs tokens. Earlier tokens and saved logins are invalid for new requests, but open watches continue";
+                format.done(done, json!({"message": done}))
             }
             AuthAction::Status => {
-                let status = call(client, "status", &json!({}))?;
-                output::line(if status["enabled"] == true { "enabled" } else { "disabled" })
+                let is_enabled = call(client, "status", &json!({}))?["enabled"] == true;
+                if format.format().is_json() {
+                    return output::json(&json!({"enabled": is_enabled}));
+                }
+                output::line(if is_enabled { "enabled" } else { "disabled" })
             }
         }
     }
@@ -229,32 +266,44 @@ impl Auth {
 
 impl User {
     pub fn run(self) -> Result<(), Failure> {
-        let client = &self.endpoints.client()?;
+        let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
-            UserAction::List => print_all(&call(client, "user/list", &json!({}))?, "users")?,
+            UserAction::List => print_all(&call(client, "user/list", &json!({}))?, "users", format)?,
             UserAction::Get { user } => {
-                print_all(&call(client, "user/get", &json!({"name": user}))?, "roles")?;
+                print_all(&call(client, "user/get", &json!({"name": user}))?, "roles", format)?;
             }
             UserAction::Add { user, no_password } => {
-                let password = if no_password { String::new() } else { new_password(&user)? };
+                let password = if no_password { String::new() } else { password_for(&user)? };
                 let body =
                     json!({"name": user, "password": password, "options": {"no_password": no_password}});
-                change(client, "user/add", &body, &format!("User {user} added"))?;
+                change(client, format, "user/add", &body, &format!("User {user} added"))?;
             }
             UserAction::Delete { user } => {
-                change(client, "user/delete", &json!({"name": user}), &format!("User {user} deleted"))?;
+                change(
+                    client,
+                    format,
+                    "user/delete",
+                    &json!({"name": user}),
+                    &format!("User {user} deleted"),
+                )?;
             }
             UserAction::Passwd { user } => {
-                let body = json!({"name": user, "password": new_password(&user)?});
-                change(client, "user/changepw", &body, &format!("The password of user {user} was changed"))?;
+                let body = json!({"name": user, "password": password_for(&user)?});
+                change(
+                    client,
+                    format,
+                    "user/changepw",
+                    &body,
+                    &format!("The password of user {user} was changed"),
+                )?;
             }
             UserAction::GrantRole { user, role } => {
                 let done = format!("Role {role} granted to user {user}");
-                change(client, "user/grant", &json!({"user": user, "role": role}), &done)?;
+                change(client, format, "user/grant", &json!({"user": user, "role": role}), &done)?;
             }
             UserAction::RevokeRole { user, role } => {
                 let done = format!("Role {role} revoked from user {user}");
-                change(client, "user/revoke", &json!({"name": user, "role": role}), &done)?;
+                change(client, format, "user/revoke", &json!({"name": user, "role": role}), &done)?;
             }
         }
         Ok(())
@@ -271,12 +320,23 @@ struct Permission {
 }
 
 impl Permission {
+    fn kind(&self) -> String {
+        self.kind.as_deref().unwrap_or("READ").to_lowercase()
+    }
+
+    /// `rangeEnd` is empty for one key, and a zero byte for all keys from `key` on, as in etcd's API.
+    fn to_json(&self) -> Value {
+        let text =
+            |encoded: &str| String::from_utf8_lossy(&BASE64.decode(encoded).unwrap_or_default()).into_owned();
+        json!({"kind": self.kind(), "key": text(&self.key), "rangeEnd": text(&self.range_end)})
+    }
+
     /// The permission as text for people.
     fn line(&self) -> String {
         let decoded = |text: &str| BASE64.decode(text).unwrap_or_default();
         let shown = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
         let (key, end) = (decoded(&self.key), decoded(&self.range_end));
-        let kind = self.kind.as_deref().unwrap_or("READ").to_lowercase();
+        let kind = self.kind();
         let keys = match end.as_slice() {
             [] => shown(&key),
             [0] if key.as_slice() <= [0].as_slice() => "every key".to_owned(),
@@ -292,34 +352,55 @@ impl Permission {
 
 impl Role {
     pub fn run(self) -> Result<(), Failure> {
-        let client = &self.endpoints.client()?;
+        let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
-            RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles")?,
+            RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles", format)?,
             RoleAction::Get { role } => {
                 let mut response = call(client, "role/get", &json!({"role": role}))?;
                 let permissions: Vec<Permission> =
                     serde_json::from_value(response["perm"].take()).unwrap_or_default();
-                permissions
-                    .iter()
-                    .try_for_each(|permission| output::line(output::cell(&permission.line())))?;
+                match format.format() {
+                    Format::Json => {
+                        output::json(&Vec::from_iter(permissions.iter().map(Permission::to_json)))?
+                    }
+                    Format::Jsonl => permissions.iter().try_for_each(|it| output::json(&it.to_json()))?,
+                    Format::Table | Format::Raw => {
+                        permissions.iter().try_for_each(|it| output::line(output::cell(&it.line())))?;
+                    }
+                }
             }
             RoleAction::Add { role } => {
-                change(client, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
+                change(client, format, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;
             }
             RoleAction::Delete { role } => {
-                change(client, "role/delete", &json!({"role": role}), &format!("Role {role} deleted"))?;
+                change(
+                    client,
+                    format,
+                    "role/delete",
+                    &json!({"role": role}),
+                    &format!("Role {role} deleted"),
+                )?;
             }
             RoleAction::GrantPermission { role, kind, keys } => {
+                if keys.key.ends_with('*') {
+                    pointers::note_pattern(&keys.key);
+                }
                 let (key, range_end) = keys.range();
                 let kind = format!("{kind:?}").to_uppercase();
                 let permission = json!({"permType": kind, "key": key, "range_end": range_end});
                 let done = format!("Permission granted to role {role}");
-                change(client, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
+                change(client, format, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
             }
             RoleAction::RevokePermission { role, keys } => {
                 let (key, range_end) = keys.range();
                 let body = json!({"role": role, "key": key, "range_end": range_end});
-                change(client, "role/revoke", &body, &format!("Permission revoked from role {role}"))?;
+                change(
+                    client,
+                    format,
+                    "role/revoke",
+                    &body,
+                    &format!("Permission revoked from role {role}"),
+                )?;
             }
         }
         Ok(())

@@ -12,8 +12,8 @@ use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER, StartArgs};
-use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
+use crate::cli::ui::{complete, pointers};
 
 /// The longest value in an environment variable. Linux allows 128 KiB.
 const MAX_VARIABLE_BYTES: usize = 100 * 1024;
@@ -42,10 +42,10 @@ pub struct Watch {
     prefix: bool,
 
     /// Begin with the changes of this revision, as far back as the history goes
-    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long = "start-revision", alias = "from", value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
 
-    /// First print the existing keys, unless --from continues an earlier watch
+    /// First print the existing keys, unless --start-revision continues an earlier watch
     #[arg(long)]
     initial: bool,
 
@@ -152,6 +152,10 @@ impl Watch {
             });
         }
 
+        if key.ends_with('*') {
+            pointers::note_pattern(key);
+        }
+
         let below = format!("{key}/");
         if !is_prefix && let Some(keys @ 1..) = best_effort::count(client, &below).await {
             let (keys, below) = (output::keys(keys), shell::word(&below));
@@ -191,6 +195,7 @@ impl Resume {
             Resume::Initial => {
                 "not all present keys were handled; to continue, watch with --initial again".to_owned()
             }
+            // Scripts take the revision from this line, so it keeps the older spelling of the flag.
             Resume::From(revision) => format!("to continue, watch with --from {revision}"),
         }
     }
@@ -199,7 +204,7 @@ impl Resume {
 fn failed(error: Error) -> Failure {
     let hint = match &error {
         Error::Compacted { oldest: Some(oldest), .. } => {
-            format!("use --from {oldest}, or --initial for the present keys")
+            format!("use --start-revision {oldest}, or --initial for the present keys")
         }
         Error::Compacted { oldest: None, .. } => "watch again with --initial for the present keys".to_owned(),
         _ => return error.into(),

@@ -89,7 +89,9 @@ impl ExpiringKeys {
         }
         if self.others > 0 {
             let others = output::keys(self.others);
-            output::note(format_args!("note: {others} more with a TTL; --json shows the lease of each key"));
+            output::note(format_args!(
+                "note: {others} more with a TTL; --output json shows the lease of each key"
+            ));
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::cli::connect::context::{Context, Logins, local_cluster_endpoints};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::source::Selection;
 use crate::cli::ui::help::CONNECTION;
+use crate::cli::ui::output::FormatArgs;
 use crate::cli::ui::{complete, findings, input, suggestions};
 use crate::cli::{Exit, Failure};
 use bellwether_backup::KeyFilter;
@@ -45,7 +46,7 @@ fn default_endpoints() -> String {
 pub struct Endpoints {
     /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
     /// context, or the nodes of `bellwether up`]
-    #[arg(long, env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true, help_heading = CONNECTION)]
+    #[arg(long, alias = "endpoints", env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true, help_heading = CONNECTION)]
     pub endpoint: Option<String>,
 
     #[command(flatten)]
@@ -59,8 +60,9 @@ pub struct Identity {
     #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, help_heading = CONNECTION, add = complete::contexts())]
     pub context: Option<String>,
 
-    /// Log in as this user. Asks for the password unless --password-file is set
-    #[arg(long = "user", env = "BELLWETHER_USER", value_name = "NAME", global = true, help_heading = CONNECTION)]
+    /// Log in as this user. Asks for the password unless --password-file is set. NAME:PASSWORD works, too, but
+    /// other users of this machine can see it
+    #[arg(long = "user", env = "BELLWETHER_USER", hide_env_values = true, value_name = "NAME", global = true, help_heading = CONNECTION)]
     pub login: Option<String>,
 
     /// Read the password from this file; `-` is standard input
@@ -153,6 +155,12 @@ impl Endpoints {
 }
 
 impl Identity {
+    /// The value of `--user`, without a password.
+    pub fn user_name(&self) -> Option<&str> {
+        let login = self.login.as_deref()?;
+        login.split_once(':').filter(|_| self.password_file.is_none()).map(|(name, _)| name).or(Some(login))
+    }
+
     /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any, and no `bellwether up` has
     /// run in this directory.
     pub fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
@@ -165,7 +173,7 @@ impl Identity {
             (Some(name), Some(saved)) if file.is_none() && self.login.is_none() && saved.user == name => {
                 token = Some(saved.token);
             }
-            (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
+            (Some(login), _) => password = Some(name_and_password(login, file.as_deref())?),
         }
         let password_file = file.filter(|file| file.as_os_str() != "-");
         Ok(Access { urls, password, password_file, token, tls })
@@ -203,6 +211,14 @@ impl Identity {
     }
 }
 
+/// With a password file, a colon is part of the name.
+fn name_and_password(login: String, file: Option<&Path>) -> Result<(String, String), Failure> {
+    if let Some((name, password)) = login.split_once(':').filter(|_| file.is_none()) {
+        return Ok((name.to_owned(), password.to_owned()));
+    }
+    read_password(&login, file).map(|password| (login, password))
+}
+
 fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
     match file {
         None => input::ask_password(&format!("Password of {name}: ")),
@@ -221,6 +237,10 @@ pub struct ReadArgs {
     /// Read the newest state: it includes every write that was acknowledged before the read began
     #[arg(long, conflicts_with = "from")]
     linearizable: bool,
+
+    /// Read the node's own state, also without a quorum. This is the default unless the node has another
+    #[arg(long, conflicts_with_all = ["from", "linearizable"])]
+    local: bool,
 
     /// Wait until the node has reached this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "from")]
@@ -250,14 +270,22 @@ impl ReadArgs {
             timeout: self.timeout,
             raw,
         };
-        Selection { wanted, at: self.at, options }
+        Selection { wanted, at: self.at, options, is_local: self.local }
     }
+}
+
+/// For a command whose argument always is a prefix.
+#[derive(Debug, clap::Args)]
+pub struct AlwaysPrefix {
+    /// Has no effect, and lets the command take a prefix as `get` does
+    #[arg(long = "prefix", hide = true)]
+    _is_prefix: bool,
 }
 
 /// The flags that `put`, `del` and `incr` share.
 #[derive(Debug, clap::Args)]
 pub struct WriteArgs {
-    /// Write only if the key still has this revision, as shown by `get --json`
+    /// Write only if the key still has this revision, as shown by `get --output json`
     #[arg(long, value_name = "REVISION")]
     pub if_match: Option<u64>,
 
@@ -270,9 +298,8 @@ pub struct WriteArgs {
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub timeout: Duration,
 
-    /// Print the reply as JSON
-    #[arg(long)]
-    pub json: bool,
+    #[command(flatten)]
+    pub format: FormatArgs,
 }
 
 impl WriteArgs {

@@ -19,6 +19,7 @@ pub struct Selection<'a> {
     pub wanted: KeyFilter<'a>,
     pub at: AtArgs,
     pub options: ReadOptions,
+    pub is_local: bool,
 }
 
 pub enum Pages<'a> {
@@ -32,7 +33,13 @@ impl Source {
         let at = selection.at.at.or(selection.options.revision.map(bellwether_base::at::At::Revision));
         match from.open(at, History::Short)? {
             Some(backup) => Ok(Self::Backup(backup.keys(selection.wanted)?)),
-            None => Ok(Self::Cluster(endpoints.client()?)),
+            None => {
+                let client = endpoints.client()?;
+                if selection.is_local {
+                    client.read_locally();
+                }
+                Ok(Self::Cluster(client))
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
 
 use crate::cli::ui::output::{self, shell};
+use crate::cli::ui::pointers;
 
 /// The exit codes, by which scripts can tell the cases apart. 0 means success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ impl Failure {
         let failure = Self::new(Exit::NotFound, format_args!("key not found: {key:?}"));
         match key.ends_with('/') {
             true => failure.hint(format!("`bellwether ls -- {}` lists the keys below it", shell::word(key))),
-            false => failure,
+            false => Self { hint: pointers::for_missing_key(key), ..failure },
         }
     }
 

@@ -12,7 +12,7 @@ pub fn flags(Endpoints { endpoint, identity }: &Endpoints) -> Vec<String> {
     let given = [
         ("--endpoint", endpoint.clone()),
         ("--context", identity.context.clone()),
-        ("--user", identity.login.clone()),
+        ("--user", identity.user_name().map(str::to_owned)),
         // Without the flag, the command asks for the password.
         ("--password-file", path(&identity.password_file).filter(|file| file != "-")),
         ("--cacert", path(&identity.cacert)),

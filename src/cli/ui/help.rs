@@ -1,9 +1,8 @@
-//! Arranges `--help` by task, and suggests the right command for a word that other tools use.
+//! Arranges `--help` by task.
 
 use std::fmt::Write;
 
 use clap::Command;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
@@ -11,7 +10,7 @@ use crate::cli::{Exit, Failure};
 /// The heading of the flags that say where the cluster is and who the user is.
 pub const CONNECTION: &str = "Connection";
 
-const GROUPS: [(&str, &[&str]); 8] = [
+pub const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "node", "lab"]),
     ("Keys", &["get", "put", "del", "ls", "incr", "txn", "watch", "history", "revert"]),
     ("Files", &["import", "export", "template"]),
@@ -23,20 +22,6 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Security", &["login", "auth", "user", "role", "certs"]),
     ("Help", &["completions", "man"]),
-];
-
-/// The words of other tools, and the command that does the same here.
-const SYNONYMS: [(&[&str], &str); 10] = [
-    (&["set", "write"], "put"),
-    (&["read", "cat"], "get"),
-    (&["rm", "delete", "remove", "unset"], "del"),
-    (&["backup"], "snapshot save"),
-    (&["restore"], "snapshot restore"),
-    (&["version"], "--version"),
-    (&["start", "run"], "up"),
-    (&["health"], "doctor"),
-    (&["locks"], "lock --list"),
-    (&["logout"], "login --out"),
 ];
 
 /// The settings that matter for creating a data directory.
@@ -82,16 +67,6 @@ pub fn print(error: &clap::Error) -> Failure {
     output::print(error.render().ansi()).err().unwrap_or_else(|| Failure::passed(0))
 }
 
-/// A better failure than clap's, if `first_word` was rejected and means something in other tools.
-pub fn suggestion(error: &clap::Error, first_word: &str) -> Option<Failure> {
-    let rejected =
-        error.get(ContextKind::InvalidSubcommand).filter(|_| error.kind() == ErrorKind::InvalidSubcommand)?;
-    let (_, command) = SYNONYMS.iter().find(|(words, _)| words.contains(&first_word))?;
-    let failure = Failure::usage(format!("there is no command {first_word:?}"));
-    (*rejected == ContextValue::String(first_word.to_owned()))
-        .then(|| failure.hint(format!("use `bellwether {command}`")))
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
@@ -111,14 +86,5 @@ mod tests {
 
         let help = arranged(Cli::command()).render_help().to_string();
         assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
-    }
-
-    #[test]
-    fn each_suggestion_is_a_command() {
-        for (_, command) in SYNONYMS {
-            let words = format!("bellwether {command} --help");
-            let error = Cli::command().try_get_matches_from(words.split(' ')).expect_err("help or version");
-            assert!(!error.use_stderr(), "{error}");
-        }
     }
 }

@@ -10,12 +10,13 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
 pub use bellwether_base::shell;
-use bellwether_base::text::escaped;
+use bellwether_base::text::{self, escaped};
 pub use bellwether_base::text::{cell, keys, truncated as excerpt};
 use bellwether_client::{KeyValue, Value, Written};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use serde_json::Value as Json;
 
 use crate::cli::Failure;
 use crate::cli::ui::suggestions;
@@ -24,6 +25,7 @@ use crate::cli::ui::suggestions;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// A table or text, for reading
+    #[value(alias = "text")]
     Table,
     /// One JSON value
     Json,
@@ -40,21 +42,31 @@ impl Format {
     }
 }
 
-/// The flags of commands with a result in several forms.
+/// The flags of every command with a result.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct FormatArgs {
     /// The output format
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Format::Table, global = true)]
     output: Format,
 
-    /// Print JSON, as with --output json
-    #[arg(long, conflicts_with = "output")]
+    /// The older spelling of --output json
+    #[arg(long, conflicts_with = "output", global = true, hide = true)]
     json: bool,
 }
 
 impl FormatArgs {
     pub fn format(self) -> Format {
-        if self.json { Format::Json } else { self.output }
+        self.format_with(Format::Json)
+    }
+
+    /// For a command whose `--json` has always meant another format.
+    pub fn format_with(self, of_json_flag: Format) -> Format {
+        if self.json { of_json_flag } else { self.output }
+    }
+
+    /// Reports a change that was made, in words or as JSON.
+    pub fn done(self, text: impl Display, json: impl Into<Json>) -> Result<(), Failure> {
+        if self.format().is_json() { done(json.into()) } else { done(text) }
     }
 }
 
@@ -97,19 +109,13 @@ pub fn done(text: impl Display) -> Result<(), Failure> {
 }
 
 /// Prints one line about a write: `ok revision 7`, or JSON.
-pub fn written(written: &Written, key: &str, json: bool) -> Result<(), Failure> {
-    done(match (json, written.revision) {
-        (true, revision) => {
-            let mut reply =
-                serde_json::json!({ "key": key, "revision": revision, "leaderId": written.leader });
-            if let Some(lease) = written.lease {
-                reply["lease"] = lease.to_string().into();
-            }
-            reply.to_string()
-        }
-        (false, Some(revision)) => format!("ok revision {revision}"),
-        (false, None) => "ok".to_owned(),
-    })
+pub fn written(written: &Written, key: &str, format: FormatArgs) -> Result<(), Failure> {
+    let mut reply =
+        serde_json::json!({ "key": key, "revision": written.revision, "leaderId": written.leader });
+    if let Some(lease) = written.lease {
+        reply["lease"] = lease.to_string().into();
+    }
+    format.done(written.revision.map_or_else(|| "ok".to_owned(), |it| format!("ok revision {it}")), reply)
 }
 
 /// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
@@ -179,9 +185,24 @@ pub fn value_cell(value: &Value) -> String {
     cell(&one_line(&value.to_json().0)).into_owned()
 }
 
-/// The beginning of a value, for a cell of a table.
+/// The beginning of a value, for a cell of a table. Plain text looks different from a JSON string.
 pub fn value_excerpt(value: &Value) -> String {
-    excerpt(&value_cell(value)).into_owned()
+    match value.to_json() {
+        (_, None) => excerpt(&value_cell(value)).into_owned(),
+        (_, Some("text")) => {
+            format!("{} (plain text)", excerpt(&cell(&String::from_utf8_lossy(value.as_bytes()))))
+        }
+        (_, Some(_)) => text::excerpt(value.as_bytes()),
+    }
+}
+
+/// Excerpts of two different values, which differ, too.
+pub fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
+    let usual = [one, other].map(value_excerpt);
+    if usual[0] != usual[1] {
+        return usual;
+    }
+    text::excerpts(one.as_bytes(), other.as_bytes()).map(|excerpt| cell(&excerpt).into_owned())
 }
 
 /// JSON in one line. It has line ends only between its parts, where a space means the same.
@@ -218,6 +239,10 @@ impl List {
             Format::Json => [start.as_bytes(), &items.join(&b",\n"[..])].concat(),
             Format::Table | Format::Jsonl | Format::Raw => items.join(&b'\n'),
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.is_empty
     }
 
     pub fn end(self) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ fn the_words_of_other_tools_lead_to_a_command() {
     {
         let output = bellwether(&[word, "a"]);
         assert_eq!(output.status.code(), Some(2));
-        assert_eq!(quoted(&output_text(&output)), format!("bellwether {command}"));
+        assert!(quoted(&output_text(&output)).starts_with(&format!("bellwether {command}")), "{output:?}");
     }
 }
 

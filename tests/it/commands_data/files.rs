@@ -47,7 +47,7 @@ async fn an_export_says_what_an_import_will_not_restore() {
         ("name/ --format env", "names of 1 key, such as \"name/db/host\""),
         ("object/ --format env", "type of the value"),
         ("object/ --format yaml", "--flat"),
-        ("text/", "plain text into JSON strings"),
+        ("text/", "an import needs --raw"),
         ("long/ --format jsonl", "will refuse"),
         ("object/ --flat --file a.json", "needs --flat"),
         ("same/ --format docker-env --file a.env", "needs --format docker-env"),

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod leases;
+mod preview;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ use self::cluster::Cluster;
 use self::leases::Leases;
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{Access, Call, until_signal_with};
-use crate::cli::ui::output;
+use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::{Exit, Failure};
 
 /// The number of keys in the first page. Later pages have as many as fit into [`PAGE_BYTES`].
@@ -43,6 +44,11 @@ const FINAL_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 const TICK: Duration = Duration::from_secs(1);
 /// The time between two reports of the copy's lag.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The limit for the page after this one.
+fn rows_after(page: &RangeResponse) -> i64 {
+    (PAGE_BYTES * page.kvs.len() as i64 / (page.encoded_len() as i64).max(1)).clamp(1, MAX_ROWS)
+}
 
 pub struct Mirror {
     from: Cluster,
@@ -65,15 +71,25 @@ impl Mirror {
     }
 
     /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
-    pub async fn run(mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
+    pub async fn run(
+        mut self,
+        signals: &mut Signals,
+        until_caught_up: bool,
+        format: FormatArgs,
+    ) -> Result<(), Failure> {
         let renewing = self.leases.clone().keep_renewing(self.to.clone());
         tokio::select! {
             failure = renewing => Err(failure),
-            done = self.copy_and_follow(signals, until_caught_up) => done,
+            done = self.copy_and_follow(signals, until_caught_up, format) => done,
         }
     }
 
-    async fn copy_and_follow(&mut self, signals: &mut Signals, until_caught_up: bool) -> Result<(), Failure> {
+    async fn copy_and_follow(
+        &mut self,
+        signals: &mut Signals,
+        until_caught_up: bool,
+        format: FormatArgs,
+    ) -> Result<(), Failure> {
         let (copied, mut revision) = until_signal_with(signals, Call::Write, self.copy()).await?;
         output::note(format_args!("{} copied, as of revision {revision}", output::keys(copied)));
 
@@ -90,10 +106,10 @@ impl Mirror {
 
         // The user may have stopped etcd already.
         let now = tokio::time::timeout(FINAL_REVISION_TIMEOUT, self.current_revision()).await;
-        output::done(match now {
-            Ok(Ok(now)) => format!("copied up to revision {revision}; etcd is at revision {now}"),
-            _ => format!("copied up to revision {revision}; etcd does not answer"),
-        })
+        let now = now.ok().and_then(Result::ok);
+        let source = now.map_or_else(|| "does not answer".to_owned(), |now| format!("is at revision {now}"));
+        let json = serde_json::json!({"copiedRevision": revision, "sourceRevision": now});
+        format.done(format_args!("copied up to revision {revision}; etcd {source}"), json)
     }
 
     async fn current_revision(&mut self) -> Result<i64, Failure> {
@@ -120,8 +136,8 @@ impl Mirror {
             if revision == 0 {
                 revision = page.header.unwrap_or_default().revision;
             }
-            let (rows, bytes) = (page.kvs.len() as i64, page.encoded_len() as i64);
-            limit = (PAGE_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS);
+            let rows = page.kvs.len() as u64;
+            limit = rows_after(&page);
             let mut operations = Vec::new();
             for row in page.kvs {
                 if self.deletes {
@@ -135,7 +151,7 @@ impl Mirror {
             }
             self.write_in_any_order(operations).await?;
             self.leases.revoke_ended(&mut self.from, &mut self.to).await?;
-            bar.inc(rows.cast_unsigned());
+            bar.inc(rows);
             if !page.more {
                 let copied = bar.position();
                 bar.finish_and_clear();

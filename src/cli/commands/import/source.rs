@@ -21,6 +21,8 @@ pub struct Source {
     name: String,
     prefix: String,
     content: Content,
+    /// `None` if the file gives the exact bytes of each value.
+    pub inexact_format: Option<FileFormat>,
 }
 
 enum Content {
@@ -49,17 +51,22 @@ impl Source {
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error: io::Error| Failure::error(format!("cannot read {name}: {error}"));
         let mut file = if is_stdin { copy(io::stdin().lock()) } else { open(path) }.map_err(unreadable)?;
-        let content = if format == FileFormat::Jsonl {
-            Content::Lines(file)
+        let (content, inexact_format) = if format == FileFormat::Jsonl {
+            (Content::Lines(file), None)
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
-            // Exports of earlier versions wrote JSON under such a name.
-            let is_json = format == FileFormat::Properties && chosen.is_none() && begins_like_json(&bytes);
-            let format = if is_json { FileFormat::Json } else { format };
-            Content::Entries(read(&name, &bytes, format, objects, document)?)
+            // Exports have written JSON under such names.
+            let may_be_json = matches!(format, FileFormat::Properties | FileFormat::Toml) && chosen.is_none();
+            let format = if may_be_json && begins_like_json(&bytes) { FileFormat::Json } else { format };
+            match read_dump(&bytes, format) {
+                Some(entries) => {
+                    (Content::Entries(entries.map_err(|why| Failure::usage(format!("{name}: {why}")))?), None)
+                }
+                None => (Content::Entries(read(&name, &bytes, format, objects, document)?), Some(format)),
+            }
         };
-        Ok(Self { name, prefix: prefix.to_owned(), content })
+        Ok(Self { name, prefix: prefix.to_owned(), content, inexact_format })
     }
 
     /// All keys of the file, each with the prefix.
@@ -116,6 +123,11 @@ fn begins_like_json(bytes: &[u8]) -> bool {
     formats::decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'))
 }
 
+/// `None` if the file is no dump of another store.
+fn read_dump(bytes: &[u8], format: FileFormat) -> Option<Result<Vec<Entry>, String>> {
+    formats::dumps::read(formats::decode(bytes).ok().filter(|_| format == FileFormat::Json)?, output::note)
+}
+
 fn read(
     name: &str,
     bytes: &[u8],
@@ -132,19 +144,13 @@ fn read(
         return formats::properties::read(&text, document).map_err(refused);
     }
     let text = formats::decode_file(bytes).map_err(refused)?;
-    if let Some(entries) =
-        (format == FileFormat::Json).then(|| formats::dumps::read(text, output::note)).flatten()
-    {
-        return entries.map_err(refused);
-    }
-
     let entries = formats::read_document(format, text, objects, document).map_err(misread)?;
     if format == FileFormat::Yaml {
         formats::notes_on_yaml(text, document)
             .iter()
             .for_each(|note| output::note(format_args!("note: {note}")));
     }
-    if objects == Objects::Split && matches!(format, FileFormat::Json | FileFormat::Yaml) {
+    if objects == Objects::Split && format.is_nested() {
         let kept = formats::read_document(format, text, Objects::KeepNames, document).map_err(misread)?;
         if let Some(object) =
             kept.iter().find(|it| entries.binary_search_by(|split| split.key.cmp(&it.key)).is_err())

@@ -5,15 +5,17 @@
 //! stays as it is, and the others are retried. The batch is also read again if no response arrives, and keys that have
 //! the desired value by then count as written.
 
+use std::cell::RefCell;
 use std::fmt::{self, Display, Formatter};
 
-use anstyle::AnsiColor;
 use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
 use indicatif::ProgressBar;
+use serde_json::json;
 
 use crate::cli::Failure;
-use crate::cli::ui::output::{self, value_excerpt};
-use bellwether_formats::Entry;
+use crate::cli::ui::output::{self, value_excerpt, value_excerpts};
+use crate::cli::ui::preview::{Action, Difference, Preview};
+use bellwether_formats::{Entry, Kinds};
 
 /// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
 const RETRIES: u32 = 3;
@@ -49,20 +51,16 @@ impl Change {
         }
     }
 
-    fn show(&self) -> Result<(), Failure> {
-        let (added, changed, removed) = (AnsiColor::Green, AnsiColor::Yellow, AnsiColor::Red);
-        let (added, changed, removed) = (added.on_default(), changed.on_default(), removed.on_default());
-        let key = output::cell(&self.key);
-        match (&self.before, &self.after) {
-            (None, Some(value)) => {
-                output::row(format_args!("{added}+ {key}{added:#}  {}", value_excerpt(value)))
-            }
+    fn difference(&self) -> Difference {
+        let (action, from, to) = match (&self.before, &self.after) {
+            (_, None) => return Difference::deletion(&self.key),
+            (None, Some(value)) => (Action::Add, None, value_excerpt(value)),
             (Some(before), Some(value)) => {
-                let (before, value) = (value_excerpt(&before.value), value_excerpt(value));
-                output::row(format_args!("{changed}~ {key}{changed:#}  {before} -> {value}"))
+                let [from, to] = value_excerpts(&before.value, value);
+                (Action::Change, Some(from), to)
             }
-            (_, None) => output::row(format_args!("{removed}- {key}{removed:#}")),
-        }
+        };
+        Difference { action, key: self.key.clone(), from, to: Some(to), lease: None }
     }
 }
 
@@ -78,6 +76,9 @@ pub struct Tally {
     pub lost_ttls: u64,
     /// The keys of the file that are left out, because they were meant to end with a lease.
     pub ephemeral: u64,
+    /// The keys that had plain text, and those that get a JSON string although they had none.
+    pub plain: u64,
+    pub quoted: u64,
 }
 
 impl Tally {
@@ -89,6 +90,13 @@ impl Tally {
         self.conflicts += other.conflicts;
         self.lost_ttls += other.lost_ttls;
         self.ephemeral += other.ephemeral;
+        self.plain += other.plain;
+        self.quoted += other.quoted;
+    }
+
+    pub fn to_json(self) -> serde_json::Value {
+        let Self { added, changed, removed, unchanged, conflicts, .. } = self;
+        json!({"added": added, "changed": changed, "removed": removed, "unchanged": unchanged, "conflicts": conflicts})
     }
 
     fn count(&mut self, change: &Change) {
@@ -127,8 +135,9 @@ pub struct Writes<'a> {
     pub options: WriteOptions,
     /// Keys with a newer revision are conflicts.
     pub since: Option<u64>,
-    /// Only shows the difference.
-    pub is_dry: bool,
+    /// In a dry run, it gets the changes instead of the cluster.
+    pub preview: Option<RefCell<Preview>>,
+    pub kinds: Kinds,
     pub includes_leased: bool,
     pub bar: ProgressBar,
 }
@@ -152,12 +161,21 @@ impl Writes<'_> {
         let ephemeral = count - entries.len() as u64;
 
         let before = self.read(entries.iter().map(|entry| entry.key.as_str())).await?;
-        let changes = entries.into_iter().zip(before);
-        let changes =
-            changes.map(|(Entry { key, value, .. }, before)| Change { key, before, after: Some(value) });
-        let tally = self.apply(changes.collect()).await?;
+        let (mut changes, mut plain, mut quoted) = (Vec::new(), 0, 0);
+        for (Entry { key, value, .. }, before) in entries.into_iter().zip(before) {
+            let present = before.as_ref().map(|before| &before.value);
+            let after = self.kinds.resolve(value, present);
+            let is_string = |value: &Value| matches!(value, Value::Json(json) if json.starts_with('"'));
+            plain += u64::from(matches!(present, Some(Value::Bytes(_))));
+            quoted += u64::from(
+                self.kinds.format.is_some() && is_string(&after) && !present.is_some_and(is_string),
+            );
+            changes.push(Change { key, before, after: Some(after) });
+        }
+
+        let tally = self.apply(changes).await?;
         self.bar.inc(count);
-        Ok(Tally { ephemeral, ..tally })
+        Ok(Tally { ephemeral, plain, quoted, ..tally })
     }
 
     /// Applies changes, or only shows them in a dry run.
@@ -172,9 +190,9 @@ impl Writes<'_> {
                 rest.push(change);
             }
         }
-        if self.is_dry {
+        if let Some(preview) = &self.preview {
             rest.iter().for_each(|change| tally.count(change));
-            rest.iter().try_for_each(Change::show)?;
+            rest.iter().try_for_each(|change| preview.borrow_mut().add(&change.difference()))?;
         } else {
             self.write(rest, &mut tally).await?;
         }

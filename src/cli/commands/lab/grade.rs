@@ -57,7 +57,7 @@ pub struct Grade {
     record: Option<PathBuf>,
 
     /// The form of the result on standard output
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Format::Text)]
+    #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Format::Text)]
     output: Format,
 
     /// Also save the result as JUnit XML

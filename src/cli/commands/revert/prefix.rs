@@ -2,15 +2,18 @@
 //! decide what happens to each key, and this file reports it to the user.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
-use anstyle::AnsiColor;
 use bellwether_base::problem::Problem;
 use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
+use serde_json::json;
 
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{self, Call};
-use crate::cli::ui::{input, output};
+use crate::cli::ui::input;
+use crate::cli::ui::output::{self, FormatArgs};
+use crate::cli::ui::preview::{self, Action, Preview};
 use crate::cli::{Exit, Failure};
 
 /// The lines of a preview, unless it is a dry run. More would push the question off the screen.
@@ -21,6 +24,7 @@ pub struct PrefixRevert {
     pub revision: u64,
     pub is_dry: bool,
     pub is_confirmed: bool,
+    pub format: FormatArgs,
 }
 
 /// A key that differs from its earlier state, with the fields of [`bellwether_client::Difference`].
@@ -103,7 +107,9 @@ struct Tally {
 
 impl PrefixRevert {
     pub async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
-        let planned = endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert)).await?;
+        let mut listed = Preview::new(self.format.format());
+        let planned =
+            endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert, &mut listed)).await?;
         let (revision, keys) = (self.revision, planned.writes());
         if revert.places() > 0 {
             output::note(format_args!(
@@ -113,19 +119,24 @@ impl PrefixRevert {
             ));
         }
         if keys == 0 {
-            return output::line(format_args!(
-                "nothing to revert to revision {revision}{}",
-                planned.left_out()
-            ));
+            let summary = format!("nothing to revert to revision {revision}{}", planned.left_out());
+            return if self.is_dry {
+                listed.end(summary)
+            } else {
+                self.format.done(summary, planned.to_json())
+            };
         }
 
         // A relative time would be another revision later, and a new preview would include newer changes.
         let same = format!("--at {revision} --since {}", revert.since().unwrap_or_default());
         let Tally { restored, changed, deleted, transactions, .. } = planned;
-        output::line(format_args!(
-            "{restored} to restore, {changed} to change, {deleted} to delete{}",
-            planned.left_out()
-        ))?;
+        let summary =
+            format!("{restored} to restore, {changed} to change, {deleted} to delete{}", planned.left_out());
+        if self.is_dry {
+            listed.end(summary)?
+        } else {
+            self.announce(summary)?
+        }
         if transactions > 1 {
             output::note(format_args!(
                 "note: this is too much for one transaction, and takes {transactions}. Readers see the states in \
@@ -148,10 +159,8 @@ impl PrefixRevert {
 
         let done = write(revert.confirm(), planned, &same, signals).await?;
         let Tally { restored, changed, deleted, conflicts, .. } = done;
-        output::done(format_args!(
-            "{restored} restored, {changed} changed, {deleted} deleted{}",
-            done.left_out()
-        ))?;
+        let summary = format!("{restored} restored, {changed} changed, {deleted} deleted{}", done.left_out());
+        self.format.done(summary, done.to_json())?;
         if conflicts > 0 {
             let message = format!("{} changed meanwhile, and not reverted", output::keys(conflicts));
             let hint = format!(
@@ -162,19 +171,28 @@ impl PrefixRevert {
         Ok(())
     }
 
-    async fn preview(&self, revert: &mut impl Parts) -> Result<Tally, Failure> {
+    /// Prints a line about what the command is about to do. With JSON, standard output has only the result.
+    fn announce(&self, line: impl Display) -> Result<(), Failure> {
+        if self.format.format().is_json() {
+            output::note(anstream::adapter::strip_str(&line.to_string()));
+            return Ok(());
+        }
+        output::line(line)
+    }
+
+    async fn preview(&self, revert: &mut impl Parts, listed: &mut Preview) -> Result<Tally, Failure> {
         let mut tally = Tally::default();
         let most = if self.is_dry { u64::MAX } else { PREVIEW_LINES };
         while let Some(part) = revert.next().await.map_err(|stopped| stopped.failure)? {
             let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
             for line in part.iter().filter_map(line).take(room) {
-                // `row` would end the command as soon as nobody reads, as if it had done its work.
-                if self.is_dry { output::row(line)? } else { output::line(line)? }
+                // The list would end the command as soon as nobody reads, as if it had done its work.
+                if self.is_dry { listed.add(&line)? } else { self.announce(line)? }
             }
             tally.add(&part);
         }
         if tally.writes() > most {
-            output::line(format_args!("and {} more; --dry-run lists all", tally.writes() - most))?;
+            self.announce(format_args!("and {} more; --dry-run lists all", tally.writes() - most))?;
         }
         Ok(tally)
     }
@@ -224,19 +242,18 @@ async fn write<P: Parts>(
     }
 }
 
-/// The line of a key that is written, in the form of `import --dry-run`.
-fn line(difference: &Difference) -> Option<String> {
-    let shown = |value: &Option<String>| output::cell(value.as_deref().unwrap_or_default()).into_owned();
-    let (from, to) = (shown(&difference.from), shown(&difference.to));
-    let (sign, color, values) = match difference.action {
-        RevertAction::Restore => ('+', AnsiColor::Green, to),
-        RevertAction::Change => ('~', AnsiColor::Yellow, format!("{from} -> {to}")),
-        RevertAction::Delete => ('-', AnsiColor::Red, from),
+/// The line of a key that is written.
+fn line(difference: &Difference) -> Option<preview::Difference> {
+    let action = match difference.action {
+        RevertAction::Restore => Action::Add,
+        RevertAction::Change => Action::Change,
+        RevertAction::Delete => Action::Delete,
         RevertAction::LeaseGone | RevertAction::Conflict => return None,
     };
-    let (color, key) = (color.on_default(), difference.key.to_string());
-    let lease = difference.lease.map(|lease| format!(" (lease {lease})")).unwrap_or_default();
-    Some(format!("{color}{sign} {}{color:#}  {values}{lease}", output::cell(&key)))
+    let shown = |value: &Option<String>| value.as_deref().map(|value| output::cell(value).into_owned());
+    let (from, to) = (shown(&difference.from), shown(&difference.to));
+    let lease = difference.lease.map(|lease| lease.to_string());
+    Some(preview::Difference { action, key: difference.key.to_string(), from, to, lease })
 }
 
 impl Tally {
@@ -270,6 +287,12 @@ impl Tally {
 
     fn writes(&self) -> u64 {
         self.restored + self.changed + self.deleted
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        let Self { restored, changed, deleted, conflicts, .. } = self;
+        let lease_gone = self.without_lease.len();
+        json!({"restored": restored, "changed": changed, "deleted": deleted, "conflicts": conflicts, "leaseGone": lease_gone})
     }
 
     /// The end of a summary.

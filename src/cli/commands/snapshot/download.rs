@@ -1,5 +1,6 @@
 //! Receives a backup from the best node that sends one.
 
+use std::fmt::{self, Display, Formatter};
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -37,15 +38,28 @@ pub struct ReceivedBackup {
     receipt: Option<Receipt>,
 }
 
+pub struct SavedBackup {
+    pub path: PathBuf,
+    pub revision: u64,
+    /// For people.
+    pub detail: String,
+}
+
+impl Display for SavedBackup {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: revision {}, {}", self.path.display(), self.revision, self.detail)
+    }
+}
+
 impl ReceivedBackup {
-    /// Renames the backup to its final path, tells its node, and returns a line about it.
-    pub async fn finish(self) -> Result<String, Failure> {
+    /// Renames the backup to its final path, and tells its node.
+    pub async fn finish(self) -> Result<SavedBackup, Failure> {
         let Self { target, path, revision, bytes, receipt, .. } = self;
         target.finish().map_err(cannot_store(&path))?;
         if let Some(receipt) = receipt {
             receipt.confirm().await;
         }
-        Ok(format!("{}: revision {revision}, {bytes} bytes", path.display()))
+        Ok(SavedBackup { path, revision, detail: format!("{bytes} bytes") })
     }
 }
 

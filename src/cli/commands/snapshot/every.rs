@@ -95,7 +95,7 @@ impl Saver<'_> {
             output::note(format_args!("warning: {}: {POSSIBLY_STALE}", file.display()));
         }
         // The report comes last, because its reader may take the files away.
-        schedule::report(saved);
+        schedule::report_saved(self.options, saved);
 
         let others = others?;
         if std::mem::replace(&mut self.known_others, others) < others {

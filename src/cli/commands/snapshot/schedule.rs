@@ -11,9 +11,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bellwether_client::internal::jittered;
 
+use super::Save;
+use super::download::SavedBackup;
 use crate::cli::connect::endpoints::Access;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
+use bellwether_base::duration;
 use bellwether_base::env::target::is_writable;
 
 /// The initial and the maximum backoff after a full backup has failed.
@@ -23,7 +26,16 @@ const DAY: Duration = Duration::from_hours(24);
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";
 
 pub fn interval(text: &str) -> Result<Duration, String> {
-    bellwether_base::duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())
+    let interval = duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())?;
+    // Other flags refuse this unit, but a monthly schedule may be in use.
+    if duration::parse_unambiguous(text).is_none() {
+        let days = interval.as_secs() / DAY.as_secs();
+        let minutes = text.replace('M', "m");
+        output::note(format_args!(
+            "warning: M means months, so {text} is {days} days. For minutes, write {minutes}"
+        ));
+    }
+    Ok(interval)
 }
 
 /// Decides when the next full backup is due.
@@ -71,8 +83,17 @@ impl Schedule {
 }
 
 /// The backups go on if their report cannot be printed.
-pub fn report(line: String) {
-    if let Err(failure) = output::done(&line) {
+pub fn report_saved(options: &Save, saved: SavedBackup) {
+    if let Err(failure) = options.report(&saved) {
+        output::note(format_args!("{saved}: {failure}"));
+    }
+}
+
+/// With JSON, standard output has only the backups.
+pub fn report(options: &Save, line: String) {
+    if options.format.format().is_json() {
+        output::note(line);
+    } else if let Err(failure) = output::done(&line) {
         output::note(format_args!("{line}: {failure}"));
     }
 }

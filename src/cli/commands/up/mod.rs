@@ -55,7 +55,7 @@ pub struct Up {
     run: Option<OsString>,
 
     /// With json, print one line with the endpoints when all nodes are ready, instead of their log
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Text)]
+    #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Output::Text)]
     output: Output,
 
     /// How a new leader is elected when the old one fails

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use self::feed::{Feed, FetchedPage};
 use super::download::{self, Destination, cannot_store, is_out_of_space};
-use super::schedule::{self, Schedule, report};
+use super::schedule::{self, Schedule, report, report_saved};
 use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
@@ -61,7 +61,7 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
         let mut schedule = Schedule::new(options.every.unwrap_or(DEFAULT_INTERVAL));
         let mut is_first = true;
         loop {
-            let (writer, first) = Writer::begin(dir, &mut feed, known.take()).await?;
+            let (writer, first) = Writer::begin(options, dir, &mut feed, known.take()).await?;
             if std::mem::take(&mut is_first) {
                 note_if_auth_off_in_etcd(access, &client).await;
             }
@@ -147,6 +147,7 @@ struct Writer {
 impl Writer {
     /// Continues the known series, or begins a new one. Also returns the next page.
     async fn begin(
+        options: &Save,
         dir: &Path,
         feed: &mut Feed<'_>,
         known: Option<(Series, SeriesEnd)>,
@@ -156,7 +157,10 @@ impl Writer {
         if let Some((series, end)) = known {
             let fetched = feed.next(Some(end.header.last)).await?;
             let Some(why) = break_between(&series, &end.header, &fetched) else {
-                report(format!("{}: continuing after revision {}", series.dir.display(), end.header.last));
+                report(
+                    options,
+                    format!("{}: continuing after revision {}", series.dir.display(), end.header.last),
+                );
                 return Ok((writer(series, end), fetched));
             };
             note_break(&series, &why);
@@ -164,7 +168,7 @@ impl Writer {
 
         let fetched = feed.next(None).await?;
         let series = Series::create(dir, &fetched.cluster).map_err(cannot_store(dir))?;
-        report(format!("{}: following from revision {}", series.dir.display(), fetched.page.after));
+        report(options, format!("{}: following from revision {}", series.dir.display(), fetched.page.after));
         Ok((
             writer(
                 series,
@@ -309,6 +313,6 @@ async fn save_full(
     end.wait_for(confirms).await.map_err(Failure::error)?;
     let saved = received.finish().await?;
     let pruned = series.prune(&options.file, options.keep as usize);
-    report(saved);
+    report_saved(options, saved);
     Ok(pruned?)
 }

@@ -1,0 +1,52 @@
+//! Reads a value that the user gives: JSON, a JSON string, or plain text.
+
+use bellwether_base::text::strip_bom;
+use bellwether_client::Value;
+use bellwether_formats::json;
+
+use crate::cli::Failure;
+
+/// The flags of commands that store VALUE.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct KindArgs {
+    /// Store VALUE as a JSON string, which adds quotes
+    #[arg(long, short = 's', conflicts_with = "raw")]
+    string: bool,
+
+    /// Store VALUE as it is: plain text or bytes, as etcd's clients expect
+    #[arg(long)]
+    raw: bool,
+}
+
+impl KindArgs {
+    pub fn value(self, bytes: Vec<u8>) -> Result<Value, Failure> {
+        if self.raw {
+            return Ok(Value::bytes(bytes));
+        }
+        let text = String::from_utf8(strip_bom(bytes.into()).into())
+            .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
+        if self.string {
+            return Ok(Value::string(&text));
+        }
+        match json::check(&text) {
+            Ok(json) => Ok(Value::Json(json.get().to_owned())),
+            Err(why) => Err(not_json(&text, &why)),
+        }
+    }
+}
+
+/// A bare word is the usual mistake: other stores take plain text, and shells remove the quotes that JSON needs.
+fn not_json(text: &str, why: &str) -> Failure {
+    /// A hint does not repeat longer values.
+    const SHOWN_BYTES: usize = 40;
+    let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
+    let as_string = if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
+        "add --string".to_owned()
+    } else {
+        format!("write '{}' or add --string", serde_json::Value::from(text))
+    };
+    let of_file = if text.starts_with('@') { ". To store the content of a file, write - < FILE" } else { "" };
+    failure.hint(format!(
+        "to store it as plain text, as etcdctl does, add --raw. To store a JSON string, with quotes, {as_string}{of_file}"
+    ))
+}
