@@ -388,3 +388,66 @@ def test_the_focus_stays_in_a_list_that_others_change(page, cluster):
         expect(row(page, focused)).to_be_focused()
     cluster.run("del", "live/001")
     expect(page.get_by_label("Prefix")).to_be_focused()
+
+
+def stored_bytes(cluster, key):
+    request = {"key": base64.b64encode(key.encode()).decode()}
+    return base64.b64decode(cluster.ask("POST", "/v3/kv/range", request)[1]["kvs"][0]["value"])
+
+
+def test_plain_text_is_created_and_keeps_its_bytes(page, cluster):
+    page.goto(f"{cluster.url}/#keys")
+    page.get_by_label("Key", exact=True).fill("plain/new")
+    page.get_by_label("Plain text").check()
+    store(page, "Host(`a`)")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert stored_bytes(cluster, "plain/new") == b"Host(`a`)"
+
+    for key, value in [("plain/lines", "a\r\nb\r"), ("plain/json", '{"a":1}')]:
+        cluster.run("put", key, "--raw", value)
+        open_key(page, cluster, key)
+        page.get_by_role("button", name="Save", exact=True).click()
+        expect(page.get_by_text("written 2 times")).to_be_visible()
+        assert stored_bytes(cluster, key) == value.encode()
+
+
+def test_an_unsaved_edit_is_not_dropped_without_a_question(page, cluster):
+    cluster.put("unsaved/a", 1)
+    cluster.put("unsaved/b", 2)
+    open_key(page, cluster, "unsaved/a")
+    page.get_by_label("Value").fill("7")
+    row(page, "b").click()
+    answer(page, "Cancel")
+    page.get_by_role("link", name="Cluster").click()
+    page.get_by_role("link", name="Keys").click()
+    expect(page.get_by_label("Value")).to_have_value("7")
+    row(page, "b").click()
+    answer(page, "Discard")
+    expect(page.get_by_label("Value")).to_have_value("2")
+    assert cluster.get("unsaved/a") == 1
+
+
+def test_an_import_keeps_plain_text_and_makes_no_lock_or_ttl_permanent(page, cluster, tmp_path):
+    cluster.run("put", "moved/rule", "--raw", "web")
+    cluster.run("put", "moved/url", "--raw", "http://app:80")
+    cluster.run("put", "moved/session", "1", "--ttl", "1h")
+    holder = lease(cluster, "moved/session")
+    cluster.run("put", f"moved/lock/{holder.lstrip('0')}", "1", "--lease", holder)
+    page.goto(f"{cluster.url}/#keys?prefix=moved/")
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Export").click()
+    file = tmp_path / "moved.jsonl"
+    download.value.save_as(file)
+    assert cluster.run("export", "moved/", "--output", "jsonl") == file.read_text()
+
+    cluster.run("lease", "revoke", holder)
+    page.get_by_label("File to import").set_input_files(file)
+    expect(page.get_by_text("Nothing to import.")).to_contain_text("with a lease: 1 key")
+    edited = tmp_path / "edited.json"
+    edited.write_text(cluster.run("export", "moved/").replace(":80", ":81"))
+    page.get_by_label("File to import").set_input_files(edited)
+    expect(page.get_by_role("dialog")).to_contain_text("http://app:81 (plain text)")
+    answer(page, "Import 1 key")
+    expect(page.get_by_text("1 key imported.")).to_be_visible()
+    assert [stored_bytes(cluster, f"moved/{name}") for name in ("rule", "url")] == [b"web", b"http://app:81"]
+    assert cluster.run("ls", "moved/", "--count") == "2\n"

@@ -37,6 +37,8 @@ export function makeEditor(desk, { open, changed, leave }) {
     { type: "button", hidden: true, onclick: () => quote() },
     "Not JSON: convert it to a JSON string",
   );
+  const plain = el("input", { type: "checkbox", onchange: () => checkText() });
+  const plainField = el("label", { class: "check to-write" }, plain, "Plain text, not JSON");
   const cut = el("p", { class: "notice", hidden: true });
   const saved = el("span", { class: "saved", role: "status" });
   const ttl = makeTimeToLive(desk.node);
@@ -58,6 +60,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     nameField,
     field,
     cut,
+    plainField,
     quotes,
     el("div", { class: "to-write" }, ttl.element),
     el("div", { class: "buttons" }, save, remove, download, saved),
@@ -106,10 +109,14 @@ export function makeEditor(desk, { open, changed, leave }) {
   const fill = (isWhole = false) => {
     const shown = stored?.shown ?? "";
     const isCut = !isWhole && shown.length > CUT_AT;
-    field.value = filled = isCut ? shown.slice(0, CUT_AT) : shown;
+    field.value = isCut ? shown.slice(0, CUT_AT) : shown;
+    // The field has turned all line ends into line feeds.
+    filled = field.value;
+    plain.checked = isText();
     // Half a value must not be stored by accident.
     save.disabled = isCut || stored?.kind === "binary";
     cut.hidden = !save.disabled;
+    plainField.hidden = save.disabled;
     field.readOnly = save.disabled || isReader();
     cut.replaceChildren(
       isCut
@@ -121,9 +128,10 @@ export function makeEditor(desk, { open, changed, leave }) {
   };
 
   const isText = () => stored?.kind === "text";
+  const isEdited = () => field.value !== filled || (stored !== null && plain.checked !== isText());
   const checkText = () => {
     quotes.hidden =
-      isText() || field.readOnly || field.value.length > CUT_AT || field.value.trim() === "" || isJson(field.value);
+      plain.checked || field.readOnly || field.value.length > CUT_AT || field.value.trim() === "" || isJson(field.value);
   };
   const quote = () => {
     field.value = JSON.stringify(field.value);
@@ -204,7 +212,9 @@ export function makeEditor(desk, { open, changed, leave }) {
   };
   const store = (text) => {
     if (key === null && name.value === "") return name.focus();
-    return write(text, isText() ? "text" : "json", condition());
+    if (stored && !isEdited()) return putBack(stored);
+    const hasWindowsLines = isText() && stored.raw.includes("\r\n") && !/(?<!\r)\n/.test(stored.raw);
+    return write(hasWindowsLines ? text.replaceAll("\n", "\r\n") : text, plain.checked ? "text" : "json", condition());
   };
   const putBack = ({ raw, kind }) => write(raw, kind, condition());
   const reload = () => el("button", { type: "button", onclick: () => readAgain().then(keepFocus) }, "Load the current value");
@@ -221,6 +231,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
     else if (!reply.ok) tellNotice(failure(reply, "The key", "deleted"));
     if (!reply.ok) return;
+    fill();
     open(null);
     leave();
     changed();
@@ -240,7 +251,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());
     // A member that is behind shows an older value.
     if (!reply.ok || reply.json.revision <= (stored?.revision ?? 0)) return;
-    if (field.value !== filled) return tellNotice(`The key has a newer revision: ${reply.json.revision}.`, reload());
+    if (isEdited()) return tellNotice(`The key has a newer revision: ${reply.json.revision}.`, reload());
     take(reply);
     draw();
     fill();
@@ -253,7 +264,16 @@ export function makeEditor(desk, { open, changed, leave }) {
     draw();
     field.readOnly = save.disabled || isReader();
   });
-  return { element, show, follow, focus };
+  addEventListener("beforeunload", (event) => isEdited() && event.preventDefault());
+
+  const confirmDiscard = () =>
+    askFirst({
+      title: "Discard your changes?",
+      text: `${key === null ? "The new key" : visible(key)} is not saved.`,
+      button: "Discard",
+      danger: true,
+    });
+  return { element, show, follow, focus, isEdited, confirmDiscard };
 }
 
 /** A write without a definite refusal may still take effect. */

@@ -28,8 +28,12 @@ export function makeKeysScreen(section) {
     return Promise.all([browser.show(place), isOtherKey && editor.show(place.key)]);
   };
 
+  const losesEdit = (key) => key !== place.key && editor.isEdited();
+
   /** Changes a part of the place. With `edits`, the focus moves on to the editor. */
   const go = async (change, { edits = false, isTyped = false, replaces = isTyped && wasTyped } = {}) => {
+    // Without an edit, nothing may wait here: the caller's next step expects the new place.
+    if ("key" in change && losesEdit(change.key) && !(await editor.confirmDiscard())) return;
     const wanted = { ...place, ...change };
     const address = addressOf(wanted);
     // A write may end after the user has left the screen, and must not change the URL then.
@@ -46,8 +50,11 @@ export function makeKeysScreen(section) {
   const desk = makeDesk();
   const browser = makeBrowser(desk, go);
   const editor = makeEditor(desk, { open: (key) => go({ key }), changed: browser.load, leave: browser.focus });
-  const newKey = () => {
-    if (place.key === null) editor.show(null);
+  const newKey = async () => {
+    if (place.key === null) {
+      if (editor.isEdited() && !(await editor.confirmDiscard())) return;
+      editor.show(null);
+    }
     go({ key: null }, { edits: true });
   };
 
@@ -89,10 +96,14 @@ export function makeKeysScreen(section) {
   });
 
   return {
-    open() {
+    async open() {
       desk.update();
       wasTyped = false;
-      show(readAddress(location.hash));
+      const wanted = readAddress(location.hash);
+      // The tab of this screen names no key, and leads back to the edit.
+      const staysAtEdit = losesEdit(wanted.key) && (location.hash === "#keys" || !(await editor.confirmDiscard()));
+      if (staysAtEdit) history.replaceState(null, "", addressOf(place));
+      else show(wanted);
       findReadable();
       refresh();
     },

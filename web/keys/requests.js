@@ -53,7 +53,7 @@ export function makeDesk() {
   const node = () => member(chosen) ?? anyMember() ?? ORIGIN;
 
   /** The parameters that all writes have. */
-  const writeOptions = () => ({ ack: writes.value, ...(alone.checked ? {} : { forward: "true" }) });
+  const writeOptions = () => ({ ack: writes.value, forward: String(!alone.checked) });
 
   const request = async (method, key, { query = {}, headers = {}, body } = {}) => {
     if (!fitsInPath(key)) return { status: 400, ok: false, json: { error: NO_PATH } };
