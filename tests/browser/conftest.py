@@ -67,7 +67,16 @@ def page(browser, request):
     errors = []
     page.on("pageerror", lambda error: errors.append(str(error)))
     page.on("console", lambda message: message.type == "error" and errors.append(f"{message.text} {message.location}"))
-    page.on("dialog", lambda dialog: (errors.append(f"A dialog opened: {dialog.message}"), dialog.dismiss()))
+
+    def close(dialog):
+        # The browser's own question before it drops an unsaved edit.
+        if dialog.type == "beforeunload":
+            dialog.accept()
+        else:
+            errors.append(f"A dialog opened: {dialog.message}")
+            dialog.dismiss()
+
+    page.on("dialog", close)
     yield page
     expected = [text for marker in request.node.iter_markers("expects") for text in marker.args]
     strange = [error for error in errors if not any(text in error for text in expected)]

@@ -258,7 +258,8 @@ def test_a_folder_has_a_url(page, cluster):
     expect(names(page)).to_have_text(["eu/paris", "us/austin"])
     expect(page.get_by_label("Value")).to_have_value('"a draft"')
 
-    page.reload()
+    with page.expect_event("dialog"):
+        page.reload()
     expect(names(page)).to_have_text(["eu/paris", "us/austin"])
     expect(page.get_by_label("Value")).to_have_value('"site/eu/paris"')
     for listed in [["eu/", "us/"], ["paris"], ["paris"], ["eu/", "us/"]]:
@@ -418,7 +419,7 @@ def test_an_unsaved_edit_is_not_dropped_without_a_question(page, cluster):
     page.get_by_label("Value").fill("7")
     row(page, "b").click()
     answer(page, "Cancel")
-    page.get_by_role("link", name="Cluster").click()
+    page.get_by_role("link", name="Cluster", exact=True).click()
     page.get_by_role("link", name="Keys").click()
     expect(page.get_by_label("Value")).to_have_value("7")
     row(page, "b").click()
