@@ -221,6 +221,15 @@ impl Session {
         })
     }
 
+    /// Like [`Session::authorize`], for a key that the request has not named. A denial must not reveal that name.
+    pub(super) fn authorize_key_of_lease(&self, key: &[u8]) -> Result<()> {
+        if self.may(Access::ReadKey(key)) {
+            return Ok(());
+        }
+        self.missing_permission.get_or_init(|| "the permission to read every key of the lease".into());
+        self.authorize("lease-get", Access::ReadKey(key))
+    }
+
     /// Whether the caller has the permission, for a reply that shows more to those who have it.
     pub(super) fn may(&self, access: Access<'_>) -> bool {
         self.check(access).is_ok()

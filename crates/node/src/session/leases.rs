@@ -187,7 +187,7 @@ impl Session {
         if self.may(Access::Read(&KeyRange::default())) {
             return Ok(());
         }
-        keys.iter().try_for_each(|key| self.authorize("lease-get", Access::ReadKey(key)))
+        keys.iter().try_for_each(|key| self.authorize_key_of_lease(key))
     }
 
     /// Returns the ids of all leases, in the order in which they end, and the revision.

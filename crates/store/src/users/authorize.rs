@@ -44,12 +44,15 @@ pub enum Access<'a> {
 }
 
 impl Access<'_> {
-    /// Completes the sentence "This needs ...".
+    /// Completes the sentence "This needs ...". The caller sees it, so the keys must be those of its request.
     #[doc(hidden)]
     pub fn describe(self) -> String {
         let name = |key: &[u8]| format!("{:?}", truncated(&String::from_utf8_lossy(key)));
         let keys = |range: &KeyRange| match range {
             KeyRange::One(key) => format!("the key {}", name(key)),
+            KeyRange::Between(key, end) if end.strip_suffix(&[0]) == Some(key) => {
+                format!("the key {}", name(key))
+            }
             KeyRange::Between(start, end) if KeyRange::end_of_prefix(start).as_ref() == Some(end) => {
                 format!("all keys with the prefix {}", name(start))
             }
