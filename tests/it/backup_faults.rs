@@ -119,8 +119,13 @@ async fn a_follower_without_room_for_a_snapshot_keeps_running_and_says_so() {
     cluster.wait_equal_hashes().await;
     cluster.stop(2).await;
     let leader = cluster.wait_leader_among(&[0, 1]).await;
-    for key in 0..50 {
-        cluster.ask_until(leader, Request::put(format!("/key/{key}"), noise(&mut rng, 160_000)), 200).await;
+    // 8 MB in rows of just over a page, which take two.
+    for batch in 0..38 {
+        let put = |key| {
+            format!(r#"{{"put":"{batch}/{key}","value":{},"encoding":"base64"}}"#, noise(&mut rng, 5_600))
+        };
+        let txn = format!(r#"{{"then":[{}]}}"#, Vec::from_iter((0..50).map(put)).join(","));
+        cluster.ask_until(leader, Request::post("/v1/txn", txn), 200).await;
     }
     // The leader keeps entries for an absent member for a while.
     let needed = cluster.data_dir(leader).join("log/00000001.seg");
@@ -130,13 +135,17 @@ async fn a_follower_without_room_for_a_snapshot_keeps_running_and_says_so() {
     })
     .await;
 
-    // The snapshot itself fits, but not together with the new database.
-    disk.fill(10 * MIB);
+    // The snapshot itself fits, but not the new database.
+    disk.fill(14 * MIB);
     cluster.start(2).await;
     cluster.wait_logged(2, "no room for a snapshot").await;
     assert!(cluster.runs(2) && disk.free() > 5 * MIB, "{} bytes are free", disk.free());
 
+    // Now the database fits, but not together with the whole snapshot.
+    cluster.stop(2).await;
     disk.make_room();
+    disk.fill(22 * MIB);
+    cluster.start(2).await;
     cluster.wait_equal_hashes().await;
 }
 

@@ -114,11 +114,13 @@ pub(super) struct Reader<'a> {
     file: &'a Arc<dyn File>,
     offset: u64,
     len: u64,
+    /// The space before this offset was returned to the file system.
+    released: u64,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(stream: Stream, file: &'a Arc<dyn File>) -> io::Result<Self> {
-        let mut reader = Self { stream, file, offset: 0, len: file.len()? };
+        let mut reader = Self { stream, file, offset: 0, len: file.len()?, released: 0 };
         if reader.take(stream.magic.len())? != stream.magic {
             return Err(invalid(format!("this is not a {}", stream.name)));
         }
@@ -133,6 +135,17 @@ impl<'a> Reader<'a> {
         self.file.read_at(self.offset, &mut bytes)?;
         self.offset += count as u64;
         Ok(bytes)
+    }
+
+    /// Returns the space of what was read to the file system, in whole steps.
+    pub fn release(&mut self) {
+        const STEP_BYTES: u64 = 1 << 20;
+        let end = self.offset - self.offset % STEP_BYTES;
+        if end > self.released {
+            // A file system without holes only needs more room.
+            drop(self.file.punch_hole(self.released, end - self.released));
+            self.released = end;
+        }
     }
 
     pub fn at_end(&self) -> bool {

@@ -27,7 +27,7 @@ pub fn receive(disk: &Arc<dyn Disk>) -> io::Result<SnapshotWriter> {
 
 /// Builds a database from the snapshot, and replaces the corrupt one with it. It is durable when this function
 /// returns.
-pub fn replace(disk: &Arc<dyn Disk>, snapshot: &ReceivedSnapshot) -> io::Result<()> {
+pub fn replace(disk: &Arc<dyn Disk>, snapshot: ReceivedSnapshot) -> io::Result<()> {
     let database = Database::create_new(disk, 0, CorruptionFlag::default())?;
     snapshot.copy_into(&database)?;
 

@@ -414,7 +414,6 @@ impl Flusher {
         };
         drop(old);
         self.shared.schedule.flush_soon();
-        drop(snapshot);
         disk.remove(INCOMING_FILE)
     }
 }

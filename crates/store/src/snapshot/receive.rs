@@ -30,46 +30,47 @@ pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     written: u64,
-    /// The size of the sender's rows, once the header has arrived. The new database is at least as large.
-    database_bytes: Option<u64>,
+    /// The size of the sender's rows, once the header has arrived.
+    row_bytes: Option<u64>,
 }
 
 impl SnapshotWriter {
     /// Makes a new file. An earlier writer may still use the old file, which has no name any more.
     pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
         disk.remove(INCOMING_FILE)?;
-        Ok(Self { file: disk.open(INCOMING_FILE, true)?, disk, written: 0, database_bytes: None })
+        Ok(Self { file: disk.open(INCOMING_FILE, true)?, disk, written: 0, row_bytes: None })
     }
 
-    /// Fails with `StorageFull` as soon as the rest of the disk cannot hold the new database, and frees the file's
-    /// space. Only at this point is that harmless: an install that fails stops the node.
+    /// Fails with `StorageFull` as soon as the disk may not hold the new database, and frees the file's space. Only at
+    /// this point is that harmless: an install that fails stops the node.
     pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let needed = self.database_bytes.unwrap_or(0).saturating_add(chunk.len() as u64 + SPARE_BYTES);
-        if let Some(free) = self.disk.free_bytes().filter(|free| *free < needed) {
+        let needed = room_to_install(self.row_bytes.unwrap_or(0), self.written + chunk.len() as u64);
+        let room = self.disk.free_bytes().map(|free| free.saturating_add(self.written));
+        if let Some(room) = room.filter(|room| *room < needed) {
             self.file.set_len(0)?;
             let why = format!(
-                "the disk has no room for a snapshot: it needs more than {} MiB, and {} MiB are free. Free some space \
-                 outside of DATA_DIR, or enlarge the disk",
-                needed.saturating_add(self.written) >> 20,
-                (free + self.written) >> 20,
+                "the disk has no room for a snapshot: it needs {} MiB, and {} MiB are free. Free some space outside of \
+                 DATA_DIR, or enlarge the disk",
+                needed.div_ceil(1 << 20),
+                room >> 20,
             );
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
 
         self.file.write_at(self.written, chunk)?;
         self.written += chunk.len() as u64;
-        if self.database_bytes.is_none() {
+        if self.row_bytes.is_none() {
             // The header may still be incomplete. If it is corrupt, `finish` says so.
             let frames = frame::Reader::new(frame::SNAPSHOT, &self.file);
             let header = frames.and_then(|mut frames| Meta::read(&frames.next()?.1));
-            self.database_bytes = header.ok().map(|meta| meta.stored_bytes());
+            self.row_bytes = header.ok().map(|meta| meta.stored_bytes());
         }
         Ok(())
     }
 
     /// Checks the complete snapshot and makes it durable. Readers do not see it yet.
     pub fn finish(self) -> io::Result<ReceivedSnapshot> {
-        let meta = for_each(&self.file, |item| match item {
+        let meta = for_each(&self.file, AfterReading::Keep, |item| match item {
             Item::Row(_, encoded) => RowRef::decode(encoded).map(drop),
             Item::Response(_, stored) => ResponseHeader::decode(stored).map(drop),
             Item::Lease(..) => Ok(()),
@@ -80,6 +81,15 @@ impl SnapshotWriter {
     }
 }
 
+/// The most bytes that the snapshot's file and the new database take together.
+///
+/// A row that is just over half a page takes a whole one, so the database is up to twice as large as its rows, plus its
+/// inner pages. The file gives its space back while the database grows.
+fn room_to_install(row_bytes: u64, file_bytes: u64) -> u64 {
+    let rows_and_slack = row_bytes.saturating_add(row_bytes.max(file_bytes));
+    rows_and_slack.saturating_add(row_bytes / 8 + SPARE_BYTES)
+}
+
 /// A complete and checked snapshot on disk, ready for
 /// [`Store::install`](super::super::Store::install).
 pub struct ReceivedSnapshot {
@@ -88,11 +98,11 @@ pub struct ReceivedSnapshot {
 }
 
 impl ReceivedSnapshot {
-    /// Copies the snapshot into a new database, and checks it again on the way.
-    pub(crate) fn copy_into(&self, database: &Database) -> io::Result<()> {
+    /// Copies the snapshot into a new database, and checks it again on the way. This uses the file up.
+    pub(crate) fn copy_into(self, database: &Database) -> io::Result<()> {
         let mut loader = BulkLoader::of(database, compression::is_allowed(self.applied.format));
         let (mut part, mut leases, mut responses) = (Part::default(), Vec::new(), Vec::new());
-        let mut meta = for_each(&self.file, |item| {
+        let mut meta = for_each(&self.file, AfterReading::Release, |item| {
             match item {
                 Item::Lease(id, lease) => leases.push((id, lease)),
                 Item::Response(number, stored) => {
@@ -131,10 +141,21 @@ enum Item<'a> {
     Response(u64, &'a [u8]),
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum AfterReading {
+    Keep,
+    /// The file system gets the space of the frames back.
+    Release,
+}
+
 /// Reads a whole stream, and calls `each` for every lease, response and row. The stream must have a
 /// header, parts with leases, with responses and with rows in order, and a matching footer. Anything else
 /// is an error.
-fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<()>) -> io::Result<Meta> {
+fn for_each(
+    file: &Arc<dyn File>,
+    after: AfterReading,
+    mut each: impl FnMut(Item<'_>) -> io::Result<()>,
+) -> io::Result<Meta> {
     let mut frames = frame::Reader::new(frame::SNAPSHOT, file)?;
     let mut hasher = blake3::Hasher::new();
     let (kind, raw) = frames.next()?;
@@ -148,6 +169,9 @@ fn for_each(file: &Arc<dyn File>, mut each: impl FnMut(Item<'_>) -> io::Result<(
     let mut next_response = None;
     let footer = loop {
         let (kind, raw) = frames.next()?;
+        if after == AfterReading::Release {
+            frames.release();
+        }
         let mut part = raw.as_slice();
         match kind {
             Kind::Header => return Err(invalid("the snapshot has a second header")),

@@ -157,7 +157,7 @@ async fn a_repair_keeps_the_corrupt_database_wherever_the_power_fails() {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let mut writer = repair::receive(&disk)?;
         writer.write(&snapshot)?;
-        repair::replace(&disk, &writer.finish()?)
+        repair::replace(&disk, writer.finish()?)
     };
 
     for operations in (0..).map(|step: u64| step + step * step / 8) {

@@ -190,7 +190,7 @@ impl Repair {
         clean_shutdown::take(&*self.local.disk)?;
 
         let disk = self.local.disk.clone();
-        self.workers.run("repair", move || repair::replace(&disk, &snapshot)).await??;
+        self.workers.run("repair", move || repair::replace(&disk, snapshot)).await??;
         // Any alarm concerned the database that was just replaced.
         self.local.change_identity(|identity| identity.alarm = None)
     }
