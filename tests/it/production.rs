@@ -25,11 +25,18 @@ async fn forwarding_and_linearizable_reads_can_be_the_default() {
     cluster.put(follower, "/key/a?forward=false", "1").await.expect(503);
     cluster.put(follower, "/key/a?redirect=true", "1").await.expect(307);
 
+    // Plain requests wait for the election.
     cluster.kill9(leader);
+    cluster.get(other, "/key/a?timeout=60s").await.expect_json(200, json!({"value": 19}));
+    cluster.put(follower, "/key/a?timeout=60s", "19").await.expect(200);
+
     cluster.kill9(follower);
     assert!(cluster.get(other, "/key/a?timeout=300ms").await.status.is_server_error());
     cluster.get(other, "/key/a?consistency=local").await.expect_json(200, json!({"value": 19}));
     assert_eq!(run_ok(&["--endpoint", &cluster.url(other), "get", "a", "--local"]).trim_end(), "19");
+    for command in [&["history", "a"][..], &["du"], &["ls"]] {
+        run_ok(&[&["--endpoint", &cluster.url(other)], command, &["--local"]].concat());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,5 +142,8 @@ async fn a_data_directory_that_its_node_may_not_write_is_a_finding() {
     assert!(said.contains("Permission denied"), "{said}");
     set_mode(0o700);
     wait_said(&flags, "data directory", false).await;
+    let segment = cluster.data_dir(0).join("log/00000001.seg");
+    std::fs::set_permissions(segment, PermissionsExt::from_mode(0o400)).expect("own");
+    wait_said(&flags, "00000001.seg", true).await;
     node.kill().await.expect("it ran");
 }

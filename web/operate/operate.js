@@ -96,7 +96,7 @@ function makeSpace() {
   /** The prefix of the keys that are counted. */
   let prefix = "";
   const read = async () => {
-    const reply = await ask(anyMember(), `/v1/usage?${new URLSearchParams({ prefix })}`);
+    const reply = await ask(anyMember(), `/v1/usage?${new URLSearchParams({ prefix, consistency: "local" })}`);
     if (!reply.ok) throw new Error(why(reply));
     const { parts, bytes: current, history } = reply.json;
     const total = current + (history?.bytes ?? 0);

@@ -60,6 +60,8 @@ impl Admin<'_> {
     /// Sends the request, and reads those fields of the reply that `T` has.
     pub async fn send<T: DeserializeOwned>(self, client: &Client) -> Result<T, Error> {
         let (method, target) = self.route()?;
+        let target =
+            if matches!(self, Self::Usage { .. }) { client.with_consistency(target) } else { target };
         let body = match self {
             Self::Auth(_, message) | Self::Alarm(message) | Self::Txn(message) => message.to_string(),
             _ => String::new(),

@@ -169,8 +169,12 @@ impl Client {
     }
 
     fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
-        let is_local = !options.linearizable && self.inner.reads_locally.load(Ordering::Relaxed);
-        Read::new(options.on(target).with_some("consistency", is_local.then_some("local")), options.timeout)
+        let target = options.on(target);
+        Read::new(if options.linearizable { target } else { self.with_consistency(target) }, options.timeout)
+    }
+
+    pub(crate) fn with_consistency(&self, target: Target) -> Target {
+        target.with_some("consistency", self.inner.reads_locally.load(Ordering::Relaxed).then_some("local"))
     }
 
     /// Reads the value of `key`. Returns `None` if the key does not exist.
@@ -244,7 +248,10 @@ impl Client {
         before: Option<u64>,
     ) -> Result<Option<History>, Error> {
         let target = Target::of("/v1/history", key)?.with("limit", limit).with_some("before", before);
-        let Some(response) = self.read(Read::new(target, DEFAULT_TIMEOUT)).await? else { return Ok(None) };
+        let Some(response) = self.read(Read::new(self.with_consistency(target), DEFAULT_TIMEOUT)).await?
+        else {
+            return Ok(None);
+        };
         let body: HistoryBody = parse(&response)?;
         let versions: Result<Vec<_>, _> = body.versions.into_iter().map(VersionRow::read).collect();
         let versions = versions.map_err(|why| unexpected_reply(&response, why))?;

@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use rustix::fs::{Access, FallocateFlags};
+use rustix::fs::{Access, AtFlags, CWD, FallocateFlags};
 use rustix::io::Errno;
 
 use super::blocks::are_blocks;
@@ -358,9 +358,11 @@ impl Disk for RealDisk {
 
     fn check_access(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
-        match rustix::fs::access(&path, Access::READ_OK | Access::WRITE_OK) {
-            Ok(()) | Err(Errno::NOENT) => Ok(()),
-            Err(errno) => Err(cannot("write to", &path)(errno.into())),
+        // Only with this flag do capabilities count, as they do for `open`.
+        match rustix::fs::accessat(CWD, &path, Access::READ_OK | Access::WRITE_OK, AtFlags::EACCESS) {
+            Err(errno @ (Errno::ACCESS | Errno::ROFS)) => Err(cannot("write to", &path)(errno.into())),
+            // Other errors are no verdict. For example, older container runtimes forbid this call.
+            Ok(()) | Err(_) => Ok(()),
         }
     }
 }

@@ -407,9 +407,11 @@ impl From<Error> for ApiError {
                 }
                 api.with_hint(hint)
             }
-            Error::NoQuorum { role, why } => unavailable("no-quorum", "No quorum")
-                .with_role(role)
-                .with_hint(format!("{why}; local reads still work, with consistency=local or --local")),
+            Error::NoQuorum { role, why } => {
+                unavailable("no-quorum", "No quorum").with_role(role).with_hint(format!(
+                    "{why}; local reads still work, such as `bellwether get KEY --local` or consistency=local"
+                ))
+            }
             Error::NotReady { why } => unavailable("not-ready", "Not ready").with_hint(why),
             Error::Stopping => unavailable("not-ready", "Not ready").with_hint("this node is stopping"),
             Error::StateDiffers { why } => unavailable("state-differs", "State differs")

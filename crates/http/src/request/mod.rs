@@ -167,7 +167,15 @@ impl<'a> Request<'a> {
             None => self.session.config().consistency.into(),
         };
         let min_revision = self.query.number(MIN_REVISION);
-        ReadOptions { consistency, min_revision, timeout: self.timeout(), awaits_leader: false }
+        let is_default = self.query.text(CONSISTENCY).is_none();
+        let awaits_leader = consistency == Consistency::Linearizable && self.awaits_leader(is_default);
+        ReadOptions { consistency, min_revision, timeout: self.timeout(), awaits_leader }
+    }
+
+    /// A client that leaves the choice to the node's settings knows nothing of leaders, so it waits for an election, as
+    /// etcd's clients do. Once no election succeeds, it is refused at once.
+    fn awaits_leader(&self, is_default: bool) -> bool {
+        is_default && !self.session.is_leaderless()
     }
 
     /// Whether a follower passes this write on to the leader. A client that asks for a redirect has chosen, too.

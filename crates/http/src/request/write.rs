@@ -4,7 +4,7 @@ use axum::body::Body;
 use http::{Response, StatusCode};
 use serde::Serialize;
 
-use super::params::ACK;
+use super::params::{ACK, FORWARD};
 use super::{Forwarding, Idempotency, Request, conditions, idempotency};
 use crate::reply;
 use crate::reply::error::ApiError;
@@ -143,7 +143,9 @@ impl<'a> Request<'a> {
             Forwarding::Always => WriteOptions::committed(timeout),
             Forwarding::OnRequest | Forwarding::Never => {
                 let ack = effective_ack(self.ack(), W::NEEDS_RESULT || condition.is_some());
-                WriteOptions { ack, timeout, forward: self.forwards(), awaits_leader: false }
+                let forward = self.forwards();
+                let awaits_leader = forward && self.awaits_leader(self.query.chosen_flag(FORWARD).is_none());
+                WriteOptions { ack, timeout, forward, awaits_leader }
             }
         };
         Ok(Writer { unkeyed: self.session, keyed, condition, options })

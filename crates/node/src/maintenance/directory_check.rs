@@ -22,8 +22,8 @@ use bellwether_wal::{EntryOffset, Log};
 
 /// The time between two checks. For this long, the node may still acknowledge writes that its directory will not have.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The paths in which a change of the directory's owner or mode shows, with or without `-R`.
-const NEEDED_PATHS: [&str; 3] = ["", "log", "state.redb"];
+/// The next start needs these paths, and the files in `log`. Others, such as `lost+found`, may belong to anybody.
+const NEEDED_PATHS: [&str; 5] = ["", "log", "LOCK", "identity", "state.redb"];
 
 pub struct DirectoryCheck {
     disk: Arc<FencedDisk>,
@@ -82,11 +82,17 @@ impl DirectoryCheck {
         self.loss()
     }
 
+    fn check_access(&self) -> std::io::Result<()> {
+        NEEDED_PATHS.into_iter().try_for_each(|path| self.disk.check_access(path))?;
+        let names = self.disk.list("log").unwrap_or_default();
+        let mut segments = names.iter().filter(|name| name.ends_with(".seg"));
+        segments.try_for_each(|name| self.disk.check_access(&format!("log/{name}")))
+    }
+
     /// Returns when the directory is lost.
     pub async fn until_lost(self: Arc<Self>, workers: Workers, metrics: Arc<Metrics>) -> String {
         let checks = workers.steps("directory", move || {
-            let access = NEEDED_PATHS.into_iter().try_for_each(|path| self.disk.check_access(path));
-            metrics.background.note("write to its data directory", &access);
+            metrics.background.note("write to its data directory", &self.check_access());
             self.check().cloned()
         });
         loop {
