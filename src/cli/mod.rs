@@ -170,7 +170,11 @@ impl Cli {
 
         let mut program = help::arranged(Self::command());
         let arguments = grammar::with_flags_after_command(&program, arguments);
-        let matches = program.try_get_matches_from_mut(&arguments);
+        let matches = program.try_get_matches_from_mut(&arguments).or_else(|error| {
+            grammar::with_hyphenated_values(Self::command())
+                .try_get_matches_from(&arguments)
+                .map_err(|_| error)
+        });
         matches.and_then(|matches| Self::from_arg_matches(&matches)).unwrap_or_else(|error| {
             pointers::for_usage_error(&program, &error, &arguments)
                 .unwrap_or_else(|| help::print(&error))

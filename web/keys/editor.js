@@ -213,6 +213,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   const store = (text) => {
     if (key === null && name.value === "") return name.focus();
     if (stored && !isEdited()) return putBack(stored);
+    if (!plain.checked && !isJson(text)) return tellNotice("The key was not saved: this is not JSON. Choose Plain text, or add quotes.");
     const hasWindowsLines = isText() && stored.raw.includes("\r\n") && !/(?<!\r)\n/.test(stored.raw);
     return write(hasWindowsLines ? text.replaceAll("\n", "\r\n") : text, plain.checked ? "text" : "json", condition());
   };

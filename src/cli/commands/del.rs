@@ -31,8 +31,8 @@ pub struct Del {
     #[arg(long, short)]
     yes: bool,
 
-    /// With --prefix: list the keys, and delete nothing
-    #[arg(long, requires = "prefix")]
+    /// List the keys, and delete nothing
+    #[arg(long, conflicts_with = "if_match")]
     dry_run: bool,
 
     /// Delete every key of the store: --prefix '' --all
@@ -50,7 +50,8 @@ impl Del {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.dry_run {
-            return endpoints::run(Call::Read, self.preview(&client, &self.range()?));
+            let range = if self.prefix { self.range()? } else { KeyRange::key(&self.key) };
+            return endpoints::run(Call::Read, self.preview(&client, &range));
         }
         if self.prefix {
             return self.delete_range(&client, &self.range()?);

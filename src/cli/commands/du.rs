@@ -12,7 +12,7 @@ use bellwether_client::internal::Admin;
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints, LocalArgs};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::ui::pointers;
@@ -36,6 +36,9 @@ pub struct Du {
 
     #[command(flatten)]
     from: FromArgs,
+
+    #[command(flatten)]
+    local: LocalArgs,
 
     #[command(flatten)]
     format: FormatArgs,
@@ -104,7 +107,7 @@ impl Du {
     }
 
     fn fetch_usage(&self) -> Result<Usage, Failure> {
-        let client = self.endpoints.client()?;
+        let client = self.local.client(&self.endpoints)?;
         endpoints::request(Call::Read, Admin::Usage { prefix: &self.prefix }.send(&client))
     }
 

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const EXAMPLES: &str = "\
 Examples:
   bellwether export config/ --output yaml       print all keys below config/
-  bellwether export --file keys.jsonl           save all keys, exactly as they are
+  bellwether export --file keys.jsonl           save all keys, whatever their values
   bellwether export app/ --output docker-env    print variables for `docker run --env-file`
 
 All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
@@ -85,9 +85,16 @@ fn written_format() -> impl TypedValueParser<Value = FileFormat> {
 
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
+        if self.format.is_none() && self.file.as_deref().map(FileFormat::of) == Some(FileFormat::Toml) {
+            output::note("note: an export cannot write TOML, so the file gets JSON");
+        }
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
-        let selection =
-            Selection { wanted: KeyFilter::prefix(&self.prefix), at: self.at, options, is_local: false };
+        let selection = Selection {
+            wanted: KeyFilter::prefix(&self.prefix),
+            at: self.at,
+            options,
+            local: Default::default(),
+        };
         let mut source = Source::open(&self.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             self.export(source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?).await

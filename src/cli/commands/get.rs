@@ -102,7 +102,7 @@ fn note_plain_text(values: u64, format: Format) {
         _ => format!("{values} values are"),
     };
     output::note(format_args!(
-        "note: {subject} plain text, and stored without the quotes. --output raw prints only the text, and --output json marks it"
+        "note: {subject} plain text, so the quotes are not stored. --output raw prints only the text, and --output json marks it"
     ));
 }
 

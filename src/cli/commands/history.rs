@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, Call, Endpoints, LocalArgs};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
@@ -44,6 +44,9 @@ pub struct History {
     from: FromArgs,
 
     #[command(flatten)]
+    local: LocalArgs,
+
+    #[command(flatten)]
     format: FormatArgs,
 
     #[command(flatten)]
@@ -73,7 +76,7 @@ impl History {
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
             return Ok(backup.history(&self.key, limit, self.before)?);
         }
-        let client = self.endpoints.client()?;
+        let client = self.local.client(&self.endpoints)?;
         endpoints::run(Call::Read, async {
             let last = self.at.apply(&client, ReadOptions::default()).await?.revision;
             let before = self.before.into_iter().chain(last.map(|last| last.saturating_add(1))).min();

@@ -1,6 +1,7 @@
 //! `bellwether import`: writes the keys of a file, or of a running etcd.
 
 mod etcd;
+mod quotes;
 mod source;
 mod writes;
 
@@ -37,16 +38,16 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether import config.yaml --into config/ --dry-run      show what would change
   bellwether import config.yaml --into config/ --delete       make config/ equal to the file
-  bellwether import routes.toml --into traefik/ --raw         store strings as plain text
+  bellwether import app.toml --into app/ --raw                store strings as plain text
   bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
 
-In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port. A .env file has complete names, without `/`. \
+In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port, and an array is one value. A .env file has complete names, without `/`. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4.
 
 A value that you have not edited since an export keeps its bytes, and a key with plain text gets plain text again. \
-Other strings become JSON strings, unless you add --raw. The dates of TOML become strings.
+Other strings become JSON strings. With --raw, every string in the file becomes plain text. The dates of TOML become strings.
 
 The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded. In .env and .properties files, a \
 value is a number only if programs print it with the same digits, so 3.10 stays text.
@@ -149,12 +150,6 @@ impl Import {
         let call = if self.dry_run { Call::Read } else { Call::Write };
         let tally = endpoints::run(call, self.import(&client, &source, &names));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
-        if tally.quoted > 0 && tally.plain > 0 {
-            output::note(format_args!(
-                "note: other keys have plain text, but these get JSON strings, with quotes: {}. --raw stores plain text",
-                output::keys(tally.quoted)
-            ));
-        }
         if tally.ephemeral > 0 {
             output::note(format_args!(
                 "note: left out, because they were meant to end and would now stay forever: {}. --permanent imports them",
@@ -221,6 +216,7 @@ impl Import {
             since: self.since,
             preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format()))),
             kinds: Kinds { format: source.inexact_format, is_raw: self.raw },
+            quotes: RefCell::default(),
             includes_leased: self.permanent,
             bar,
         };
@@ -242,6 +238,7 @@ impl Import {
             Some(preview) => preview.into_inner().end(tally)?,
             None => self.output.done(tally, tally.to_json())?,
         }
+        writes.quotes.into_inner().note();
         Ok(tally)
     }
 

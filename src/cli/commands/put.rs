@@ -59,9 +59,13 @@ impl Put {
             options.condition = Condition::IfAbsent;
         }
         options.ttl = self.lease.map(Ttl::Lease).or(self.ttl).unwrap_or_default();
+        let is_string = matches!(&value, Value::Json(json) if json.starts_with('"'));
         endpoints::run(Call::Write, async {
             let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
             output::written(&written, &self.key, self.write.format)?;
+            if is_string && !self.if_absent {
+                best_effort::note_added_quotes(&client, &self.key, &written).await;
+            }
             if options.ttl == Ttl::Forever && !self.if_absent {
                 best_effort::note_removed_ttl(&client, &self.key, &written).await;
             }

@@ -164,14 +164,21 @@ async fn require_all_voters(rows: &[Row], silent: &[MemberStatus]) -> Result<(),
             .collect(),
     };
 
-    let is_ready = |name: &String| {
-        rows.iter()
-            .any(|row| row.status.node_id == *name && row.ready.as_ref().is_ok_and(|it| it != READY_REPLICA))
-    };
-    match voters.iter().find(|name| !is_ready(name)) {
-        Some(name) => Err(Failure::error(format!("the voter {name} is down or not ready"))),
-        None => Ok(()),
+    for name in voters {
+        let is_ready =
+            |row: &&Row| row.status.node_id == name && row.ready.as_ref().is_ok_and(|it| it != READY_REPLICA);
+        let Some(Row { client, endpoint, .. }) = rows.iter().find(is_ready) else {
+            return Err(Failure::error(format!("the voter {name} is down or not ready")));
+        };
+        // A follower is ready while it hears its leader. The next election also needs its own connections, which a
+        // linearizable read proves.
+        let probe = client.exchange(endpoint, Method::GET, "/readyz/linearizable_read", String::new()).await;
+        if !matches!(probe, Ok((200, _))) {
+            return Err(Failure::error(format!("the voter {name} cannot reach the leader"))
+                .hint("`bellwether doctor` names the cause"));
+        }
     }
+    Ok(())
 }
 
 impl Health {

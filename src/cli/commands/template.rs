@@ -89,6 +89,9 @@ impl Template {
         if self.debounce.is_set() && !self.watch {
             return Err(Failure::usage("--debounce needs --watch"));
         }
+        if self.check.as_ref().is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
+            return Err(Failure::usage("--check is empty, so it would accept every version"));
+        }
         let client = self.endpoints.client()?;
         let source = render::read(&self.template).map_err(cannot("read", &self.template))?;
         let renderer = Renderer { file: self.template.clone(), source };
@@ -105,6 +108,7 @@ impl Template {
         signals: &mut Signals,
     ) -> Result<(), Failure> {
         let (mut last, mut problem) = (None, String::new());
+        let mut is_published = false;
         loop {
             let (text, keys) = match last {
                 None => signals.unless_terminated(self.render_first(client, renderer)).await??,
@@ -113,8 +117,8 @@ impl Template {
             let has_response = !matches!(text, Err(RenderError::Cluster(_)));
             match text {
                 Ok(text) => {
-                    if last.as_ref() != Some(&text) {
-                        self.publish(&text, signals).await?;
+                    if !is_published || last.as_ref() != Some(&text) {
+                        is_published = self.publish(&text, signals).await?;
                     }
                     last = Some(text);
                     problem.clear();
@@ -151,23 +155,24 @@ impl Template {
         StartArgs { wait_for_cluster: self.start.wait_for_cluster || self.keep_going }.begin(render).await
     }
 
-    /// Writes a version, and runs the command unless it has succeeded for this version before.
-    async fn publish(&self, text: &str, signals: &mut Signals) -> Result<(), Failure> {
+    /// Writes a version, and runs the command unless it has succeeded for this version before. Returns false if the
+    /// check or the command has failed, and the watch goes on.
+    async fn publish(&self, text: &str, signals: &mut Signals) -> Result<bool, Failure> {
         let is_installed =
             |path: &PathBuf| path.is_file() && fs::read(path).is_ok_and(|known| known == text.as_bytes());
         let is_new = !self.output_file.as_ref().is_some_and(is_installed);
         if let Some(check) = self.check.as_ref().filter(|_| is_new) {
             let checked = check::run(check, text, self.output_file.as_deref(), signals).await;
-            if checked.is_err() && signals.end().is_none() {
+            if checked.as_ref().is_err_and(Failure::is_passed) && signals.end().is_none() {
                 output::note("the check has rejected the new version; the last version stays");
-                return if self.watch { or_go_on(checked, signals) } else { checked };
+                return if self.watch { Ok(false) } else { checked.map(|()| false) };
             }
             checked?;
         }
 
         let Some(path) = &self.output_file else {
             output::bytes(text.as_bytes())?;
-            return self.run_command(signals).await.map(drop);
+            return self.run_command(signals).await;
         };
         let target = is_new.then(|| Target::open(path)).transpose().map_err(cannot("write to", path))?;
         let needs_marker = !self.command.is_empty() && target.as_ref().is_none_or(Target::is_file);
@@ -177,12 +182,13 @@ impl Template {
             target.write(text.as_bytes()).map_err(cannot("write to", path))?;
         }
 
-        if (is_new || pending.as_ref().is_some_and(PendingMarker::is_set))
-            && self.run_command(signals).await?
-        {
+        if is_new || pending.as_ref().is_some_and(PendingMarker::is_set) {
+            if !self.run_command(signals).await? {
+                return Ok(false);
+            }
             pending.iter().for_each(PendingMarker::clear);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Returns whether the command has succeeded.

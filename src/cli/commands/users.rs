@@ -213,21 +213,27 @@ fn print_all(response: &Value, field: &str, format: FormatArgs) -> Result<(), Fa
 }
 
 /// The password for `user add` and `user passwd`. etcdctl takes `NAME:PASSWORD` there, which must not become a name
-/// by accident. But a name may have a colon, so a script that supplies a password is only warned.
+/// by accident. But a name may have a colon, so whoever supplies a password is only warned.
 fn password_for(user: &str) -> Result<String, Failure> {
-    if !user.contains(':') {
+    if !user.contains(':') || io::stdin().is_terminal() {
+        warn_of_colon(user);
         return new_password(user);
     }
-    let password = if io::stdin().is_terminal() { String::new() } else { input::password_from_stdin()? };
+    let password = input::password_from_stdin()?;
     if password.is_empty() {
-        return Err(Failure::usage("the argument is only the user's name, and not NAME:PASSWORD").hint(
-            "leave the password out, and type it when you are asked. For a name with a colon, pipe the password in",
-        ));
+        return Err(Failure::usage("the argument is only the user's name, and not NAME:PASSWORD")
+            .hint("leave the password out, and pipe it to standard input"));
     }
-    output::note(
-        "warning: the colon and the text after it are part of the user's name, and not its password",
-    );
+    warn_of_colon(user);
     Ok(password)
+}
+
+fn warn_of_colon(user: &str) {
+    if user.contains(':') {
+        output::note(
+            "warning: this is not NAME:PASSWORD. The colon and the text after it are part of the name",
+        );
+    }
 }
 
 impl Auth {
@@ -273,7 +279,12 @@ impl User {
                 print_all(&call(client, "user/get", &json!({"name": user}))?, "roles", format)?;
             }
             UserAction::Add { user, no_password } => {
-                let password = if no_password { String::new() } else { password_for(&user)? };
+                let password = if no_password {
+                    warn_of_colon(&user);
+                    String::new()
+                } else {
+                    password_for(&user)?
+                };
                 let body =
                     json!({"name": user, "password": password, "options": {"no_password": no_password}});
                 change(client, format, "user/add", &body, &format!("User {user} added"))?;

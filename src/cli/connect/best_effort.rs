@@ -49,6 +49,20 @@ pub async fn note_removed_ttl(client: &Client, key: &str, written: &Written) {
     }
 }
 
+/// For a write of a JSON string. `get` prints plain text in quotes, which easily find their way back.
+pub async fn note_added_quotes(client: &Client, key: &str, written: &Written) {
+    let Some(revision) = written.revision else { return };
+    if key_at(client, key, revision - 1)
+        .await
+        .flatten()
+        .is_some_and(|old| old.value.to_json().1 == Some("text"))
+    {
+        output::note(format_args!(
+            "note: {key:?} had plain text, and now has a JSON string, with quotes. --raw stores plain text"
+        ));
+    }
+}
+
 pub fn removed_ttl(key: &str) -> String {
     format!("note: {key:?} had a time to live (TTL), and now stays until it is deleted")
 }

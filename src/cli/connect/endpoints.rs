@@ -2,6 +2,7 @@
 //! that a signal can interrupt.
 
 use std::future::Future;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,7 +174,11 @@ impl Identity {
             (Some(name), Some(saved)) if file.is_none() && self.login.is_none() && saved.user == name => {
                 token = Some(saved.token);
             }
-            (Some(login), _) => password = Some(name_and_password(login, file.as_deref())?),
+            // With a password file or in a context, a colon is part of the name.
+            (Some(login), _) if file.is_none() && self.login.is_some() && login.contains(':') => {
+                password = Some(name_and_password(login, &urls, &tls)?);
+            }
+            (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
         }
         let password_file = file.filter(|file| file.as_os_str() != "-");
         Ok(Access { urls, password, password_file, token, tls })
@@ -211,12 +216,30 @@ impl Identity {
     }
 }
 
-/// With a password file, a colon is part of the name.
-fn name_and_password(login: String, file: Option<&Path>) -> Result<(String, String), Failure> {
-    if let Some((name, password)) = login.split_once(':').filter(|_| file.is_none()) {
-        return Ok((name.to_owned(), password.to_owned()));
+/// Splits `NAME:PASSWORD`. But a name may have a colon, so a user at a terminal is asked if the cluster refuses that.
+fn name_and_password(login: String, urls: &[String], tls: &Tls) -> Result<(String, String), Failure> {
+    let (name, password) = login.split_once(':').expect("the caller has seen a colon");
+    let split = (name.to_owned(), password.to_owned());
+    let access = Access {
+        urls: urls.to_vec(),
+        password: Some(split.clone()),
+        password_file: None,
+        token: None,
+        tls: tls.clone(),
+    };
+    let probe = move || block_on(async { Ok(Admin::Facts.perform(&access.client()?).await?) });
+    // The caller may be in a runtime already.
+    let is_refused = || {
+        let probed = std::thread::spawn(probe).join().expect("a request does not panic");
+        probed.is_err_and(|failure| failure.exit() == Exit::Authentication)
+    };
+    if !std::io::stdin().is_terminal() || !is_refused() {
+        return Ok(split);
     }
-    read_password(&login, file).map(|password| (login, password))
+
+    // The prompt must not repeat the name, which may be a mistyped password.
+    let prompt = "NAME:PASSWORD was refused. If the colon is part of the name, type the password: ";
+    Ok((login, input::ask_password(prompt)?))
 }
 
 fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
@@ -235,12 +258,11 @@ fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
 #[derive(Debug, clap::Args)]
 pub struct ReadArgs {
     /// Read the newest state: it includes every write that was acknowledged before the read began
-    #[arg(long, conflicts_with = "from")]
+    #[arg(long, conflicts_with_all = ["from", "local"])]
     linearizable: bool,
 
-    /// Read the node's own state, also without a quorum. This is the default unless the node has another
-    #[arg(long, conflicts_with_all = ["from", "linearizable"])]
-    local: bool,
+    #[command(flatten)]
+    local: LocalArgs,
 
     /// Wait until the node has reached this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "from")]
@@ -270,7 +292,25 @@ impl ReadArgs {
             timeout: self.timeout,
             raw,
         };
-        Selection { wanted, at: self.at, options, is_local: self.local }
+        Selection { wanted, at: self.at, options, local: self.local }
+    }
+}
+
+/// For a command that reads with the node's default consistency.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct LocalArgs {
+    /// Read the node's own state, also without a quorum. This is the default unless the node has another
+    #[arg(long, conflicts_with = "from")]
+    local: bool,
+}
+
+impl LocalArgs {
+    pub fn client(self, endpoints: &Endpoints) -> Result<Client, Failure> {
+        let client = endpoints.client()?;
+        if self.local {
+            client.read_locally();
+        }
+        Ok(client)
     }
 }
 

@@ -4,7 +4,7 @@ use bellwether_client::{Client, Entry, KeyRange, Page, ReadOptions};
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::Endpoints;
+use crate::cli::connect::endpoints::{Endpoints, LocalArgs};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges;
 use bellwether_backup::{History, KeyFilter, Keys};
@@ -19,7 +19,7 @@ pub struct Selection<'a> {
     pub wanted: KeyFilter<'a>,
     pub at: AtArgs,
     pub options: ReadOptions,
-    pub is_local: bool,
+    pub local: LocalArgs,
 }
 
 pub enum Pages<'a> {
@@ -33,13 +33,7 @@ impl Source {
         let at = selection.at.at.or(selection.options.revision.map(bellwether_base::at::At::Revision));
         match from.open(at, History::Short)? {
             Some(backup) => Ok(Self::Backup(backup.keys(selection.wanted)?)),
-            None => {
-                let client = endpoints.client()?;
-                if selection.is_local {
-                    client.read_locally();
-                }
-                Ok(Self::Cluster(client))
-            }
+            None => selection.local.client(endpoints).map(Self::Cluster),
         }
     }
 

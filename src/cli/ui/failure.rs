@@ -90,6 +90,10 @@ impl Failure {
         self.passed.is_some()
     }
 
+    pub(in crate::cli) fn exit_of_child(&self) -> Option<u8> {
+        self.passed
+    }
+
     pub fn hint(mut self, hint: impl Display) -> Self {
         self.hint = Some(hint.to_string());
         self

@@ -45,10 +45,13 @@ pub fn with_flags_after_command(program: &Command, arguments: Vec<OsString>) -> 
             command = inner;
             arranged.extend(rest.next());
         } else if let Some((flag, has_value)) = find_flag(&shared, &word) {
-            let words = if flag.get_action().takes_values() && !has_value { 2 } else { 1 };
             // A group such as `member` takes them itself, and lets those after its action override them.
             let place = if find_flag(command, &word).is_some() { &mut arranged } else { &mut moved };
-            place.extend(rest.by_ref().take(words));
+            place.extend(rest.next());
+            if flag.get_action().takes_values() && !has_value {
+                // After an unset variable, the next flag's value would be reported as a command. It may be a password.
+                place.extend(rest.next_if(|value| !value.to_string_lossy().starts_with("--")));
+            }
         } else {
             break;
         }
@@ -60,6 +63,15 @@ pub fn with_flags_after_command(program: &Command, arguments: Vec<OsString>) -> 
     }
     arranged.extend(rest);
     arranged
+}
+
+/// The program without the spellings that `put` has taken for a value before they were flags, as in
+/// `put options --raw -os`. It gets the arguments that make no sense otherwise.
+pub fn with_hyphenated_values(program: Command) -> Command {
+    program.mut_subcommand("put", |put| {
+        put.mut_arg("output", |flag| flag.short(None).long("output of put"))
+            .mut_arg("endpoint", |flag| flag.alias(None))
+    })
 }
 
 #[cfg(test)]
@@ -127,6 +139,7 @@ mod tests {
             "member --endpoint a list --endpoint b"
         );
         assert_eq!(arranged("-ojson --insecure-skip-tls-verify ls"), "ls -ojson --insecure-skip-tls-verify");
+        assert_eq!(arranged("--endpoint --user a:secret get k"), "get --endpoint --user a:secret k");
         assert_eq!(arranged("--endpoint a --help"), "--help");
         assert_eq!(arranged("lock a -- bellwether --endpoint b ls"), "lock a -- bellwether --endpoint b ls");
     }
@@ -195,6 +208,15 @@ mod tests {
             let changes_many =
                 ["--yes", "--delete"].iter().any(|flag| has(&command, flag)) || path == "lease revoke";
             assert_eq!(has(&command, "--dry-run"), changes_many, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_reads_with_the_default_of_the_node_can_read_locally() {
+        // These choose their consistency themselves.
+        const OTHERS: [&str; 4] = ["export", "revert", "watch", "bench"];
+        for (path, command) in clients().iter().filter(|(path, _)| !OTHERS.contains(&&**path)) {
+            assert_eq!(has(command, "--local"), has(command, "--from"), "{path}");
         }
     }
 

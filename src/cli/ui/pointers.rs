@@ -16,7 +16,7 @@ use crate::cli::ui::output::{self, shell};
 const COMMANDS: &[(&str, &str)] = &[
     (
         "set, write, mset, create, kv put, kv set",
-        "use `bellwether put KEY --raw TEXT`, or without --raw for JSON",
+        "use `bellwether put KEY --raw TEXT`, without --raw for JSON, or with - < FILE for a file. It takes --ttl, --if-absent and --if-match",
     ),
     ("read, cat, exists, describe, kv get, ttl, pttl", "use `bellwether get KEY`, which also notes a TTL"),
     ("mget", "use `bellwether txn --get KEY --get KEY`"),
@@ -76,6 +76,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ),
     ("lease timetolive, lease ttl, lease get, lease info", "use `bellwether lease show ID`"),
     ("services", "use `bellwether register KEY VALUE`, and `bellwether ls PREFIX`"),
+    (
+        "auth can-i, whoami, auth whoami",
+        "`bellwether user get NAME` shows the roles, and `bellwether role get ROLE` their keys",
+    ),
     ("acl, users", "use `bellwether user list`, and `bellwether role list`"),
     ("user create", "use `bellwether user add NAME`"),
     ("role create", "use `bellwether role add NAME`"),
@@ -145,6 +149,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("interactive, i", "txn", "give the conditions and operations as flags, or as a JSON file"),
     ("force, f", "del, compact, revert", "use --yes"),
     ("peer-urls", "member add", "write `bellwether member add URL`"),
+    ("n", "lock", "a lock has one holder. Write `bellwether lock NAME -- COMMAND`"),
     ("keys", "lease show", "leave it out: the keys are always listed"),
     ("cluster", "status", "leave it out: all members are shown"),
     ("new-user-password, interactive", "user add, user passwd", "pipe the new password to standard input"),
@@ -179,6 +184,13 @@ pub fn for_usage_error(program: &Command, error: &clap::Error, arguments: &[OsSt
         {
             for_flag(command, &path, rest)
         }
+        ErrorKind::DisplayHelp if words.windows(2).any(|pair| pair[0] == "-h" && is_host(&pair[1])) => {
+            Some(Failure::usage("-h shows the help, and takes no host").hint("use --endpoint HOST:PORT"))
+        }
+        ErrorKind::InvalidValue if rejected.starts_with("--output") && is_file_format(error) => Some(
+            Failure::usage(format!("`{path}` prints a table, json, jsonl or raw values"))
+                .hint("for keys in another format, use `bellwether export PREFIX --output yaml`"),
+        ),
         ErrorKind::InvalidSubcommand => for_command(program, &words),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::InvalidValue if words.len() <= 2 => {
             for_command(program, &words).filter(|_| !path.is_empty())
@@ -193,6 +205,16 @@ pub fn for_usage_error(program: &Command, error: &clap::Error, arguments: &[OsSt
         }
         _ => None,
     }
+}
+
+fn is_host(word: &str) -> bool {
+    word == "localhost" || word.contains(['.', ':'])
+}
+
+fn is_file_format(error: &clap::Error) -> bool {
+    error
+        .get(ContextKind::InvalidValue)
+        .is_some_and(|value| lists("yaml, env, properties", &value.to_string()))
 }
 
 fn for_command(program: &Command, words: &[String]) -> Option<Failure> {
@@ -328,6 +350,9 @@ mod tests {
             ("watch a --rev=3", "--start-revision"),
             ("lease grant 60", "--ttl 60s"),
             ("lock a make", "-- COMMAND"),
+            ("-h 127.0.0.1 -p 4000 ping", "--endpoint"),
+            ("get a -o yaml", "bellwether export"),
+            ("lock -n 2 a", "one holder"),
             ("GET a", "bellwether get"),
             ("SET a 1", "bellwether put"),
             ("kv get a", "bellwether get"),

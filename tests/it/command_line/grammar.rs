@@ -63,6 +63,9 @@ async fn a_dry_run_lists_the_keys_and_changes_nothing() {
 
     for (command, code, expected) in [
         ("del --prefix k/", 0, "- k/a\n- k/b\n2 keys would be deleted\n"),
+        ("del k/a", 0, "- k/a\n1 key would be deleted\n"),
+        ("txn --put a=1 --delete a", 2, ""),
+        ("txn --else-put a=1 --else-put a=2 --if-absent a", 2, ""),
         (&format!("lease revoke {}", lease.trim()), 0, "- k/b\n1 key would be deleted\n"),
         ("compact", 0, "the history before revision 3 would be deleted\n"),
         ("txn txn.json", 0, "- k/a\n- k/b\n+ n  x (plain text)\n3 keys would be written or deleted\n"),
@@ -113,8 +116,14 @@ async fn a_likely_mistake_gets_a_pointer() {
 async fn a_denial_names_the_permission_and_no_password() {
     let user = User::new().await;
     user.run_ok("echo other | bellwether user add a:b").await;
+    let lease = user.run_ok("bellwether lease grant --ttl 1h").await.out;
+    user.run_ok(&format!("bellwether put secret-name 1 --lease {lease}")).await;
     enable_auth(&user.node, &[("alice", "READ", "app/", "app0")]).await;
     user.run_ok("echo other | bellwether login --user a:b --password-file -").await;
+    let mut terminal = user.terminal("bellwether login --user a:b");
+    terminal.until("type the password").await;
+    terminal.press("other\n").await;
+    assert_eq!(terminal.exit_code().await, Some(0));
 
     for (command, needs) in [
         ("get db/x", r#"the permission to read the key "db/x""#),
@@ -122,10 +131,13 @@ async fn a_denial_names_the_permission_and_no_password() {
         ("ls db/", r#"the permission to read all keys with the prefix "db/""#),
         ("txn --get app/a --delete app/b", r#"the permission to write the key "app/b""#),
         ("snapshot save backup.db", "the role root"),
+        ("lease list", "read every key of the lease"),
+        (&format!("lease show {lease}"), "read every key of the lease"),
+        (&format!("lease revoke {lease}"), "write every key of the lease"),
     ] {
         let ran = user.run(&format!("bellwether --user alice:alice {command}")).await;
         assert!(ran.code == Some(7) && ran.stderr.contains(needs), "{command}: {ran:?}");
-        assert!(!ran.stderr.contains(":alice"), "{ran:?}");
+        assert!(!ran.stderr.contains(":alice") && !ran.stderr.contains("secret-name"), "{ran:?}");
     }
     let wrong = user.run("bellwether --user root:hunter2 get a").await;
     assert!(wrong.code == Some(7) && !wrong.stderr.contains("hunter2"), "{wrong:?}");

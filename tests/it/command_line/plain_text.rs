@@ -55,12 +55,47 @@ async fn every_way_in_offers_plain_text() {
     assert!(shown.out == "\"db1\"\n" && shown.stderr.contains("plain text"), "{shown:?}");
     assert!(user.run("bellwether put db/host db2").await.stderr.contains("add --raw"));
 
-    let registered = user.run_ok("bellwether register web/a --raw 10.0.0.1 -- bellwether ls web/").await;
-    let elected = user.run_ok("bellwether elect boss --value me --raw -- bellwether ls -r elections/").await;
-    assert!(
-        registered.out.contains("10.0.0.1 (plain text)") && elected.out.contains("me (plain text)"),
-        "{elected:?}"
-    );
+    let quoted = user.run_ok("bellwether get db/host | bellwether put db/host -").await;
+    assert!(quoted.stderr.contains("had plain text"), "{quoted:?}");
+
+    let registered =
+        user.run_ok("bellwether register web/a --raw 10.0.0.1 -- bellwether history web/a").await;
+    assert!(registered.out.contains("10.0.0.1 (plain text)"), "{registered:?}");
+    let mut terminal = user.terminal("bellwether elect boss --value me --raw -- bellwether ls -r elections/");
+    terminal.until("me (plain text)").await;
+    assert_eq!(terminal.exit_code().await, Some(0));
+    assert_eq!(user.run_ok("bellwether ls db/u").await.out, "db/user  \"bob\"\n", "scripts read JSON");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_names_a_number_that_gets_quotes() {
+    let user = User::new().await;
+    user.put("timeout", "30").await;
+    user.write("keys.yaml", "timeout: 30s\n");
+    let quoted = user.run_ok("bellwether import keys.yaml").await;
+    assert!(quoted.stderr.contains("\"timeout\"") && quoted.stderr.contains("--raw"), "{quoted:?}");
+    user.run_ok("bellwether import keys.yaml --raw").await;
+    assert_eq!(stored(&user, "timeout").await, "30s");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_may_look_like_a_shared_flag() {
+    let user = User::new().await;
+    for value in ["-o", "-os", "-ojson", "--output=json", "--endpoints=http://etcd:2379"] {
+        user.run_ok(&format!("bellwether put k --raw {value} --ttl 1h")).await;
+        assert_eq!(stored(&user, "k").await, value);
+    }
+    assert_eq!(user.run("bellwether put k --raw -o json").await.code, Some(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_that_cannot_judge_ends_a_template() {
+    let user = User::new().await;
+    user.write("app.tmpl", "text\n");
+    let template = "bellwether template app.tmpl --watch --keep-going --check";
+    assert_eq!(user.run(&format!("{template} ''")).await.code, Some(2));
+    assert_eq!(user.run(&format!("{template} 'ngnix -t'")).await.code, Some(1));
+    assert_eq!(user.run_ok("bellwether template app.tmpl --check 'echo fine'").await.out, "text\n");
 }
 
 async fn wait_content(user: &User, name: &str, part: &str) {

@@ -12,6 +12,7 @@ use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, 
 use indicatif::ProgressBar;
 use serde_json::json;
 
+use super::quotes::AddedQuotes;
 use crate::cli::Failure;
 use crate::cli::ui::output::{self, value_excerpt, value_excerpts};
 use crate::cli::ui::preview::{Action, Difference, Preview};
@@ -76,9 +77,6 @@ pub struct Tally {
     pub lost_ttls: u64,
     /// The keys of the file that are left out, because they were meant to end with a lease.
     pub ephemeral: u64,
-    /// The keys that had plain text, and those that get a JSON string although they had none.
-    pub plain: u64,
-    pub quoted: u64,
 }
 
 impl Tally {
@@ -90,8 +88,6 @@ impl Tally {
         self.conflicts += other.conflicts;
         self.lost_ttls += other.lost_ttls;
         self.ephemeral += other.ephemeral;
-        self.plain += other.plain;
-        self.quoted += other.quoted;
     }
 
     pub fn to_json(self) -> serde_json::Value {
@@ -138,6 +134,7 @@ pub struct Writes<'a> {
     /// In a dry run, it gets the changes instead of the cluster.
     pub preview: Option<RefCell<Preview>>,
     pub kinds: Kinds,
+    pub quotes: RefCell<AddedQuotes>,
     pub includes_leased: bool,
     pub bar: ProgressBar,
 }
@@ -161,21 +158,19 @@ impl Writes<'_> {
         let ephemeral = count - entries.len() as u64;
 
         let before = self.read(entries.iter().map(|entry| entry.key.as_str())).await?;
-        let (mut changes, mut plain, mut quoted) = (Vec::new(), 0, 0);
+        let mut changes = Vec::new();
         for (Entry { key, value, .. }, before) in entries.into_iter().zip(before) {
             let present = before.as_ref().map(|before| &before.value);
             let after = self.kinds.resolve(value, present);
-            let is_string = |value: &Value| matches!(value, Value::Json(json) if json.starts_with('"'));
-            plain += u64::from(matches!(present, Some(Value::Bytes(_))));
-            quoted += u64::from(
-                self.kinds.format.is_some() && is_string(&after) && !present.is_some_and(is_string),
-            );
+            if self.kinds.format.is_some() {
+                self.quotes.borrow_mut().add(&key, present, &after);
+            }
             changes.push(Change { key, before, after: Some(after) });
         }
 
         let tally = self.apply(changes).await?;
         self.bar.inc(count);
-        Ok(Tally { ephemeral, plain, quoted, ..tally })
+        Ok(Tally { ephemeral, ..tally })
     }
 
     /// Applies changes, or only shows them in a dry run.

@@ -1,4 +1,8 @@
 //! `bellwether txn --dry-run`: evaluates the conditions, and lists the keys that the chosen branch would change.
+//!
+//! The node gets no write, so it checks neither permissions nor leases, and may still refuse the transaction.
+
+use std::collections::BTreeSet;
 
 use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Txn, WriteOptions};
 use serde::Deserialize;
@@ -34,6 +38,7 @@ fn invalid(error: impl std::fmt::Display) -> Failure {
 
 pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Failure> {
     let request: Request = serde_json::from_str(text).map_err(invalid)?;
+    [&request.then, &request.r#else].into_iter().try_for_each(|branch| check(branch))?;
     let mut holds = true;
     if !request.r#if.is_empty() {
         let only_conditions =
@@ -55,6 +60,29 @@ pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Fail
     if holds { Ok(()) } else { Err(Failure::new(Exit::PreconditionFailed, "the conditions do not hold")) }
 }
 
+/// Each operation must be of one kind, and no key that is put may be written again.
+fn check(branch: &[Box<RawValue>]) -> Result<(), Failure> {
+    let (mut put_keys, mut deleted, mut deleted_prefixes) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let twice = |key: &str| invalid(format_args!("it writes the key {key:?} twice"));
+    for json in branch {
+        let Operation { put, delete, delete_prefix, get, get_prefix } =
+            serde_json::from_str(json.get()).map_err(invalid)?;
+        if [&put, &delete, &delete_prefix, &get, &get_prefix].into_iter().flatten().count() != 1 {
+            return Err(invalid(format_args!("{} is not one operation", output::excerpt(json.get()))));
+        }
+        if let Some(key) = put.and_then(|key| put_keys.replace(key)) {
+            return Err(twice(&key));
+        }
+        deleted.extend(delete);
+        deleted_prefixes.extend(delete_prefix);
+    }
+
+    let is_deleted = |key: &&String| {
+        deleted.contains(key) || deleted_prefixes.iter().any(|prefix| key.starts_with(prefix))
+    };
+    put_keys.iter().find(is_deleted).map_or(Ok(()), |key| Err(twice(key)))
+}
+
 async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<(), Failure> {
     let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
     let deleted = match serde_json::from_str(json.get()).map_err(invalid)? {
@@ -73,8 +101,7 @@ async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<
         }
         Operation { delete: Some(key), .. } => KeyRange::key(&key),
         Operation { delete_prefix: Some(prefix), .. } => KeyRange::prefix(&prefix),
-        Operation { get: Some(_), .. } | Operation { get_prefix: Some(_), .. } => return Ok(()),
-        _ => return Err(invalid(format_args!("{} is no operation", output::excerpt(json.get())))),
+        _ => return Ok(()),
     };
 
     let mut pages = client.pages(&deleted, &newest).with_rows(PAGE_ROWS).keys_only();

@@ -1,0 +1,39 @@
+//! Warns of JSON strings where an application may expect plain text.
+//!
+//! The import cannot know. For example, the value `30` is both a JSON number and plain text, so its edit `30s` could be
+//! either kind. The user decides, with `--raw`.
+
+use bellwether_client::Value;
+
+use crate::cli::ui::output;
+
+#[derive(Default)]
+pub struct AddedQuotes {
+    /// The keys that get a JSON string although they had none, and the first of them.
+    count: u64,
+    first: Option<String>,
+    /// Whether a key of the file has plain text, or one of these had another value without quotes.
+    is_suspicious: bool,
+}
+
+impl AddedQuotes {
+    pub fn add(&mut self, key: &str, before: Option<&Value>, after: &Value) {
+        let is_string = |value: &Value| matches!(value, Value::Json(json) if json.starts_with('"'));
+        self.is_suspicious |= matches!(before, Some(Value::Bytes(_)));
+        if is_string(after) && !before.is_some_and(is_string) {
+            self.count += 1;
+            self.first.get_or_insert_with(|| key.to_owned());
+            self.is_suspicious |= before.is_some();
+        }
+    }
+
+    pub fn note(&self) {
+        if let Some(first) = self.first.as_ref().filter(|_| self.is_suspicious) {
+            output::note(format_args!(
+                "note: a JSON string, with quotes, goes into {}, such as {first:?}. If your application expects plain \
+                 text, import with --raw, which removes the quotes of every string in the file",
+                output::keys(self.count)
+            ));
+        }
+    }
+}
