@@ -23,7 +23,7 @@ const STEP_ROOM_BYTES: u64 = 4 * 1024 * 1024;
 /// A repack rewrites all rows, so it is due only after one row in this many was removed.
 const REPACK_DIVISOR: u64 = 16;
 
-/// What a release can still gain.
+/// The space that a release can still gain.
 pub(super) struct Reclaimable {
     /// False from a complete release of the free pages until more become free.
     may_have_free_pages: bool,

@@ -213,7 +213,7 @@ fn print_all(response: &Value, field: &str, format: FormatArgs) -> Result<(), Fa
 }
 
 /// The password for `user add` and `user passwd`. etcdctl takes `NAME:PASSWORD` there, which must not become a name
-/// by accident. But a name may have a colon, so whoever supplies a password is only warned.
+/// by accident. But a name may have a colon, so with a password, there is only a warning.
 fn password_for(user: &str) -> Result<String, Failure> {
     if !user.contains(':') || io::stdin().is_terminal() {
         warn_of_colon(user);

@@ -143,9 +143,11 @@ pub(super) fn snapshot_parts(
 /// Returns when the peer no longer answers pings. While it installs the snapshot, nothing else would show that
 /// its machine has lost power.
 async fn until_silent(peer: &Peer, connection: &Connection) {
-    while let Ok(Ok(())) =
-        tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, connection.send_ping(pb::Ping::default())).await
-    {
+    // Later pings may wait behind the data, for a thin link or a slow disk. The first one is ahead of it, so the
+    // follower need not stay behind for long if the connection is lost at once.
+    let mut limit = (peer.timing().idle_timeout() * 2).min(SNAPSHOT_STALL_TIMEOUT);
+    while let Ok(Ok(())) = tokio::time::timeout(limit, connection.send_ping(pb::Ping::default())).await {
+        limit = SNAPSHOT_STALL_TIMEOUT;
         peer.note_heard_in_transfer();
         tokio::time::sleep(PING_INTERVAL).await;
     }
