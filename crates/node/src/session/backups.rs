@@ -57,6 +57,12 @@ pub struct Backups {
 }
 
 impl Backups {
+    /// `None`, as it has always been for a value that no node owns.
+    #[deprecated(since = "0.6.0", note = "a node reports `backup_lag_seconds` in its facts")]
+    pub fn lag(&self) -> Option<Duration> {
+        None
+    }
+
     fn find(&self, tag: u64) -> Option<Arc<BackupSource>> {
         self.sources.lock().get(&tag)?.upgrade()
     }
