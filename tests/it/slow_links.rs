@@ -24,8 +24,7 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
     let env = [("ELECTION", policy), ("CLUSTER_SECRET_FILE", secret.to_str().expect("text"))];
     let cluster = Cluster::new(3, &env).with_tls(Certs::make(), None);
     let ProxiedCluster { cluster, .. } = &ProxiedCluster::start(cluster, far(300), None).await;
-    cluster.wait_leader().await;
-    assert!(cluster.has_logged(first, "Became LEADER for term 1"), "{policy}: the first leader");
+    assert_eq!(cluster.wait_leader().await, first, "{policy}: the first leader");
     eventually_writes(cluster, 1).await;
 
     // A follower measures the other follower, too.
@@ -39,13 +38,10 @@ async fn elects_and_fails_over(policy: &str, first: usize) {
     .await;
     cluster.wait_text(1, "/metrics", "bellwether_round_trip_seconds{member=\"node-3\"} 0.").await;
 
-    // Without CPU time, the first leader may have lost its lease. `tests/network` checks that it stays otherwise.
-    let leader = cluster.wait_leader().await;
-    let follower = (leader + 1) % 3;
-    cluster.pause(leader);
-    cluster.wait_leader_other_than(leader).await;
-    eventually_writes(cluster, follower).await;
-    cluster.get(follower, "/key/a?consistency=linearizable").await.expect(200);
+    cluster.pause(first);
+    cluster.wait_leader_other_than(first).await;
+    eventually_writes(cluster, 1).await;
+    cluster.get(1, "/key/a?consistency=linearizable").await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

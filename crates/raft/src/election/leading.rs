@@ -107,10 +107,10 @@ impl Election {
 
         let led_for =
             self.leader_state.as_ref().map_or(Duration::ZERO, |leader_state| now - leader_state.since);
-        // The followers of a new leader must store its vote before they answer.
-        let first_answers = engine.timing.plus_rtts(cluster.vote_time, 2);
-        let unanswered =
-            engine.quorum_acked_ago.map_or(led_for.saturating_sub(first_answers), |ago| ago.min(led_for));
+        // The followers of a new leader must store its vote before they answer. Their first answer does not end that
+        // allowance, because the engine dates it from when its question was sent, a whole round trip ago.
+        let overdue = led_for.saturating_sub(engine.timing.plus_rtts(cluster.vote_time, 2));
+        let unanswered = engine.quorum_acked_ago.map_or(overdue, |ago| ago.min(overdue));
         // A leader whose large packets are lost cannot transfer leadership, because no follower has its whole log.
         self.published.is_silent = !engine.timing.check_quorum().may_send(unanswered)
             || self.published.conditions.holds(Condition::LosesLargePackets);

@@ -313,6 +313,25 @@ fn a_leader_is_one_only_while_a_quorum_acknowledges_it() {
 }
 
 #[test]
+fn a_new_leader_on_a_long_link_is_not_silenced_by_the_age_of_its_first_answer() {
+    let timing = DEFAULTS.at(Some(Duration::from_millis(300)));
+    let mut leader = Node::new(1, Raft).led_by(1);
+    leader.cluster.engine.timing = timing;
+    leader.cluster.engine.quorum_acked_ago = None;
+    leader.acts_within(Duration::ZERO);
+
+    // The followers' disks are a little slow, so the first answer is older than the timeout when it arrives.
+    let first_answer = timing.quorum_timeout() + TICK;
+    leader.acts_within(first_answer);
+    leader.cluster.engine.quorum_acked_ago = Some(first_answer);
+    leader.acts_within(Duration::ZERO);
+    assert!(!leader.election.published.is_silent);
+
+    leader.acts_within(timing.step());
+    assert!(leader.election.published.is_silent, "no further answer has come");
+}
+
+#[test]
 fn a_follower_names_only_a_leader_that_it_heard_lately() {
     let (waits, misses) = ((Role::Follower, Leadership::Unknown), (Role::Candidate, Leadership::Unknown));
     assert_eq!(Node::new(1, Raft).status(), waits, "it has just started");
