@@ -39,9 +39,17 @@ pub const BATCH_FORMAT: u32 = 6;
 pub const FIRST_FORMAT: u32 = 4;
 
 impl log::CommandBatch {
-    /// Whether this entry only advances the lease clock. An idle cluster with a lease writes such entries all day.
+    /// Whether this entry only advances the lease clock.
     pub fn is_only_ticks(&self) -> bool {
         self.commands.iter().all(|command| matches!(command.op, Some(log::command::Op::LeaseTick(_))))
+    }
+
+    /// Whether this entry only advances the lease clock and renews leases, which no local read shows. An idle cluster
+    /// with sessions writes such entries all day.
+    #[doc(hidden)]
+    pub fn only_keeps_time(&self) -> bool {
+        use log::command::Op::{LeaseRenew, LeaseTick};
+        self.commands.iter().all(|command| matches!(command.op, Some(LeaseTick(_) | LeaseRenew(_))))
     }
 
     /// Decodes the payload of a log entry. A format above `newest` is an error.

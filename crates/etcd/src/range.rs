@@ -5,8 +5,8 @@
 //! client takes it, so the node holds only one step of it in memory. It counts as a long call, and lasts as
 //! long as the client reads it.
 //!
-//! A gRPC message starts with its length. So the rows that have not been read yet are read twice at the same
-//! revision: first to measure them, then to send them.
+//! A gRPC message starts with its length. So the rows that have not been read yet are measured first, from
+//! the index and at the same revision.
 //!
 //! An encoded message may be cut between any two fields, because the encodings of two messages, one after the
 //! other, are the encoding of both messages merged. So each part of a long reply is an encoded
@@ -24,6 +24,7 @@ use http::HeaderMap;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use prost::Message;
+use prost::encoding::{encoded_len_varint, key_len};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::Status;
@@ -45,6 +46,8 @@ const FIRST_PART_KEYS: usize = 10;
 
 /// The number of the field with the rows in a `RangeResponse`.
 const KVS_FIELD: u32 = 2;
+/// The number of the field with the value in a `KeyValue`.
+const VALUE_FIELD: u32 = 5;
 
 /// A reply to a range.
 pub enum RangeReply {
@@ -203,9 +206,12 @@ fn summary(read: &RangeRead) -> (i64, bool) {
     (i64::try_from(count).unwrap_or(i64::MAX), more)
 }
 
-/// The bytes that a row adds to an encoded `RangeResponse`.
-fn row_length(kv: KeyValue) -> usize {
-    prost::encoding::message::encoded_len(KVS_FIELD, &mvccpb::KeyValue::from(kv))
+/// The bytes that a row adds to an encoded `RangeResponse`. `kv` lacks its value.
+fn row_length(kv: KeyValue, value_len: usize) -> usize {
+    let field = |number, len: usize| key_len(number) + encoded_len_varint(len as u64) + len;
+    // An empty value is left out.
+    let value = if value_len == 0 { 0 } else { field(VALUE_FIELD, value_len) };
+    field(KVS_FIELD, mvccpb::KeyValue::from(kv).encoded_len() + value)
 }
 
 type Frames = Pin<Box<dyn Stream<Item = std::result::Result<Frame<Bytes>, axum::Error>> + Send>>;
@@ -215,6 +221,8 @@ pub struct StreamedRange {
     /// The message's prefix, and the rows that have been read already.
     first: Bytes,
     rest: RangeRead,
+    /// The bytes that the prefix has announced for the rows of `rest`.
+    rest_bytes: usize,
     last: RangeResponse,
     long_reads: Arc<LongReadQueue>,
     permit: OwnedSemaphorePermit,
@@ -229,29 +237,30 @@ impl StreamedRange {
         long_reads: Arc<LongReadQueue>,
         permit: OwnedSemaphorePermit,
     ) -> Result<Self> {
-        let mut bytes = first.encoded_len();
-        while measured.step(|kv| bytes += row_length(kv))? {
+        let mut rest_bytes = 0;
+        while measured.measure(|kv, value_len| rest_bytes += row_length(kv, value_len))? {
             long_reads.next_step().await;
         }
         let (count, more) = summary(&measured);
         let last = RangeResponse { count, more, ..RangeResponse::default() };
-        bytes += last.encoded_len();
+        let bytes = first.encoded_len() + rest_bytes + last.encoded_len();
         let length = u32::try_from(bytes).map_err(|_| Refused::ReplyTooLarge)?;
         let mut begins = begin_frame(length, first.encoded_len());
         first.encode(&mut begins).map_err(|_| Refused::ReplyTooLarge)?;
-        Ok(Self { first: begins.freeze(), rest, last, long_reads, permit })
+        Ok(Self { first: begins.freeze(), rest, rest_bytes, last, long_reads, permit })
     }
 
     /// The body, followed by `trailers`. The body fails if a row cannot be read; the client then sees a
     /// message that breaks off.
     pub fn into_body(self, trailers: HeaderMap) -> Body {
-        let Self { first, mut rest, last, long_reads, permit } = self;
+        let Self { first, mut rest, rest_bytes, last, long_reads, permit } = self;
         let frames: Frames = Box::pin(async_stream::try_stream! {
             let _permit = permit;
             // Compaction waits for this read as long as for any other request. After that it may end the read.
             let mut waited_for = Some(Instant::now() + MAX_REQUEST_DURATION);
             yield Frame::data(first);
             let mut has_more = true;
+            let mut sent_bytes = 0;
             while has_more {
                 long_reads.next_step().await;
                 if waited_for.take_if(|until| *until <= Instant::now()).is_some() {
@@ -260,9 +269,12 @@ impl StreamedRange {
                 let mut part = RangeResponse::default();
                 has_more = rest.step(|kv| part.kvs.push(kv.into())).map_err(axum::Error::new)?;
                 if !part.kvs.is_empty() {
-                    yield Frame::data(Bytes::from(part.encode_to_vec()));
+                    let encoded = part.encode_to_vec();
+                    sent_bytes += encoded.len();
+                    yield Frame::data(Bytes::from(encoded));
                 }
             }
+            debug_assert_eq!(sent_bytes, rest_bytes, "the index has the lengths of the rows");
             yield Frame::data(Bytes::from(last.encode_to_vec()));
             yield Frame::trailers(trailers);
         });

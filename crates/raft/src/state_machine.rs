@@ -93,9 +93,9 @@ impl StateMachine {
             }
             EntryPayload::Normal(batch) => {
                 let batch = CommandBatch::read(batch.encoded, self.newest_format)?;
-                // Writing the committed mark for a tick would double the writes of an idle node. The next tick
-                // carries it.
-                if !batch.is_only_ticks() {
+                // Writing the committed mark for a tick or a renewal would double the writes of an idle node. The
+                // next entry carries it.
+                if !batch.only_keeps_time() {
                     self.log.write_committed_soon();
                 }
                 // A restart replays the log up to the committed mark. Without this flush, a crash could turn

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
 use super::database::invalid;
-use super::index::{Key, Latest};
+use super::index::{Key, Latest, value_len};
 use super::queues::BatchWrites;
 use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
 use super::row::{Row, RowId, TailRow};
@@ -194,7 +194,9 @@ impl<'a> Applier<'a> {
             check_precondition(before, latest, condition)?;
             let create_revision = latest.map_or(id.revision, |latest| latest.create_revision);
             let version = latest.map_or(1, |latest| latest.version + 1);
-            Ok(Latest { id, create_revision, version })
+            let kept = latest.filter(|_| put.ignore_value);
+            let value_len = kept.map_or_else(|| value_len(put.value.len()), |kept| kept.value_len);
+            Ok(Latest { id, create_revision, version, value_len })
         });
         let (latest, next) = match updated {
             Ok(updated) => updated,
@@ -221,6 +223,7 @@ impl<'a> Applier<'a> {
 
         debug_assert!(id.revision > self.visible, "readers must not see half an entry");
         debug_assert!(latest.is_none_or(|latest| latest.id < id), "the versions of a key are in order");
+        debug_assert_eq!(next.value_len as usize, row.value.len(), "the index measures replies");
         self.tail.push(id, TailRow::Value(Box::new(row)));
         self.leases.attach(&put.key, lease, next.create_revision);
         self.revision = id.revision;
@@ -330,7 +333,7 @@ impl<'a> Applier<'a> {
                 previous.push(self.key_value(old_id)?);
             }
             let id = builder.next_row()?;
-            self.index.record(&key, Latest { id, create_revision: 0, version: 0 });
+            self.index.record(&key, Latest::tombstone(id));
             self.leases.detach(&key);
             self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id });
             self.revision = id.revision;

@@ -10,6 +10,7 @@
 //! Its key and its numbers can be read without the value, which the index and the sweep never need.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::io;
 use std::ops::AddAssign;
 
@@ -31,6 +32,11 @@ const MAX_VALUE_BYTES: usize = 256 * 1024 * 1024;
 const MIN_SAVING_DIVISOR: usize = 8;
 /// The fastest level that also encodes single bytes by their frequency.
 const ZSTD_LEVEL: i32 = 1;
+
+thread_local! {
+    /// Making one takes a third as long as using it. It keeps nothing from one row for the next.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
 
 /// Whether a cluster that has applied an entry in this format can no longer roll back to a version without compression.
 pub(super) fn is_allowed(entry_format: u32) -> bool {
@@ -94,7 +100,8 @@ impl<'a> StoredRow<'a> {
         let head = self.head();
         let mut encoded = vec![0; head.len() + len];
         encoded[..head.len()].copy_from_slice(head);
-        match Decompressor::new()?.decompress_to_buffer(self.row.value, &mut encoded[head.len()..]) {
+        let value = &mut encoded[head.len()..];
+        match DECOMPRESSOR.with_borrow_mut(|zstd| zstd.decompress_to_buffer(self.row.value, value)) {
             Ok(written) if written == len => Ok(Cow::Owned(encoded)),
             _ => Err(corrupt()),
         }

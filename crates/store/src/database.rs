@@ -9,6 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use prost::Message;
 use redb::{CursorMut, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, TableDefinition};
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
@@ -20,7 +21,7 @@ use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
 use super::part::Part;
 use super::recent::RowCache;
-use super::row::{RowId, RowRef};
+use super::row::{RowId, RowRef, share_row};
 use super::sweep::Sweep;
 use super::times::TimeSample;
 use super::types::{AppliedState, KeyValue, Lease};
@@ -404,7 +405,11 @@ impl View {
     }
 
     /// The row must exist, because the index and the view always match.
-    fn stored_row<T>(&self, id: RowId, read: impl FnOnce(StoredRow<'_>) -> io::Result<T>) -> io::Result<T> {
+    pub fn stored_row<T>(
+        &self,
+        id: RowId,
+        read: impl FnOnce(StoredRow<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
         let stored = self.rows.get(id.to_key()).map_err(redb_error)?;
         let stored = stored.ok_or_else(|| {
             invalid(format!("{STATE_FILE} lacks row {}.{}, which the index names", id.revision, id.sub))
@@ -414,12 +419,12 @@ impl View {
 
     /// Reads a row as a client sees it.
     pub fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
-        if let Some(row) = self.recent.get(id) {
-            return Ok(row);
+        if let Some(encoded) = self.recent.get(id) {
+            return share_row(encoded, id);
         }
-        let row = self.stored_row(id, |row| row.read(|row| row.to_key_value(id)))?;
-        self.recent.add(id, row.clone());
-        Ok(row)
+        let encoded = self.stored_row(id, |row| Ok(Bytes::from(row.expand()?.into_owned())))?;
+        self.recent.add(id, encoded.clone());
+        share_row(encoded, id)
     }
 
     /// The [`StoredRow`]s from `start` to `end`, both included, in order. `rev` reverses the order.

@@ -17,6 +17,7 @@ use std::io;
 use std::iter;
 use std::ops::Bound;
 
+use super::compression::StoredRow;
 use super::histories::{Histories, HistoriesBuilder, SlottedKey};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
@@ -30,15 +31,43 @@ pub(super) struct Latest {
     pub create_revision: Revision,
     /// The version number, or 0 for a tombstone.
     pub version: u64,
+    /// The length of the value, so that a long reply can be measured without reading its rows.
+    pub value_len: u32,
+}
+
+/// The length of a value as the index has it.
+pub(super) fn value_len(bytes: usize) -> u32 {
+    bytes.try_into().expect("neither a log entry nor the database holds a value of 4 GiB")
 }
 
 impl Latest {
-    pub fn of(id: RowId, row: &RowRef<'_>) -> Self {
-        Self { id, create_revision: row.create_revision, version: row.version }
+    pub fn of(id: RowId, row: &StoredRow<'_>) -> Self {
+        let RowRef { create_revision, version, .. } = row.without_value();
+        Self { id, create_revision, version, value_len: value_len(row.value_len()) }
+    }
+
+    pub fn tombstone(id: RowId) -> Self {
+        Self { id, create_revision: 0, version: 0, value_len: 0 }
     }
 
     pub fn is_live(&self) -> bool {
         self.version > 0
+    }
+}
+
+/// A [`Latest`] without the padding of its id, which would cost eight bytes for each key.
+#[derive(Clone, Copy, Debug)]
+struct PackedLatest {
+    revision: Revision,
+    sub: u32,
+    value_len: u32,
+    create_revision: Revision,
+    version: u64,
+}
+
+impl From<Latest> for PackedLatest {
+    fn from(Latest { id: RowId { revision, sub }, create_revision, version, value_len }: Latest) -> Self {
+        Self { revision, sub, value_len, create_revision, version }
     }
 }
 
@@ -68,7 +97,7 @@ impl Older {
 /// The versions of one key.
 #[derive(Debug)]
 pub(super) struct History {
-    latest: Latest,
+    latest: PackedLatest,
     older: OlderVersions,
 }
 
@@ -109,11 +138,12 @@ impl OlderVersions {
 impl History {
     /// Makes a history from all older versions, oldest first, and the newest one.
     pub fn new(older: Vec<Older>, latest: Latest) -> Self {
-        Self { latest, older: OlderVersions::of(older.into()) }
+        Self { latest: latest.into(), older: OlderVersions::of(older.into()) }
     }
 
     pub fn latest(&self) -> Latest {
-        self.latest
+        let PackedLatest { revision, sub, value_len, create_revision, version } = self.latest;
+        Latest { id: RowId { revision, sub }, create_revision, version, value_len }
     }
 
     /// All versions except the newest, oldest first.
@@ -128,8 +158,9 @@ impl History {
     /// The row with the key's value at revision `at` (`None`: the newest), if the key existed then.
     pub fn find(&self, at: Option<Revision>) -> Option<RowId> {
         let at = at.unwrap_or(Revision::MAX);
-        if self.latest.id.revision <= at {
-            return self.latest.is_live().then_some(self.latest.id);
+        let latest = self.latest();
+        if latest.id.revision <= at {
+            return latest.is_live().then_some(latest.id);
         }
         let version = self.older.before(at + 1).next_back()?;
         version.live.then(|| version.id())
@@ -137,20 +168,20 @@ impl History {
 
     /// The versions before revision `before`, newest first.
     pub fn newest_before(&self, before: Revision) -> impl Iterator<Item = Older> {
-        let latest = Older::new(self.latest.id, self.latest.is_live());
+        let latest = Older::new(self.latest().id, self.latest().is_live());
         iter::once(latest)
             .filter(move |latest| latest.revision < before)
             .chain(self.older.before(before).rev())
     }
 
     fn push(&mut self, next: Latest) {
-        let older = Older::new(self.latest.id, self.latest.is_live());
+        let older = Older::new(self.latest().id, self.latest().is_live());
         match &mut self.older {
             OlderVersions::None => self.older = OlderVersions::One(older),
             OlderVersions::One(first) => self.older = OlderVersions::of([*first, older].into()),
             OlderVersions::Many(versions) => versions.push_back(older),
         }
-        self.latest = next;
+        self.latest = next.into();
     }
 
     /// Removes an older version. Returns false if the version is not there.
@@ -189,11 +220,11 @@ fn update<E>(
     let Some(slot) = histories.slot_of(key) else {
         let next = make(None)?;
         let new_key =
-            histories.insert_new(Key::from(key), History { latest: next, older: OlderVersions::None });
+            histories.insert_new(Key::from(key), History { latest: next.into(), older: OlderVersions::None });
         return Ok(Updated { before: None, next, new_key: Some(new_key) });
     };
     let history = &mut histories[slot];
-    let before = Some(history.latest).filter(Latest::is_live);
+    let before = Some(history.latest()).filter(Latest::is_live);
     let next = make(before)?;
     history.push(next);
     Ok(Updated { before, next, new_key: None })
@@ -242,7 +273,7 @@ impl IndexBuilder {
 
     /// The number of keys that exist now.
     pub fn live(&self) -> u64 {
-        self.all().filter(|history| history.latest.is_live()).count() as u64
+        self.all().filter(|history| history.latest().is_live()).count() as u64
     }
 
     pub fn versions(&self) -> u64 {
@@ -287,7 +318,7 @@ impl IndexBuilder {
         // sort is faster than an unstable one.
         self.keys.sort();
         let order = KeyOrder::from_sorted(self.keys.into_iter().map(|key| {
-            let is_live = self.histories[key.slot].latest.is_live();
+            let is_live = self.histories[key.slot].latest().is_live();
             (key, is_live)
         }));
         KeyIndex { histories: self.histories, order, versions }
@@ -332,7 +363,7 @@ impl KeyIndex {
 
     /// The newest version, if the key exists now.
     pub fn latest(&self, key: &[u8]) -> Option<Latest> {
-        self.histories.get(key).map(|history| history.latest).filter(Latest::is_live)
+        self.histories.get(key).map(|history| history.latest()).filter(Latest::is_live)
     }
 
     pub fn find(&self, key: &[u8], at: Option<Revision>) -> Option<RowId> {
@@ -384,7 +415,7 @@ impl KeyIndex {
         *last = keys.last().map(|last| last.key.clone());
         for SlottedKey { key, slot } in keys {
             let history = &mut self.histories[slot];
-            history.push(Latest { id: make_tombstone(key, history.latest)?, create_revision: 0, version: 0 });
+            history.push(Latest::tombstone(make_tombstone(key, history.latest())?));
         }
         Ok(deleted)
     }
@@ -392,6 +423,13 @@ impl KeyIndex {
     /// Prepares for work on many keys. See [`Histories::prefetch`].
     pub fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
         self.histories.prefetch(keys);
+    }
+
+    /// Like [`KeyIndex::prefetch`], for the first keys of `range` that exist now. Their histories are far apart in
+    /// memory if the keys were not written in order.
+    pub fn prefetch_range(&self, range: &KeyRange, keys: usize) {
+        let live = self.order.live_from(range.bounds().0).take(keys);
+        std::hint::black_box(live.fold(0, |all, key| all ^ self.histories[key.slot].latest.version));
     }
 
     /// The keys in `range` with their histories, in order, including deleted keys. A single key is
@@ -405,7 +443,7 @@ impl KeyIndex {
     /// time.
     pub fn live_range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         let (one, bounds) = self.one_or_bounds(range);
-        let one = one.filter(|(_, history)| history.latest.is_live());
+        let one = one.filter(|(_, history)| history.latest().is_live());
         let live = bounds.into_iter().flat_map(|(start, end)| self.before(end, self.order.live_from(start)));
         one.into_iter().chain(live)
     }
@@ -443,9 +481,9 @@ impl KeyIndex {
     pub fn forget(&mut self, key: &[u8], id: RowId) {
         let Some(slot) = self.histories.slot_of(key) else { return };
         let history = &mut self.histories[slot];
-        if history.latest.id != id {
+        if history.latest().id != id {
             self.versions -= u64::from(history.forget(id));
-        } else if !history.latest.is_live() && history.versions() == 1 {
+        } else if !history.latest().is_live() && history.versions() == 1 {
             self.histories.remove(slot);
             self.order.remove(key);
             self.versions -= 1;
@@ -463,7 +501,8 @@ mod tests {
 
     #[test]
     fn a_history_with_one_older_version_grows_and_shrinks() {
-        let latest = |revision| Latest { id: id(revision), create_revision: 1, version: revision };
+        let latest =
+            |revision| Latest { id: id(revision), create_revision: 1, version: revision, value_len: 0 };
         let mut history = History::new(vec![Older::new(id(1), true)], latest(2));
         history.push(latest(3));
         history.push(latest(4));

@@ -218,7 +218,7 @@ impl Store {
     /// that were only read.
     pub fn apply(&self, at: LogId, batch: &CommandBatch, needs_replies: bool) -> io::Result<Vec<Reply>> {
         batch.commands.iter().for_each(|command| self.count(command));
-        self.apply_entry(at, !batch.is_only_ticks(), |state| {
+        self.apply_entry(at, !batch.only_keeps_time(), |state| {
             state.needs_replies = needs_replies;
             state.apply_batch(batch)
         })

@@ -122,11 +122,25 @@ impl RangeRead {
 
     /// Reads some rows, in order. Returns false after the last ones. A step may have no rows.
     pub fn step(&mut self, mut take: impl FnMut(KeyValue)) -> Result<bool, ReadError> {
+        self.step_with(|scan, view| scan.read(view, &mut take))
+    }
+
+    /// Like [`RangeRead::step`], but `take` gets each row with an empty value, and the length of its value. That
+    /// seldom needs the database. Only for a read that has a [`RangeRead::fork`].
+    #[doc(hidden)]
+    pub fn measure(&mut self, mut take: impl FnMut(KeyValue, usize)) -> Result<bool, ReadError> {
+        self.step_with(|scan, view| scan.measure(view, &mut take))
+    }
+
+    fn step_with(
+        &mut self,
+        read: impl FnOnce(&mut Scan, &View) -> io::Result<()>,
+    ) -> Result<bool, ReadError> {
         let view = match self.first_view.take() {
             Some(view) => view,
             None => self.search_index()?,
         };
-        self.scan.read(&view, &mut take)?;
+        read(&mut self.scan, &view)?;
         if self.pin.is_none() && !self.gives_way {
             // The next step, if there is one, must find what this one left.
             self.first_view = Some(view);

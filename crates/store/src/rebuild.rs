@@ -11,7 +11,9 @@ use redb::ReadableTable as _;
 
 use super::compression::{RowBytes, StoredRow};
 use super::database::{Database, View, redb_error};
+use super::part::Part;
 use super::row::RowId;
+use bellwether_base::env::Workers;
 use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
@@ -45,42 +47,44 @@ pub(super) fn margin_bytes(view: &View) -> io::Result<u64> {
 /// A rebuild in progress, which owns the new database.
 pub(super) struct Rebuilder {
     database: Database,
-    /// The last row that was copied.
-    reached: RowId,
+    /// The first row that is not copied yet.
+    next: RowId,
     copied: RowBytes,
 }
 
 impl Rebuilder {
     pub fn begin(old: &Database) -> io::Result<Self> {
-        Ok(Self {
-            database: old.create_replacement()?,
-            reached: RowId::default(),
-            copied: RowBytes::default(),
-        })
+        Ok(Self { database: old.create_replacement()?, next: RowId::default(), copied: RowBytes::default() })
     }
 
     /// Copies some rows. Returns true if no rows are left.
     pub fn step(&mut self, view: &View) -> io::Result<bool> {
-        let first = RowId { sub: self.reached.sub.saturating_add(1), ..self.reached };
-        let (mut copied, mut reached, mut is_whole) = (0, self.reached, true);
-        self.copied += self.database.write(|writer| {
-            let added = writer.append(view.meta.compresses(), |end| {
-                for entry in view.rows_between(first, RowId::last_of(Revision::MAX))? {
-                    let (id, encoded) = entry.map_err(redb_error)?;
-                    if copied >= STEP_BYTES {
-                        is_whole = false;
-                        break;
-                    }
-                    reached = RowId::from_key(id.value());
-                    end.add(reached, encoded.value())?;
-                    copied += StoredRow::decode(encoded.value())?.bytes().canonical;
-                }
-                Ok(())
-            })?;
-            Ok((view.meta.clone(), added))
-        })?;
-        self.reached = reached;
+        let Self { database, next, copied } = self;
+        let is_whole = copy_step(view, database, next, copied)?;
+        database.sync()?;
         Ok(is_whole)
+    }
+
+    /// Copies all rows that are left, while another thread syncs those before. Returns false if `may_go_on` has
+    /// stopped it.
+    pub fn copy_all(
+        &mut self,
+        view: &View,
+        workers: &Workers,
+        may_go_on: impl Fn() -> bool + Send,
+    ) -> io::Result<bool> {
+        let Self { database, next, copied } = self;
+        let database = &*database;
+        let copy = move |sync: &mut dyn FnMut(()) -> io::Result<()>| {
+            while may_go_on() {
+                if copy_step(view, database, next, copied)? {
+                    return Ok(true);
+                }
+                sync(())?;
+            }
+            Ok(false)
+        };
+        workers.pipe("rebuild", copy, |()| database.sync())
     }
 
     /// Copies the remaining rows, and replaces the old database. `view` is the newest view of the old
@@ -108,4 +112,29 @@ impl Rebuilder {
         self.database.publish()?;
         Ok(self.database)
     }
+}
+
+/// Copies [`STEP_BYTES`] of the rows from `next` on, without a sync, and adds them to `copied`. Returns true if no rows
+/// are left.
+fn copy_step(view: &View, to: &Database, next: &mut RowId, copied: &mut RowBytes) -> io::Result<bool> {
+    let compresses = view.meta.compresses();
+    let (mut part, mut bytes) = (Part::default(), 0);
+    let mut left_out = None;
+    for entry in view.rows_between(*next, RowId::last_of(Revision::MAX))? {
+        let (id, stored) = entry.map_err(redb_error)?;
+        let id = RowId::from_key(id.value());
+        if bytes >= STEP_BYTES {
+            left_out = Some(id);
+            break;
+        }
+        bytes += StoredRow::decode(stored.value())?.bytes().canonical;
+        if let Some(full) = part.add(id, |part| part.extend_from_slice(stored.value())) {
+            *copied += to.bulk_load(&full, compresses)?;
+        }
+    }
+    *copied += to.bulk_load(&part, compresses)?;
+
+    // A later view has only rows of later revisions in addition.
+    *next = left_out.unwrap_or(RowId::first_of(view.meta.revision + 1));
+    Ok(left_out.is_none())
 }

@@ -1,18 +1,19 @@
 //! A cache of rows that were recently read from the database. A row in the cache needs no search in
 //! redb's tree and no page from the operating system. Rows never change, so the cache is never out
 //! of date. Rows that compaction removed are not read any more, and leave the cache in time.
+//!
+//! The cache holds canonical encodings, because a decoded small row would take a quarter more memory.
 
+use bytes::Bytes;
 use hashbrown::DefaultHashBuilder;
 use parking_lot::Mutex;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
 use super::row::RowId;
-use super::types::KeyValue;
 
-/// The memory of a row besides its key and value: its numbers, its place in the cache, and the
-/// overhead of the allocator.
-const ROW_BYTES: usize = 200;
+/// The memory of a row besides its encoding: its place in the cache, and its reference count.
+const ROW_BYTES: usize = 104;
 /// The size of a typical row, in bytes. The cache uses it only to decide how many ids of evicted
 /// rows it remembers.
 const TYPICAL_ROW_BYTES: u64 = 500;
@@ -20,14 +21,14 @@ const CACHE_LINE_BYTES: usize = 64;
 /// The CPU prefetches the rest of a longer value by itself.
 const PREFETCHED_LINES: usize = 8;
 
-pub(super) struct RowCache(Mutex<Cache<RowId, KeyValue, Size, DefaultHashBuilder>>);
+pub(super) struct RowCache(Mutex<Cache<RowId, Bytes, Size, DefaultHashBuilder>>);
 
 #[derive(Clone)]
 struct Size;
 
-impl Weighter<RowId, KeyValue> for Size {
-    fn weight(&self, _: &RowId, row: &KeyValue) -> u64 {
-        (row.key.len() + row.value.len() + ROW_BYTES) as u64
+impl Weighter<RowId, Bytes> for Size {
+    fn weight(&self, _: &RowId, row: &Bytes) -> u64 {
+        (row.len() + ROW_BYTES) as u64
     }
 }
 
@@ -50,7 +51,7 @@ impl RowCache {
         self.0.lock().capacity()
     }
 
-    pub fn get(&self, id: RowId) -> Option<KeyValue> {
+    pub fn get(&self, id: RowId) -> Option<Bytes> {
         self.0.lock().get(&id).cloned()
     }
 
@@ -58,14 +59,13 @@ impl RowCache {
     /// waits for one row after the other, because its lock and reference counts order all memory accesses.
     pub fn prefetch(&self, ids: impl Iterator<Item = RowId>) {
         let cache = self.0.lock();
-        let rows: Vec<&KeyValue> = ids.filter_map(|id| cache.peek(&id)).collect();
-        let lines =
-            rows.iter().flat_map(|row| row.value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCHED_LINES));
+        let rows: Vec<&Bytes> = ids.filter_map(|id| cache.peek(&id)).collect();
+        let lines = rows.iter().flat_map(|row| row.iter().step_by(CACHE_LINE_BYTES).take(PREFETCHED_LINES));
         std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
     }
 
     /// Adds a row. Other rows may have to leave the cache.
-    pub fn add(&self, id: RowId, row: KeyValue) {
+    pub fn add(&self, id: RowId, row: Bytes) {
         self.0.lock().insert(id, row);
     }
 
@@ -77,21 +77,10 @@ impl RowCache {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
-    fn row(revision: u64, value_bytes: usize) -> (RowId, KeyValue) {
-        let value = Bytes::from(vec![0; value_bytes]);
-        let row = KeyValue {
-            key: Bytes::from_static(b"k"),
-            value,
-            create_revision: 1,
-            mod_revision: revision,
-            version: revision,
-            lease: 0,
-        };
-        (RowId::first_of(revision), row)
+    fn row(revision: u64, bytes: usize) -> (RowId, Bytes) {
+        (RowId::first_of(revision), vec![0; bytes].into())
     }
 
     #[test]

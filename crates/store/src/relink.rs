@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::index::{IndexBuilder, Latest};
+use super::index::{IndexBuilder, Latest, value_len};
 use super::row::{Row, RowId};
 use super::types::Lease;
 
@@ -23,7 +23,8 @@ impl Relinker {
     /// Returns the row with `previous` set. `None` for the deletion of a key whose earlier rows are missing.
     pub fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
         let is_tombstone = row.version == 0;
-        let latest = Latest { id, create_revision: row.create_revision, version: row.version };
+        let Row { create_revision, version, .. } = row;
+        let latest = Latest { id, create_revision, version, value_len: value_len(row.value.len()) };
         let made = self.index.update(&row.key, |before| match is_tombstone && before.is_none() {
             true => Err(()),
             false => Ok(latest),

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::index::Key;
@@ -202,6 +202,17 @@ impl<'a> RowRef<'a> {
     }
 }
 
+/// The row with this encoding, as a client sees it. Key and value are parts of `encoded`, not copies.
+pub(super) fn share_row(mut encoded: Bytes, id: RowId) -> io::Result<KeyValue> {
+    let RowRef { key, value, create_revision, version, lease, .. } = RowRef::decode(&encoded)?;
+    let (key_len, value_len) = (key.len(), value.len());
+
+    // The encoding ends with the key and the value.
+    encoded.advance(encoded.len() - key_len - value_len);
+    let key = encoded.split_to(key_len);
+    Ok(KeyValue { key, value: encoded, create_revision, mod_revision: id.revision, version, lease })
+}
+
 fn corrupt() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a row of the database cannot be decoded")
 }
@@ -229,7 +240,9 @@ mod tests {
             };
             let mut encoded = Vec::new();
             row.as_ref().encode(&mut encoded);
-            prop_assert_eq!(RowRef::decode(&encoded).expect("decodes").to_row(), row);
+            prop_assert_eq!(&RowRef::decode(&encoded).expect("decodes").to_row(), &row);
+            let id = RowId::first_of(7);
+            prop_assert_eq!(share_row(encoded.into(), id).expect("decodes"), row.to_key_value(id));
         }
 
         #[test]

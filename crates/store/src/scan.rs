@@ -8,6 +8,9 @@
 //! If the query does not sort, the rows leave in the order of the index, and the scan ends at the
 //! limit. If the query sorts, the scan first visits all rows of the range. The values are read only
 //! for the rows that the scan returns (`sort`).
+//!
+//! The index knows everything about the newest version of a key but its value. So a list of keys, a filter, and the
+//! measurement of a reply read the database only for keys that have changed since the scan's revision.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,6 +18,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::database::View;
+use super::index::{History, Latest};
 use super::row::RowId;
 use super::sort::{Sorted, Sorter};
 use super::state::StoreState;
@@ -32,6 +36,12 @@ const STEP_BYTES: usize = 128 * 1024;
 pub(super) enum RowLocation {
     InTail(KeyValue),
     InDatabase(RowId),
+    /// Only the value must be read from the view.
+    Indexed {
+        key: Bytes,
+        latest: Latest,
+        lease: i64,
+    },
 }
 
 impl RowLocation {
@@ -42,29 +52,52 @@ impl RowLocation {
         }
     }
 
+    /// Like [`RowLocation::at`], with all that the index knows about this version of the key.
+    fn described(state: &StoreState, id: RowId, key: &[u8], latest: Latest) -> Self {
+        match Self::at(state, id) {
+            RowLocation::InDatabase(id) if id == latest.id => RowLocation::Indexed {
+                key: Bytes::copy_from_slice(key),
+                latest,
+                lease: state.leases.of_key(key),
+            },
+            location => location,
+        }
+    }
+
     pub fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
         match self {
-            RowLocation::InTail(kv) if keys_only => Ok(KeyValue { value: Bytes::new(), ..kv }),
+            _ if keys_only => Ok(self.without_value(view)?.0),
             RowLocation::InTail(kv) => Ok(kv),
-            RowLocation::InDatabase(id) if keys_only => {
-                view.row_without_value(id, |row| row.to_key_value(id))
+            RowLocation::InDatabase(id) | RowLocation::Indexed { latest: Latest { id, .. }, .. } => {
+                view.key_value(id)
             }
-            RowLocation::InDatabase(id) => view.key_value(id),
+        }
+    }
+
+    /// The row with an empty value, and the length of its value.
+    fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
+        match self {
+            RowLocation::InTail(mut kv) => {
+                let value = std::mem::take(&mut kv.value);
+                Ok((kv, value.len()))
+            }
+            RowLocation::InDatabase(id) => {
+                view.stored_row(id, |row| Ok((row.without_value().to_key_value(id), row.value_len())))
+            }
+            RowLocation::Indexed { key, latest, lease } => {
+                let Latest { id, create_revision, version, value_len } = latest;
+                let mod_revision = id.revision;
+                let kv = KeyValue { key, value: Bytes::new(), create_revision, mod_revision, version, lease };
+                Ok((kv, value_len as usize))
+            }
         }
     }
 
     fn id_in_database(&self) -> Option<RowId> {
         match self {
-            RowLocation::InTail(_) => None,
             RowLocation::InDatabase(id) => Some(*id),
-        }
-    }
-
-    /// Reads the row without its value. The result has the value only if that costs nothing.
-    fn peek(&self, view: &View) -> io::Result<KeyValue> {
-        match self {
-            RowLocation::InTail(kv) => Ok(kv.clone()),
-            RowLocation::InDatabase(id) => RowLocation::InDatabase(*id).read(view, true),
+            // The scan may never need the value of an indexed row.
+            RowLocation::InTail(_) | RowLocation::Indexed { .. } => None,
         }
     }
 }
@@ -95,6 +128,8 @@ pub(super) struct Scan {
     stage: Stage,
     /// True if the limit has left out a row.
     cut: bool,
+    /// Whether the scan looks at rows without their values, so that a copy of each key from the index pays off.
+    describes: bool,
 }
 
 impl Scan {
@@ -105,8 +140,10 @@ impl Scan {
 
         // The queues know only the newest state. The candidates are filtered and sorted like any other rows.
         if let Some(keys) = known_count.and_then(|live| state.leases.queues.candidates(&scan.query, live)) {
-            let row = |key: &Bytes| state.index.latest(key).expect("a key with a lease exists").id;
-            scan.found = keys.into_iter().map(|key| RowLocation::at(state, row(key))).collect();
+            for key in keys {
+                let latest = state.index.latest(key).expect("a key with a lease exists");
+                scan.found.push_back(RowLocation::described(state, latest.id, key, latest));
+            }
             scan.left = None;
         }
         scan
@@ -128,6 +165,7 @@ impl Scan {
         let stage = sort.map_or(Stage::InOrder, |sort| Stage::Gathering(Sorter::new(sort, limit)));
         Self {
             left: Some(query.range.clone()).filter(|_| known_count.is_none() || wanted > 0),
+            describes: query.keys_only || filters || sort.is_some_and(|sort| sort.by != SortBy::Value),
             query,
             at,
             wanted,
@@ -175,6 +213,11 @@ impl Scan {
     /// Searches the next keys.
     pub fn search_index(&mut self, state: &StoreState) {
         let Some(range) = self.left.take() else { return };
+        let expected = self.wanted.min(self.known_count.unwrap_or(usize::MAX)).min(KEYS_PER_LOCK);
+        if expected > 1 && !matches!(range, KeyRange::One(_)) {
+            state.index.prefetch_range(&range, expected);
+        }
+
         if state.is_exactly(self.at) {
             self.walk(state, &range, state.index.live_range(&range));
         } else {
@@ -186,7 +229,7 @@ impl Scan {
         &mut self,
         state: &StoreState,
         range: &KeyRange,
-        keys: impl Iterator<Item = (&'a [u8], &'a super::index::History)>,
+        keys: impl Iterator<Item = (&'a [u8], &'a History)>,
     ) {
         for (looked_at, (key, history)) in keys.enumerate() {
             if self.wanted == 0 && self.known_count.is_some() {
@@ -200,7 +243,10 @@ impl Scan {
             self.seen += 1;
             if self.wanted > 0 {
                 self.wanted -= 1;
-                self.found.push_back(RowLocation::at(state, id));
+                self.found.push_back(match self.describes {
+                    true => RowLocation::described(state, id, key, history.latest()),
+                    false => RowLocation::at(state, id),
+                });
             }
         }
     }
@@ -234,32 +280,45 @@ impl Scan {
         Ok(())
     }
 
+    /// Like [`Scan::read`] for a scan that does not sort, but `take` gets the length of each value instead of the value.
+    pub fn measure(&mut self, view: &View, take: &mut dyn FnMut(KeyValue, usize)) -> io::Result<()> {
+        assert!(matches!(self.stage, Stage::InOrder), "only a fork is measured");
+        self.describes = true;
+        while let Some(found) = self.found.pop_front() {
+            if self.admits_in_order(&found, view)? {
+                let (row, value_len) = found.without_value(view)?;
+                take(row, if self.query.keys_only { 0 } else { value_len });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the row if it is ready to leave now.
     fn admit(&mut self, found: RowLocation, view: &View) -> io::Result<Option<KeyValue>> {
-        let Stage::Gathering(sorter) = &mut self.stage else { return self.admit_in_order(found, view) };
-        let by_value = sorter.by() == SortBy::Value;
-        let row = match &found {
-            RowLocation::InDatabase(id) if by_value => RowLocation::InDatabase(*id).read(view, false)?,
-            found => found.peek(view)?,
+        let Stage::Gathering(sorter) = &mut self.stage else {
+            let is_admitted = self.admits_in_order(&found, view)?;
+            return is_admitted.then(|| found.read(view, self.query.keys_only)).transpose();
         };
+        let row = found.clone().read(view, sorter.by() != SortBy::Value)?;
         if self.query.bounds.admit(&row) {
             self.cut |= sorter.add(&row, found);
         }
         Ok(None)
     }
 
-    fn admit_in_order(&mut self, found: RowLocation, view: &View) -> io::Result<Option<KeyValue>> {
+    /// Whether the row passes the filters and fits into the limit, in which it then counts.
+    fn admits_in_order(&mut self, found: &RowLocation, view: &View) -> io::Result<bool> {
         let filters = self.query.bounds != RevisionBounds::default();
-        if filters && !self.query.bounds.admit(&found.peek(view)?) {
-            return Ok(None);
+        if filters && !self.query.bounds.admit(&found.clone().read(view, true)?) {
+            return Ok(false);
         }
         if self.room == 0 {
             // This row is the first one above the limit.
             self.only_count();
-            return Ok(None);
+            return Ok(false);
         }
         self.room -= 1;
-        found.read(view, self.query.keys_only).map(Some)
+        Ok(true)
     }
 
     /// Returns no more rows, even if there are some. The scan only counts the remaining keys, if

@@ -2,7 +2,7 @@
 //!
 //! The log has made each write durable, so a flush only frees memory and speeds up the next boot. But it costs two
 //! fsyncs, during which the log waits, and some tens of kilobytes of pages that the next flush writes again. So a
-//! short tail waits for seconds, and one that has only moved the lease clock does not start the timer at all.
+//! short tail waits for seconds, and one with only ticks of the lease clock and renewals does not start the timer at all.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -99,8 +99,9 @@ impl StoreState {
             let start = RowId::first_of(upto.saturating_add(1));
             for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
                 let (id, encoded) = entry.map_err(redb_error)?;
-                let row = StoredRow::decode(encoded.value())?.without_value();
-                let latest = Latest::of(RowId::from_key(id.value()), &row);
+                let stored = StoredRow::decode(encoded.value())?;
+                let latest = Latest::of(RowId::from_key(id.value()), &stored);
+                let row = stored.without_value();
                 versions.push((Key::from(row.key), latest, row.lease));
                 if versions.len() == VERSIONS_PER_STEP {
                     index(std::mem::replace(&mut versions, Vec::with_capacity(VERSIONS_PER_STEP)))?;

@@ -55,6 +55,7 @@ pub(super) struct Tail {
     rows: u64,
     bytes: u64,
     tombstone_bytes: u64,
+    overhead_bytes: u64,
     /// The number of `entries` with a mark.
     marks: usize,
 }
@@ -68,9 +69,9 @@ impl Tail {
         self.bytes
     }
 
-    /// The size of the changes alone. Ticks of the lease clock add nothing, however many gather.
+    /// The size of the changes alone. Ticks of the lease clock and renewals add nothing, however many gather.
     pub fn change_bytes(&self) -> u64 {
-        self.bytes - self.entries.len() as u64 * ENTRY_OVERHEAD_BYTES
+        self.bytes - self.overhead_bytes
     }
 
     /// The size for which writes may have to wait. Tombstones do not count: there is at most one for each
@@ -121,11 +122,10 @@ impl Tail {
     /// Ends a log entry. All rows since the previous entry belong to it, and the mark.
     pub fn end_entry(&mut self, entry: TailEntry) {
         let rows = std::mem::take(&mut self.open);
-        let lease_bytes = std::mem::size_of_val(&entry.leases[..]) as u64;
         let response_bytes =
             entry.responses.added.iter().map(|(_, response)| response.len() as u64).sum::<u64>();
-        let bytes =
-            std::mem::take(&mut self.open_bytes) + ENTRY_OVERHEAD_BYTES + lease_bytes + response_bytes;
+        let bytes = std::mem::take(&mut self.open_bytes) + entry.overhead_bytes() + response_bytes;
+        self.overhead_bytes += entry.overhead_bytes();
         self.rows += rows.len() as u64;
         self.bytes += bytes;
         let tombstone_bytes = std::mem::take(&mut self.open_tombstone_bytes);
@@ -191,6 +191,7 @@ impl Tail {
         self.rows -= dropped.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
         self.bytes -= dropped.iter().map(|entry| entry.bytes).sum::<u64>();
         self.tombstone_bytes -= dropped.iter().map(|entry| entry.tombstone_bytes).sum::<u64>();
+        self.overhead_bytes -= dropped.iter().map(|entry| entry.overhead_bytes()).sum::<u64>();
         self.marks -= dropped.iter().filter(|entry| entry.mark.is_some()).count();
         dropped
     }
@@ -201,6 +202,11 @@ impl TailEntry {
     pub fn rows_after(&self, after: Revision) -> &[(RowId, TailRow)] {
         let start = self.rows.partition_point(|(id, _)| id.revision <= after);
         self.rows.get(start..).unwrap_or_default()
+    }
+
+    /// The part of `bytes` that is neither rows nor responses.
+    fn overhead_bytes(&self) -> u64 {
+        ENTRY_OVERHEAD_BYTES + std::mem::size_of_val(&self.leases[..]) as u64
     }
 
     fn is_upto(&self, index: LogIndex) -> bool {

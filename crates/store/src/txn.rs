@@ -109,7 +109,7 @@ impl StoreState {
     /// Whether the comparison holds for this key. False if the key does not exist.
     fn compares(&self, compare: &Compare, key: &[u8]) -> io::Result<bool> {
         let Some(latest) = self.index.latest(key) else { return Ok(false) };
-        let Latest { id, create_revision, version } = latest;
+        let Latest { id, create_revision, version, .. } = latest;
         let lease = || self.leases.of_key(key);
         let value = || Ok(self.key_value(id)?.value);
         Compared { version, create_revision, mod_revision: id.revision, lease, value }.admit(compare)

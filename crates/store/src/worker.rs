@@ -377,10 +377,8 @@ impl Flusher {
         // The file is up to twice as large as its rows, which shows only while it is written.
         let mut rebuilding = self.rebuilding.take().map_or_else(|| Rebuilder::begin(&self.database), Ok)?;
         self.shared.rebuilding.store(false, Ordering::Release);
-        while has_room(0) {
-            if rebuilding.step(&view)? {
-                return self.finish_rebuild(rebuilding, &view).map(|()| true);
-            }
+        if rebuilding.copy_all(&view, &self.workers, || has_room(0))? {
+            return self.finish_rebuild(rebuilding, &view).map(|()| true);
         }
         drop(rebuilding);
         disk.remove(NEW_STATE_FILE).map(|()| false)

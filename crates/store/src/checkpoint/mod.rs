@@ -34,7 +34,7 @@ pub(super) const CHECKPOINT_FILE: &str = "state.index";
 /// A checkpoint that is being written. The file is renamed to [`CHECKPOINT_FILE`] once it is
 /// complete and on disk. If it exists at startup, it is left over from a crash.
 pub(super) const NEW_CHECKPOINT_FILE: &str = "state.index.new";
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// Identifies the database, and the rows that the checkpoint covers.
 #[derive(Clone, PartialEq, Message)]

@@ -25,7 +25,7 @@ pub struct Checkpoint {
     leases: Vec<(Key, i64, u64)>,
 }
 
-/// Reads the checkpoint, or returns `None` if there is no file.
+/// Reads the checkpoint, or returns `None` if there is no file or an older version has written it.
 pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
     let file = match disk.open(CHECKPOINT_FILE, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -34,6 +34,9 @@ pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
     let mut frames = frame::Reader::new(frame::CHECKPOINT, &file)?;
     let (kind, raw) = frames.next()?;
     let header = Header::decode(raw.as_slice()).map_err(invalid)?;
+    if kind == Kind::Header && header.format < FORMAT {
+        return Ok(None);
+    }
     if kind != Kind::Header || header.format != FORMAT {
         return Err(invalid(format!("its format is {}, this version reads {FORMAT}", header.format)));
     }

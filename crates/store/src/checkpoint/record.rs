@@ -27,6 +27,7 @@ pub(super) fn put(key: &[u8], lease: i64, older: &[Older], latest: Latest, part:
     encode_varint(latest.version, part);
     if latest.is_live() {
         encode_varint(latest.id.revision - latest.create_revision, part);
+        encode_varint(latest.value_len.into(), part);
     }
 }
 
@@ -54,14 +55,17 @@ pub(super) fn take(part: &mut &[u8]) -> io::Result<(Key, i64, History)> {
     }
     revision = revision.checked_add(number()?).ok_or_else(cut)?;
     let id = RowId { revision, sub: u32::try_from(number()?).map_err(|_| cut())? };
-    let version = number()?;
-    let create_revision = match version {
-        0 => 0,
-        _ => revision.checked_sub(number()?).ok_or_else(cut)?,
+    let latest = match number()? {
+        0 => Latest::tombstone(id),
+        version => {
+            let create_revision = revision.checked_sub(number()?).ok_or_else(cut)?;
+            let value_len = u32::try_from(number()?).map_err(|_| cut())?;
+            Latest { id, create_revision, version, value_len }
+        }
     };
     let ordered = older.is_sorted_by(|one, next| one.id() < next.id());
     if !ordered || older.last().is_some_and(|last| last.id() >= id) {
         return Err(invalid("a key's versions in the checkpoint are out of order"));
     }
-    Ok((Key::from(key), lease, History::new(older, Latest { id, create_revision, version })))
+    Ok((Key::from(key), lease, History::new(older, latest)))
 }

@@ -144,9 +144,9 @@ impl CheckpointWriter {
             Newest::Known(latest, lease) => (latest, lease),
             Newest::InDatabase(version) if version.is_live() => {
                 let id = version.id();
-                view.row_without_value(id, |row| (Latest::of(id, &row), row.lease))?
+                view.stored_row(id, |row| Ok((Latest::of(id, &row), row.without_value().lease)))?
             }
-            Newest::InDatabase(version) => (Latest { id: version.id(), create_revision: 0, version: 0 }, 0),
+            Newest::InDatabase(version) => (Latest::tombstone(version.id()), 0),
         };
         self.footer.keys += 1;
         self.footer.versions += 1 + older.len() as u64;

@@ -44,7 +44,7 @@ async fn deletions_do_not_count_as_a_slow_disk() {
 async fn time_until_flushed(command: Command) -> Option<Duration> {
     let mut fixture = Fixture::new();
     fixture.store.log_is_durable_upto(LogIndex::MAX - 1);
-    fixture.apply_one(put("first", ""));
+    fixture.apply(vec![put("first", ""), Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 10 }).into()]);
     fixture.store.flush().await.expect("flushes");
     tokio::time::sleep(Duration::from_secs(60)).await;
 
@@ -67,6 +67,7 @@ async fn the_flush_delay_depends_on_the_entry() {
     }
     assert_eq!(seconds(time_until_flushed(put("small", "1")).await), Some(5));
     assert_eq!(time_until_flushed(Op::LeaseTick(LeaseTick {}).into()).await, None);
+    assert_eq!(time_until_flushed(Op::LeaseRenew(LeaseRenew { id: 7 }).into()).await, None);
 }
 
 #[tokio::test(start_paused = true)]

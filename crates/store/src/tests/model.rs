@@ -298,6 +298,7 @@ impl Model {
             let all = store.range(&everything(Some(at))).expect("readable");
             assert_eq!(all.kvs, expected, "range at revision {at}");
             assert_eq!((all.count, all.more, all.revision), (expected.len(), false, now));
+            check_without_values(store, at, &expected);
             for kv in &expected {
                 assert_eq!(store.get(&kv.key, Some(at)).expect("readable").as_ref(), Some(kv));
             }
@@ -395,4 +396,17 @@ impl Model {
         let none = store.range(&RangeQuery { range: inverted, ..everything(None) }).expect("readable");
         assert_eq!(none.count, 0);
     }
+}
+
+/// Checks the reads that the index answers, where it can: a list of keys, and the measurement of a range.
+fn check_without_values(store: &Store, at: Revision, expected: &[KeyValue]) {
+    let keys: Vec<_> = expected.iter().map(|kv| KeyValue { value: Bytes::new(), ..kv.clone() }).collect();
+    let listed = store.range(&RangeQuery { keys_only: true, ..everything(Some(at)) }).expect("readable");
+    assert_eq!(listed.kvs, keys, "keys at revision {at}");
+
+    let mut read = store.begin_range(everything(Some(at))).expect("readable");
+    let mut measured = Vec::new();
+    while read.measure(|kv, value_len| measured.push((kv, value_len))).expect("readable") {}
+    let lengths = expected.iter().map(|kv| kv.value.len());
+    assert_eq!(measured, keys.into_iter().zip(lengths).collect::<Vec<_>>(), "lengths at revision {at}");
 }
