@@ -68,6 +68,14 @@ impl Consensus {
         }
     }
 
+    /// Whether each member has said in a ping that it has applied this entry, so that no leader will have to send it.
+    #[doc(hidden)]
+    pub fn is_applied_everywhere(&self, index: LogIndex) -> bool {
+        let view = self.view();
+        let mut others = view.members.iter().filter(|member| member.id != self.me());
+        others.all(|member| self.peer(member.id).is_some_and(|peer| peer.applied() >= index))
+    }
+
     /// The entry after which a follower needs the log, if that is before `upto`.
     fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();

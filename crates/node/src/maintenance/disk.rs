@@ -22,6 +22,10 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// With less free space than this many reserves, the node gives space back, before it has to refuse writes.
 const TIGHT_RESERVES: u64 = 2;
 
+/// A larger log keeps only the entries that some member still lacks. Otherwise it would be a second copy of a bulk
+/// load. The entries that stay let members compare their histories.
+const SPARE_LOG_BYTES: u64 = 256 * 1024 * 1024;
+
 /// How long a node does not lead after its disk was nearly full. Free space can come and go
 /// quickly, and the leadership should not change each time.
 const DISK_LOW_FOR: Duration = Duration::from_secs(10);
@@ -65,11 +69,11 @@ impl DiskSpace {
             let log_bytes = self.log.disk_bytes();
             if log_bytes > max_bytes {
                 self.consensus.trim_log().await;
-            } else if log_bytes > self.config.min_free_bytes
-                && self.is_tight()
-                && let Some(end) = self.log.end_of_oldest_segment()
+            } else if let Some(end) = self.log.end_of_oldest_segment()
+                && (log_bytes > SPARE_LOG_BYTES && self.consensus.is_applied_everywhere(end)
+                    || log_bytes > self.config.min_free_bytes && self.is_tight())
             {
-                // The newest entries stay, because a member on an equal disk has no room for a snapshot.
+                // The newest entries stay, because a member on an equally tight disk has no room for a snapshot.
                 self.consensus.trim_log_upto(end).await;
             }
         }

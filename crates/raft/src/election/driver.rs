@@ -197,6 +197,7 @@ impl Consensus {
 
     pub fn note_ping(&self, from: MemberId, ping: pb::Ping) {
         if let Some(peer) = self.peer(from).filter(|_| ping.time_ms != 0) {
+            peer.note_applied(ping.applied);
             peer.health().note_clock(ping.time_ms, self.inner.clock.now_ms());
         }
         let candidacy = ping.candidacy.map(|pb::Candidacy { priority, distances }| {

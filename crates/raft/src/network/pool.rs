@@ -105,6 +105,8 @@ pub struct Peer {
     acknowledged: Mutex<(Term, Option<LogId>)>,
     /// The time of the last heartbeat that the peer has answered while it waited for its disk.
     writing_at: Mutex<Option<Instant>>,
+    /// The last entry that the peer has applied, by its last ping, or 0.
+    applied: AtomicU64,
     /// True if the peer declines the leadership.
     draining: AtomicBool,
     /// True if the last call failed.
@@ -221,6 +223,14 @@ impl Peer {
     /// returns with an older copy of its directory.
     pub(super) fn own_applied(&self) -> LogIndex {
         self.common.applied.get().and_then(|applied| *applied.borrow()).map_or(0, |applied| applied.index)
+    }
+
+    pub(crate) fn applied(&self) -> LogIndex {
+        self.applied.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_applied(&self, index: LogIndex) {
+        self.applied.store(index, Ordering::Relaxed);
     }
 
     pub fn header(&self) -> Header {
@@ -529,6 +539,7 @@ impl PeerPool {
                 heard_in_transfer: Mutex::default(),
                 acknowledged: Mutex::new((0, None)),
                 writing_at: Mutex::default(),
+                applied: AtomicU64::new(0),
                 draining: AtomicBool::new(false),
                 silent: AtomicBool::new(false),
                 renewals: AtomicU64::new(0),
