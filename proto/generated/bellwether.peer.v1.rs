@@ -422,6 +422,9 @@ pub struct ForwardRequest {
     /// The format of a CommandBatch with these commands. An older leader refuses newer formats.
     #[prost(uint32, tag = "6")]
     pub format: u32,
+    /// How long the leader may defer these commands, so that they share an entry with others. Older leaders do not.
+    #[prost(uint32, tag = "7")]
+    pub patience_ms: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardReply {
@@ -464,6 +467,9 @@ pub struct Written {
     /// One reply for each command. Empty if the leader answered before it applied the commands.
     #[prost(message, repeated, tag = "14")]
     pub replies: ::prost::alloc::vec::Vec<Reply>,
+    /// How much of their patience the leader has used.
+    #[prost(uint32, tag = "15")]
+    pub deferred_ms: u32,
 }
 /// The result of a command. `revision` is the revision of the store after it.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,11 +1,16 @@
 //! A node is small on disk, and writes little while it is idle.
 
 use std::fs;
+use std::time::Duration;
 
+use futures::future::join_all;
 use serde_json::Value;
+use tokio::time::{Instant, sleep_until};
 
 use crate::support::metrics::metric;
-use crate::support::{Cluster, Request, WAIT_TIMEOUT, eventually};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, Session, WAIT_TIMEOUT, eventually, exclusive, others,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_values_are_compressed_and_survive_a_crash_and_a_snapshot_install() {
@@ -44,7 +49,7 @@ async fn the_lease_clock_causes_no_flush() {
     cluster.wait_leader().await;
     cluster.post(0, "/v1/leases?ttl=1h", "").await.expect(200);
     let flushes_after_ticks = async |ticks: u64| {
-        let entries = || metric(&cluster, 0, "bellwether_log_appended_entries_total", "");
+        let entries = || appended_entries(&cluster, 0);
         let goal = entries().await + ticks;
         eventually(WAIT_TIMEOUT, || async {
             if entries().await >= goal { Ok(()) } else { Err("too few ticks".to_owned()) }
@@ -57,4 +62,67 @@ async fn the_lease_clock_causes_no_flush() {
     let after_grant = flushes_after_ticks(4).await;
     assert!(after_grant > 0);
     assert_eq!(flushes_after_ticks(4).await, after_grant);
+}
+
+async fn appended_entries(cluster: &Cluster, node: usize) -> u64 {
+    metric(cluster, node, "bellwether_log_appended_entries_total", "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn the_renewals_of_many_sessions_share_entries() {
+    const SESSIONS: u32 = 150;
+    const INTERVAL: Duration = Duration::from_secs(3);
+    const RENEWALS: u32 = 3;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
+    let leader = cluster.wait_leader().await;
+
+    // The sessions are spread over all nodes and evenly in time, so that no two renewals meet by chance.
+    let began = Instant::now();
+    let keep_alive = async |number: u32| {
+        let mut connection =
+            Session::open(cluster.port(number as usize % 3), None).await.expect("it listens");
+        let granted =
+            connection.send(Request::post("/v1/leases?ttl=10s&forward=true", "")).await.expect("a reply");
+        let lease = granted.expect(200).json()["lease"].as_str().expect("a lease").to_owned();
+        for round in 0..=RENEWALS {
+            sleep_until(began + INTERVAL * round + INTERVAL * number / SESSIONS).await;
+            let renewal = Request::put(format!("/v1/leases/{lease}?forward=true"), "");
+            connection.send(renewal).await.expect("a reply").expect(200);
+        }
+    };
+    // The first renewal on a connection never waits.
+    let after_first_round = async {
+        sleep_until(began + INTERVAL).await;
+        appended_entries(&cluster, leader).await
+    };
+    let (_, before) = tokio::join!(join_all((0..SESSIONS).map(keep_alive)), after_first_round);
+
+    let entries = appended_entries(&cluster, leader).await - before;
+    assert!(entries < u64::from(SESSIONS * RENEWALS / 4), "{entries} entries");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes 350 MB on each node: .ci/full long"]
+async fn a_large_log_is_kept_only_for_a_member_that_lacks_it() {
+    const MIB: u64 = 1 << 20;
+    let _alone = exclusive().await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
+    let leader = cluster.wait_leader().await;
+    let [absent, _] = others(leader);
+    cluster.kill9(absent);
+    let value = format!("\"{}\"", "x".repeat(MIB as usize - 100));
+    for _ in 0..350 {
+        cluster.send_until(leader, Request::put("/key/large", value.clone()), 200).await;
+    }
+
+    let log_bytes = || metric(&cluster, leader, "bellwether_log_disk_bytes", "");
+    cluster.start(absent).await;
+    cluster.wait_equal_hashes().await;
+    assert!(!cluster.has_logged(absent, "installed a snapshot"), "the log has lost entries: {}", cluster.log(absent));
+    eventually(WAIT_TIMEOUT, || async {
+        let bytes = log_bytes().await;
+        if bytes <= 260 * MIB { Ok(()) } else { Err(format!("{bytes} bytes of log")) }
+    })
+    .await;
 }

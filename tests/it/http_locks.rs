@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use crate::support::{Cluster, Etcd, Reply, Request, WAIT_TIMEOUT, eventually};
+use crate::support::metrics::metric;
+use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Reply, Request, WAIT_TIMEOUT, eventually};
 
 const JOBS: &str = "/v1/locks/jobs";
 
@@ -190,4 +191,36 @@ async fn an_election_has_one_leader_whose_value_all_can_read() {
     assert_eq!((token(&other), &other["value"]), (token(&next), &json!("two")));
     cluster.put(0, &own, "\"late\"").await.expect_json(409, json!({"code": "not-held"}));
     cluster.delete(0, &own).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_of_etcds_api_is_handed_over_with_one_entry() {
+    const WAITERS: usize = 20;
+    let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
+    let leader = cluster.wait_leader().await;
+    let mut places = Vec::new();
+    for number in 0..=WAITERS {
+        let lease = json!({"ID": number + 1, "TTL": 600}).to_string();
+        cluster.post(leader, "/v3/lease/grant", &lease).await.expect(200);
+        // The name is "jobs".
+        let lock =
+            Request::post("/v3/lock/lock", json!({"name": "am9icw==", "lease": number + 1}).to_string());
+        let contender = cluster.clone();
+        places.push(tokio::spawn(async move { contender.ask(number % 3, lock.timeout(WAIT_TIMEOUT)).await }));
+        eventually(WAIT_TIMEOUT, || async {
+            let lock = cluster.get(leader, JOBS).await.json();
+            if lock["held"] == true && lock["waiting"] == number { Ok(()) } else { Err(lock.to_string()) }
+        })
+        .await;
+    }
+
+    let entries = || metric(&cluster, leader, "bellwether_log_appended_entries_total", "");
+    let (before, began) = (entries().await, Instant::now());
+    for place in places {
+        let key = place.await.expect("answered").expect(200).json()["key"].clone();
+        cluster.post(leader, "/v3/lock/unlock", &json!({"key": key}).to_string()).await.expect(200);
+    }
+    // The lease clock writes at most one entry in each second.
+    let (written, ticks) = (entries().await - before, began.elapsed().as_secs() + 1);
+    assert!(written <= WAITERS as u64 + 1 + ticks, "{written} entries");
 }

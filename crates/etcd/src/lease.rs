@@ -1,12 +1,13 @@
 //! The Lease service: grants, renews, revokes and lists leases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
-use super::{Api, Refused, Result, RpcResult};
+use super::{Api, Refused, Result, RpcResult, timeout_of};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 use bellwether_base::error::{Error, Refusal};
@@ -40,13 +41,14 @@ impl Service for Lease {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let (api, head) = (self.0.clone(), Arc::new(OwnedHead::of(&request)));
-        let renewals = |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
+        let deadline = timeout_of(request.metadata().as_ref());
+        let renewals = move |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
             let renew = move |request: Result<LeaseKeepAliveRequest, Status>| {
                 let (api, head) = (api.clone(), head.clone());
                 async move {
                     let id = request?.id;
                     // The stream may outlive its client's token.
-                    let renewed = async { api.reidentify(&head).await?.lease_keep_alive(id).await };
+                    let renewed = async { api.reidentify(&head).await?.lease_keep_alive(id, deadline).await };
                     Ok(renewed.await.map_err(Refused::in_stream)?)
                 }
             };
@@ -86,10 +88,11 @@ impl Api {
     }
 
     /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
-    /// lease may conclude that the lease was alive at revision n.
-    async fn lease_keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
+    /// lease may conclude that the lease was alive at revision n. `deadline` is the time that its stream has.
+    async fn lease_keep_alive(&self, id: i64, deadline: Option<Duration>) -> Result<LeaseKeepAliveResponse> {
         let header = self.header_now();
-        let ttl = match self.session.keep_lease_alive(id, self.timeout()).await {
+        let session = self.session.sharing_renewals(deadline.unwrap_or(self.timeout()));
+        let ttl = match session.keep_lease_alive(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,
         };

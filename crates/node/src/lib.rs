@@ -130,6 +130,7 @@ struct Shared {
     knows_users: AtomicBool,
     backups: session::Backups,
     lease_owners: session::LeaseOwners,
+    renewal_times: session::RenewalTimes,
     requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,
     guard: Arc<Guard>,

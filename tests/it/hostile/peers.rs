@@ -121,7 +121,12 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
         "Ask" => {
             let put = log::Put { key: "stranger".into(), value: "1".into(), ..Default::default() };
             let command = log::Command::from(log::command::Op::Put(put));
-            let writes = pb::ForwardRequest { commands: vec![command], ack: 1, timeout_ms: 1000, format: 0 };
+            let writes = pb::ForwardRequest {
+                commands: vec![command],
+                ack: 1,
+                timeout_ms: 1000,
+                ..Default::default()
+            };
             let question = Some(pb::question::Question::Forward(writes));
             pb::Question { header, id: 1, question }.encode_to_vec()
         }

@@ -75,7 +75,8 @@ impl Write for Renewal {
 
     async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<LeaseReply>> {
         let (Renewal(lease), session) = (self, writer.session());
-        let ttl = session.renew_lease(lease.0, writer.options.timeout).await?;
+        let timeout = writer.options.timeout;
+        let ttl = session.sharing_renewals(timeout).renew_lease(lease.0, timeout).await?;
         let revision = session.revision();
         Ok(WriteOutcome::at(revision, LeaseReply { lease, ttl, revision }))
     }

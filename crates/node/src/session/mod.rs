@@ -3,7 +3,7 @@
 //! A [`Session`] is a node as one caller sees it. The caller's requests are methods of the session,
 //! and [`ops`] has the types of their arguments and replies:
 //!
-//! - `kv`, `watches`, `leases`: keys, watches and leases;
+//! - `kv`, `watches`, `leases`: keys, watches and leases, and `patience` for renewals that can wait;
 //! - `timeline`, `revert`: finding the revision at a point in time, and reverting keys to it;
 //! - `locks`: locks and elections;
 //! - `status`, `facts`: the state of the node, and its measurements;
@@ -33,6 +33,7 @@ mod login_throttle;
 mod maintenance;
 pub mod observe;
 pub mod ops;
+mod patience;
 mod relay;
 mod requests;
 mod revert;
@@ -58,6 +59,7 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry};
 pub use self::login::{Credentials, Logins, hash_of as password_hash};
+pub(crate) use self::patience::RenewalTimes;
 pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};
 pub use self::timeline::Timeline;

@@ -14,6 +14,7 @@ pub mod formats;
 mod forward;
 mod queue;
 mod request;
+mod turns;
 mod unused_leases;
 mod upgrade;
 
@@ -41,7 +42,7 @@ use bellwether_store::{Reply, Store};
 use self::batch::{Clocks, encode};
 use self::formats::{LogFormats, Versions};
 use self::queue::{QueuedWrite, RETRY_AFTER, Waiter, by_kind, split};
-use self::request::{WriteRequest, WritesDone};
+use self::request::{Queued, WriteRequest, WritesDone};
 
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
@@ -72,7 +73,7 @@ pub struct Writes {
 
 impl Writes {
     /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node has applied the
-    /// command by then. Also returns when the command left the queue.
+    /// command by then. Also returns its times in the queue, which may defer it for `patience`.
     ///
     /// The operation `before` is applied directly before the command, in the same entry and for the same caller. Its
     /// reply is dropped.
@@ -81,22 +82,19 @@ impl Writes {
         before: Option<Box<command::Op>>,
         mut command: Command,
         options: WriteOptions,
-    ) -> impl Future<Output = Result<(Written<Reply>, Option<Instant>)>> {
+        patience: Duration,
+    ) -> impl Future<Output = Result<(Written<Reply>, Queued)>> {
         // Outside the future, which would otherwise keep room for the command.
         planted::check_only_on_arrival(&mut command, self);
         let commands = match before {
             None => vec![command],
             Some(op) => vec![Command { caller: command.caller.clone(), ..(*op).into() }, command],
         };
-        self.submit_all(commands, options)
+        self.submit_all(WriteRequest { commands, options, patience })
     }
 
-    async fn submit_all(
-        &self,
-        commands: Vec<Command>,
-        options: WriteOptions,
-    ) -> Result<(Written<Reply>, Option<Instant>)> {
-        let request = WriteRequest { commands, options };
+    async fn submit_all(&self, request: WriteRequest) -> Result<(Written<Reply>, Queued)> {
+        let options = request.options;
 
         // Checked before this write joins a batch, because the other writes of the batch may fit.
         if request.grows() && !self.health.quota_allows(request.bytes()) {
@@ -105,7 +103,7 @@ impl Writes {
 
         // A planned change of the leader must not fail a write that any node may take.
         let expects_leader = || options.awaits_leader || self.consensus.is_transferring();
-        let WritesDone { at, mut replies, leader, acked, sent } =
+        let WritesDone { at, mut replies, leader, acked, queued } =
             match options.awaits_leader || options.forward {
                 false => self.replicate(request).await?,
                 true => {
@@ -118,7 +116,7 @@ impl Writes {
             Some(Reply::Replayed(first)) => (Some(*first), true),
             reply => (reply, false),
         };
-        Ok((Written { reply, replayed, at, leader, acked }, sent))
+        Ok((Written { reply, replayed, at, leader, acked }, queued))
     }
 
     /// Queues the commands of a client, of this node or of a follower, and waits for their replies.
@@ -230,11 +228,12 @@ impl Writes {
     async fn forward(&self, leader: MemberId, batch: Vec<QueuedWrite>) {
         let ack = batch.first().map_or(Ack::Quorum, |first| first.request.options.ack);
         let timeout = batch.iter().map(|queued| queued.request.options.timeout).max().unwrap_or_default();
+        let patience = batch.iter().map(QueuedWrite::patience_left).min().unwrap_or_default();
         let (commands, waiters) = split(batch);
-        let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout) };
+        let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout), patience };
         let sent = Some(Instant::now());
         let done = forward::send(&self.consensus, leader, request).await;
-        send_replies(waiters, done.map(|done| WritesDone { sent, ..done }));
+        send_replies(waiters, done.map(|done| WritesDone { queued: Queued { sent, ..done.queued }, ..done }));
     }
 
     /// Appends the batch to the log as one entry, and replies when that is committed and applied.
@@ -247,7 +246,7 @@ impl Writes {
         let (slot, persisted) =
             waiters.iter().any(|waiter| waiter.replies_early).then(PersistedSlot::new).unzip();
 
-        let sent = Some(Instant::now());
+        let queued = Queued { sent: Some(Instant::now()), ..Queued::default() };
         let mut applied = pin!(self.consensus.propose(entry, slot));
         let outcome = match persisted {
             None => applied.await,
@@ -255,7 +254,7 @@ impl Writes {
             Some(persisted) => match select(&mut applied, persisted).await {
                 Either::Left((outcome, _)) => outcome,
                 Either::Right((persisted, _)) => {
-                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at, sent));
+                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at, queued));
                     applied.await
                 }
             },
@@ -272,7 +271,7 @@ impl Writes {
                     replies,
                     leader: self.name.clone(),
                     acked: self.consensus.holders(at.index),
-                    sent,
+                    queued,
                 })
             }
             Err(error) => Err(self.explain(error)),
@@ -290,9 +289,9 @@ impl Writes {
     }
 
     /// Answers the waiters that only need their writes in this node's own log.
-    fn reply_early(&self, waiters: &mut [Waiter], at: LogId, sent: Option<Instant>) {
+    fn reply_early(&self, waiters: &mut [Waiter], at: LogId, queued: Queued) {
         let leader = self.name.clone();
-        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader, sent };
+        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader, queued };
         for waiter in waiters.iter_mut().filter(|waiter| waiter.replies_early) {
             if let Some(asker) = waiter.asker.take() {
                 asker.answer(Ok(done.clone()));
@@ -329,8 +328,8 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
                 let replies = replies.by_ref().take(waiter.commands).collect();
                 let (leader, acked) = (done.leader.clone(), done.acked.clone());
                 if let Some(asker) = waiter.asker {
-                    answers
-                        .add(asker, Ok(WritesDone { at: done.at, replies, leader, acked, sent: done.sent }));
+                    let queued = Queued { deferred: done.queued.deferred + waiter.deferred, ..done.queued };
+                    answers.add(asker, Ok(WritesDone { at: done.at, replies, leader, acked, queued }));
                 }
             }
         }
@@ -348,9 +347,7 @@ impl Writes {
     pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<Option<Reply>> {
         let command = Command { caller: Some(self.own_caller()), ..op.into() };
         let options = WriteOptions::as_leader(Ack::Quorum, timeout);
-        self.replicate(WriteRequest { commands: vec![command], options })
-            .await
-            .map(|mut done| done.replies.pop())
+        self.replicate(WriteRequest::new(vec![command], options)).await.map(|mut done| done.replies.pop())
     }
 
     pub fn formats(&self) -> LogFormats {

@@ -9,6 +9,8 @@
 //! 64 clients that write in a loop would otherwise split into two groups of 32 that always miss each other's batch.
 //! A single client gets a batch for each write, at once.
 //!
+//! A batch in which every write is *patient* may also be *deferred* until its turn (`turns`).
+//!
 //! On the leader a batch becomes one log entry. On another member the batch travels to the leader
 //! in one message (`forward`) and waits there in the leader's own queue.
 
@@ -17,15 +19,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
+use bellwether_base::types::Role;
 
 use super::Writes;
 use super::request::{WriteKind, WriteRequest, WritesDone};
+use super::turns::Turns;
 
 /// The largest batch: its commands, and its bytes of keys and values. The limits keep a follower's
 /// fsync and a heartbeat from waiting long behind one batch.
@@ -88,6 +92,14 @@ pub struct QueuedWrite {
     pub request: WriteRequest,
     asker: AnswerSender<Result<WritesDone>>,
     admission: Admission,
+    /// The time at which the write's patience ends. `None` if it has none.
+    due: Option<Instant>,
+}
+
+impl QueuedWrite {
+    pub fn patience_left(&self) -> Duration {
+        self.due.map_or(Duration::ZERO, |due| due.saturating_duration_since(Instant::now()))
+    }
 }
 
 /// A client or member that waits for its part of a batch.
@@ -97,18 +109,22 @@ pub struct Waiter {
     /// How many of the batch's commands belong to this waiter.
     pub commands: usize,
     pub replies_early: bool,
+    /// The part of its patience that it has used on this node.
+    pub deferred: Duration,
     _admission: Admission,
 }
 
 /// Splits a batch into its commands and the waiters for them, in the same order.
 pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
     let mut commands = Vec::with_capacity(batch.len());
-    let waiters = batch.into_iter().map(|QueuedWrite { request, asker, admission }| {
+    let waiters = batch.into_iter().map(|queued| {
+        let deferred = queued.request.patience.saturating_sub(queued.patience_left());
+        let QueuedWrite { request, asker, admission, .. } = queued;
         let replies_early = request.may_be_answered_early();
         let before = commands.len();
         commands.extend(request.commands);
         let commands = commands.len() - before;
-        Waiter { asker: Some(asker), commands, replies_early, _admission: admission }
+        Waiter { asker: Some(asker), commands, replies_early, deferred, _admission: admission }
     });
     let waiters = waiters.collect();
     (commands, waiters)
@@ -142,8 +158,13 @@ impl WriteQueue {
     pub fn new(max_bytes: usize) -> (Self, Batcher) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
-        let batcher =
-            Batcher { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
+        let batcher = Batcher {
+            queue: queued,
+            waiting: waiting.clone(),
+            held: None,
+            linger: Timer::default(),
+            turns: Turns::new(Instant::now()),
+        };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
         (Self { queue, waiting, batches, load }, batcher)
@@ -161,7 +182,8 @@ impl WriteQueue {
             || Error::Overloaded { why: "too many writes are waiting".to_owned(), retry_after: RETRY_AFTER };
         let admission = Admission::try_new(&self.load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
-        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)? };
+        let due = (!request.patience.is_zero()).then(|| Instant::now() + request.patience);
+        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)?, due };
         // The permits come first, so that the batcher never takes a command that is not counted yet.
         self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
@@ -182,6 +204,7 @@ pub struct Batcher {
     /// The entry that did not fit into the last batch.
     held: Option<QueuedWrite>,
     linger: Timer,
+    turns: Turns,
 }
 
 /// The commands that were under way when a batch was answered: its own, and those that waited behind it.
@@ -205,10 +228,14 @@ struct Batch {
     writes: Vec<QueuedWrite>,
     commands: usize,
     bytes: usize,
+    /// The time at which the first of its writes runs out of patience. `None` if one of them has none.
+    due: Option<Instant>,
 }
 
 impl Batch {
     fn add(&mut self, queued: QueuedWrite) {
+        // `None` is the least of all options.
+        self.due = if self.writes.is_empty() { queued.due } else { self.due.min(queued.due) };
         self.commands += queued.request.commands.len();
         self.bytes += queued.request.bytes();
         self.writes.push(queued);
@@ -227,6 +254,10 @@ impl Batcher {
         let mut demand = Demand { commands: 0, at: Instant::now() };
         while let Some(batch) = self.next_batch(demand).await {
             debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
+            let is_patient = batch.due.is_some();
+            if is_patient {
+                self.turns.take(Instant::now(), writes.consensus.role() == Role::Leader);
+            }
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
 
@@ -235,6 +266,10 @@ impl Batcher {
                 writes.write_batch(batch.writes, has_room).await;
                 drop(permit);
             });
+            if is_patient {
+                // The leader may defer it again, and no other write must wait for that.
+                continue;
+            }
             let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
             demand =
                 Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
@@ -253,6 +288,7 @@ impl Batcher {
             }
         }
         self.fill(&mut batch);
+        self.defer(&mut batch).await;
 
         let missing = demand.linger_goal().saturating_sub(batch.commands);
         if missing > 0 && self.held.is_none() {
@@ -264,17 +300,37 @@ impl Batcher {
         Some(batch)
     }
 
+    /// Lets a batch of patient writes gather more of them until its turn.
+    async fn defer(&mut self, batch: &mut Batch) {
+        while let Some(until) = batch.due.map(|due| due.min(self.turns.next()))
+            && until > Instant::now()
+            && self.may_grow(batch)
+            && let Ok(Some(next)) = timeout_at(until, self.queue.recv()).await
+        {
+            self.offer(batch, next);
+            self.fill(batch);
+        }
+    }
+
     /// Adds waiting entries to the batch, up to the limits.
     fn fill(&mut self, batch: &mut Batch) {
-        while batch.commands < MAX_BATCH_COMMANDS
-            && self.held.is_none()
+        while self.may_grow(batch)
             && let Ok(next) = self.queue.try_recv()
         {
-            self.uncount(&next);
-            match batch.has_room_for(&next) {
-                true => batch.add(next),
-                false => self.held = Some(next),
-            }
+            self.offer(batch, next);
+        }
+    }
+
+    fn may_grow(&self, batch: &Batch) -> bool {
+        batch.commands < MAX_BATCH_COMMANDS && self.held.is_none()
+    }
+
+    /// Adds an entry from the queue to the batch, or holds it for the next one.
+    fn offer(&mut self, batch: &mut Batch, next: QueuedWrite) {
+        self.uncount(&next);
+        match batch.has_room_for(&next) {
+            true => batch.add(next),
+            false => self.held = Some(next),
         }
     }
 
@@ -294,11 +350,36 @@ mod tests {
     use crate::writes::WriteOptions;
 
     fn submit(queue: &WriteQueue, writes: usize) {
+        (0..writes).for_each(|_| submit_with(queue, Duration::ZERO));
+    }
+
+    fn submit_with(queue: &WriteQueue, patience: Duration) {
         let options = WriteOptions::committed(Duration::from_secs(1));
-        for _ in 0..writes {
-            let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options };
-            queue.submit(request).expect("the queue has room");
-        }
+        let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options, patience };
+        queue.submit(request).expect("the queue has room");
+    }
+
+    /// A patient write arrives when the leader has just used up its turns, and one with this patience 50 ms later.
+    /// Returns the size of the next batch, and how long it was deferred.
+    async fn batch_with_second(patience_ms: u64) -> (usize, u128) {
+        let (queue, mut batcher) = WriteQueue::new(usize::MAX);
+        let began = Instant::now();
+        (0..100).for_each(|_| batcher.turns.take(began, true));
+
+        submit_with(&queue, Duration::from_secs(1));
+        let second = async {
+            sleep(Duration::from_millis(50)).await;
+            submit_with(&queue, Duration::from_millis(patience_ms));
+        };
+        let (batch, ()) = tokio::join!(batcher.next_batch(Demand { commands: 0, at: began }), second);
+        (batch.expect("the queue is open").commands, began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn patient_writes_wait_for_their_turn_but_hold_up_no_other_write() {
+        assert_eq!(batch_with_second(1000).await, (2, 300));
+        assert_eq!(batch_with_second(20).await, (2, 70));
+        assert_eq!(batch_with_second(0).await, (2, 50));
     }
 
     /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of

@@ -104,11 +104,12 @@ impl Contender {
                     () = &mut client_gone => return Err(Error::Stopping),
                     () = tokio::time::sleep_until(deadline) => return Ok(None),
                 }
-                if !session.holds(&place, *timeout).await? {
-                    // An earlier request of this client has given up the place, or the lease has ended.
+                // This node has applied the renewal when it is answered, so no read index is needed to see the place.
+                ttl_s = session.renew_lease(lease, *timeout).await?;
+                if !session.has_place(&place)? {
+                    // An earlier request of this client has given up the place.
                     continue;
                 }
-                ttl_s = session.renew_lease(lease, *timeout).await?;
             }
             let (fencing_token, revision) = (place.created, session.revision().max(place.created));
             return Ok(Some(Acquisition { lease, ttl_s, fencing_token, revision }));

@@ -244,6 +244,11 @@ impl Session {
     /// Whether the contender's key still exists. The key is deleted when its lease ends.
     pub async fn holds(&self, place: &Place, timeout: Duration) -> Result<bool> {
         self.readable(ReadOptions::newest(false, timeout)).await?;
+        self.has_place(place)
+    }
+
+    /// Like [`Session::holds`], by this node's store as it is.
+    fn has_place(&self, place: &Place) -> Result<bool> {
         let exists = self.read_authorized("get", Access::ReadKey(&place.key), |node| {
             key_exists(&node.store, &place.key, place.created)
         })?;
