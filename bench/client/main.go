@@ -5,7 +5,8 @@
 // that the caller can read the servers' CPU time, and its result as JSON when the window closes.
 //
 // The workload "fill" creates the keys that the others need, and "outage" measures a failover (outage.go).
-// "kubernetes" acts as a control plane, with the keys of "fill-pods" (kubernetes.go).
+// "kubernetes" acts as a control plane, with the keys of "fill-pods" (kubernetes.go). coordination.go has
+// locks, sessions, watches and lists.
 package main
 
 import (
@@ -33,7 +34,9 @@ const (
 var (
 	endpoints   = flag.String("endpoints", "", "URLs of the nodes, separated by commas")
 	protocol    = flag.String("protocol", "etcd", "etcd or zookeeper")
-	workload    = flag.String("workload", "put", "put, swap, get, range, fill, outage, kubernetes or fill-pods")
+	workload    = flag.String("workload", "put", "such as put, get, lock or list-keys")
+	caFile      = flag.String("ca-file", "", "the CA of the nodes, for TLS")
+	user        = flag.String("user", "", "NAME:PASSWORD, for authentication")
 	clients     = flag.Int("clients", 64, "concurrent clients")
 	connections = flag.Int("connections", 64, "connections that they share, to the nodes in turn")
 	rate        = flag.Float64("rate", 0, "requests per second of all clients together; 0 means as fast as they can")
@@ -113,8 +116,21 @@ func main() {
 		report(kubernetes(nodes))
 	case "outage":
 		report(outage(nodes))
-	default:
+	case "put", "swap", "get", "range":
 		report(load(nodes))
+	case "fill-shuffled":
+		fillShuffled(connect(nodes[0]).(etcd))
+	case "add-user":
+		name, password, _ := strings.Cut(*user, ":")
+		// The first login is possible only afterwards.
+		*user = ""
+		addUser(connect(nodes[0]).(etcd), name, password)
+	case "fan-out":
+		report(fanOut(nodes))
+	case "sessions":
+		report(idleSessions(nodes))
+	default:
+		report(coordinate(nodes))
 	}
 }
 
@@ -176,17 +192,22 @@ func measure(senders []func() error, drain func()) map[string]any {
 	// Each sender stops at this lock.
 	lock.Lock()
 	drain()
-	seconds := time.Since(began).Seconds()
+	took := time.Since(began)
 	if len(latencies) == 0 {
 		log.Fatalf("no request succeeded: %v", firstError.Load())
 	}
+	result := summary(took, latencies)
+	result["errors"], result["first_error"] = failed.Load(), firstError.Load()
+	return result
+}
+
+func summary(took time.Duration, latencies []time.Duration) map[string]any {
 	slices.Sort(latencies)
 	return map[string]any{
-		"seconds":     seconds,
-		"requests":    len(latencies),
-		"median_us":   latencies[len(latencies)/2].Microseconds(),
-		"p99_us":      latencies[len(latencies)*99/100].Microseconds(),
-		"errors":      failed.Load(),
-		"first_error": firstError.Load(),
+		"seconds":   took.Seconds(),
+		"requests":  len(latencies),
+		"median_us": latencies[len(latencies)/2].Microseconds(),
+		"p99_us":    latencies[len(latencies)*99/100].Microseconds(),
+		"errors":    0,
 	}
 }

@@ -2,10 +2,13 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"os"
 	"strings"
 	"time"
 
@@ -18,6 +21,7 @@ const sessionTimeout = 30 * time.Second
 
 // A store is one connection to one node.
 type store interface {
+	coordinator
 	// create makes this number of keys in one transaction.
 	create(first, count int, value string) error
 	// put ignores the context with ZooKeeper, whose client cannot give up a request.
@@ -31,18 +35,33 @@ type store interface {
 
 func connect(url string) store {
 	if *protocol == "zookeeper" {
-		quiet := zk.WithLogger(log.New(io.Discard, "", 0))
-		connection, _, err := zk.Connect([]string{strings.TrimPrefix(url, "http://")}, sessionTimeout, quiet)
-		if err != nil {
-			log.Fatal(err)
-		}
-		return zooKeeper{connection}
+		return connectZooKeeper(strings.TrimPrefix(url, "http://"), sessionTimeout)
 	}
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()})
-	if err != nil {
-		log.Fatal(err)
+	config := clientv3.Config{Endpoints: []string{url}, Logger: zap.NewNop()}
+	config.Username, config.Password, _ = strings.Cut(*user, ":")
+	if *caFile != "" {
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(must(os.ReadFile(*caFile)))
 	}
-	return etcd{client}
+	return etcd{must(clientv3.New(config))}
+}
+
+func connectZooKeeper(address string, timeout time.Duration) zooKeeper {
+	connection, _, err := zk.Connect([]string{address}, timeout, zk.WithLogger(log.New(io.Discard, "", 0)))
+	return zooKeeper{must(connection, err), address}
+}
+
+// addUser turns authentication on, and adds a user who is not root but may write all keys.
+func addUser(to etcd, name, password string) {
+	client := to.client
+	for _, user := range []string{"root", name} {
+		must(client.RoleAdd(background, user))
+		must(client.UserAdd(background, user, password))
+		must(client.UserGrantRole(background, user, user))
+	}
+	readWrite := clientv3.PermissionType(clientv3.PermReadWrite)
+	must(client.RoleGrantPermission(background, name, "\x00", "\x00", readWrite))
+	must(client.AuthEnable(background))
 }
 
 type etcd struct{ client *clientv3.Client }
@@ -96,7 +115,10 @@ func (s etcd) read(first, rows int) error {
 func (s etcd) close() { _ = s.client.Close() }
 
 // Each key is a znode below the root.
-type zooKeeper struct{ connection *zk.Conn }
+type zooKeeper struct {
+	connection *zk.Conn
+	address    string
+}
 
 const anyVersion = -1
 

@@ -53,10 +53,15 @@ impl Client<'_> {
         command
     }
 
-    /// Creates the keys, with the workload `fill` or `fill-pods`.
+    /// Creates the keys, with a workload such as `fill`.
     pub fn fill(&self, urls: &[String], workload: &str) -> Result<()> {
-        let status = self.command(urls, workload).status().context("starting the client")?;
-        ensure!(status.success(), "the client could not create the keys: {status}");
+        self.prepare(urls, workload, &[])
+    }
+
+    /// Runs a workload that measures nothing.
+    pub fn prepare(&self, urls: &[String], workload: &str, flags: &[String]) -> Result<()> {
+        let status = self.command(urls, workload).args(flags).status().context("starting the client")?;
+        ensure!(status.success(), "the client has failed at {workload}: {status}");
         Ok(())
     }
 
@@ -74,6 +79,13 @@ impl Client<'_> {
 }
 
 impl Run {
+    /// Fails if the client has ended.
+    pub fn check(&mut self) -> Result<()> {
+        let status = self.child.try_wait()?;
+        ensure!(status.is_none(), "the client has ended early: {status:?}");
+        Ok(())
+    }
+
     /// Waits for the end of the window. `pids` are the nodes.
     pub fn measure(mut self, pids: &[u32]) -> Result<Measured> {
         let before = CpuTime::of(pids)?;

@@ -1,11 +1,12 @@
 //! The comparisons with other systems. Each run writes one [`Page`].
 //!
 //! The default run measures latency, throughput, failover and memory with clients that we did not write
-//! ([`ordinary`]). The others measure the load of a control plane and the cost of idling ([`kubernetes`]), ten million
+//! ([`ordinary`]). The others measure locks, sessions, watches and lists ([`coordination`]), the load of a control plane and the cost of idling ([`kubernetes`]), ten million
 //! keys and a million watches ([`scale`]), and the effect of requests for very many keys on other clients ([`heavy`]).
 
 pub mod accepted;
 mod client;
+mod coordination;
 mod gaps;
 mod heavy;
 mod kubernetes;
@@ -36,11 +37,11 @@ pub struct Compare {
     #[arg(long, value_name = "PATH")]
     etcd: PathBuf,
 
-    /// A directory with ZooKeeper's jars, for the default run [default: leave ZooKeeper out]
-    #[arg(long, value_name = "DIR", conflicts_with = "page")]
+    /// A directory with ZooKeeper's jars, for the default run and --coordination [default: leave ZooKeeper out]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["scale", "heavy", "kubernetes", "maintenance"])]
     zookeeper: Option<PathBuf>,
 
-    /// The program from bench/client, for the default run and --kubernetes
+    /// The program from bench/client, for the default run, --coordination and --kubernetes
     #[arg(long, value_name = "PATH")]
     client: Option<PathBuf>,
 
@@ -84,7 +85,15 @@ pub struct Compare {
     #[arg(long, group = "page", conflicts_with = "only")]
     kubernetes: bool,
 
-    /// Only the rows with this text in their names, such as "watch", in the default run or with --heavy
+    /// Measure locks, sessions, watches and lists instead
+    #[arg(long, group = "page")]
+    coordination: bool,
+
+    /// Measure restart, backup, restore, a new member, compaction and defragmentation instead
+    #[arg(long, group = "page", conflicts_with = "only")]
+    maintenance: bool,
+
+    /// Only the rows with this text in their names, such as "watch", in the default run, with --coordination or --heavy
     #[arg(long, value_name = "TEXT", conflicts_with = "scale")]
     only: Option<String>,
 
@@ -98,6 +107,8 @@ impl Compare {
         match self {
             Self { heavy: true, .. } => self.show(heavy::run(&self)).await,
             Self { kubernetes: true, .. } => self.show(kubernetes::run(&self)).await,
+            Self { coordination: true, .. } => self.show(coordination::run(&self)).await,
+            Self { maintenance: true, .. } => self.show(scale::maintenance::run(&self)).await,
             Self { scale: true, .. } => self.show(scale::run(&self)).await,
             _ => self.show(ordinary::run(&self)).await,
         }

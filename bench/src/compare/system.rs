@@ -24,7 +24,7 @@ pub struct System {
     pub name: String,
     pub kind: Kind,
     /// For ZooKeeper, the directory with its jars.
-    program: PathBuf,
+    pub program: PathBuf,
     setting: Option<(String, String)>,
 }
 

@@ -4,6 +4,8 @@
 //! The cluster begins with one node, and a second one joins. That member catches up exactly like a replacement, and
 //! three copies of the data would measure how they share one disk and one page cache.
 
+pub mod maintenance;
+mod node;
 mod report;
 mod watches;
 
@@ -15,18 +17,19 @@ use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, SnapshotRequest,
 };
 use bellwether_load::probe::process::CpuTime;
+use bellwether_load::target::etcd::DELETE_RANGE;
 use bellwether_load::target::etcd::grpc::Channel;
-use bellwether_load::target::etcd::{DELETE_RANGE, EtcdTarget};
 use bellwether_load::target::{Address, Driver};
 use bellwether_testkit::Cluster;
 use rustix::process::Signal;
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::node::Nodes;
+use super::Compare;
 use super::heavy::fill;
 use super::heavy::observer::{Observations, Observer};
 use super::page::RunInfo;
-use super::{Compare, accepted};
 use crate::probe::disk::{allocated_bytes, read_bytes};
 use crate::probe::memory::memory_mib;
 
@@ -38,6 +41,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 const TIMEOUT: Duration = Duration::from_secs(1200);
 /// The time for the observer's first writes.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// The time in which each system deletes the log files that it no longer needs.
+const SETTLE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Serialize)]
 pub struct Scale {
@@ -95,42 +100,47 @@ impl Usage {
 pub async fn run(compare: &Compare) -> Result<Scale> {
     let usual = if compare.quick { QUICK_SIZES } else { SIZES };
     let keys = if compare.sizes.is_empty() { &usual[..] } else { &compare.sizes };
-    let cluster = || Cluster::bellwether(&compare.bellwether, &compare.dir.join("scale"), &[]);
+    let systems = compare.systems();
+    let nodes = || Nodes::new(compare, &systems[0]);
 
     let mut watches = Vec::new();
     for prefixes in [false, true] {
-        let measured = watches::measure(&cluster()?, usual[0], prefixes).await?;
+        let measured = watches::measure(&nodes()?, usual[0], prefixes).await?;
         eprintln!("{}", serde_json::to_string(&measured)?);
         watches.push(measured);
     }
     let mut sizes = Vec::new();
     for keys in keys {
-        sizes.push(measure(&cluster()?, *keys).await.with_context(|| format!("{keys} keys"))?);
+        let size = measure(&nodes()?, *keys, Copies::LeftOut).await;
+        sizes.push(size.with_context(|| format!("{keys} keys"))?);
     }
     Ok(Scale { circumstances: compare.circumstances()?, sizes, watches })
 }
 
-/// Starts the first node alone, and waits until it accepts a write.
-async fn start_alone(cluster: &Cluster) -> Result<()> {
-    cluster.spawn_with(0, &cluster.env_alone(0));
-    accepted::by_any(&EtcdTarget::new(&[cluster.url(0)], None)?).await
+/// Whether the steps include those that make a copy of the data, for which the largest size may have no room.
+#[derive(Clone, Copy, PartialEq)]
+enum Copies {
+    Made,
+    LeftOut,
 }
 
-async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
-    start_alone(cluster).await?;
+async fn measure(nodes: &Nodes<'_>, keys: u64, copies: Copies) -> Result<Size> {
+    let cluster = &nodes.cluster;
+    nodes.start_first().await?;
     let first = Address::parse(&cluster.url(0))?;
     let connect = || Channel::open(&first, Driver::Runtime);
     let mut steps = Vec::new();
 
     let write = async { fill::run(&first, keys, VALUE_BYTES, false).await.map(drop) };
     steps.push(observed(cluster, "write all keys", write).await?);
+    sleep(SETTLE).await;
     let disk_mib = allocated_bytes(&cluster.data_dir(0))? as f64 / MIB;
 
     for (title, signal) in [("restart after kill -9", Signal::KILL), ("stop and restart", Signal::TERM)] {
         let restart = async {
             cluster.signal(0, signal)?;
             cluster.wait_end(0).await;
-            start_alone(cluster).await
+            nodes.start_first().await
         };
         steps.push(timed(cluster, title, restart).await?);
     }
@@ -143,15 +153,12 @@ async fn measure(cluster: &Cluster, keys: u64) -> Result<Size> {
     };
     steps.push(observed(cluster, "download a backup", backup).await?);
 
-    let join = async {
-        cluster.spawn_with(1, &cluster.env_to_join(1, 0));
-        let second = EtcdTarget::new(&[cluster.url(1)], None)?;
-        while accepted::everywhere(&second).await.is_err() {
-            cluster.check()?;
-        }
-        Ok(())
-    };
-    steps.push(observed(cluster, "fill a new member", join).await?);
+    if copies == Copies::Made {
+        nodes.save_backup()?;
+        steps.push(timed(cluster, "restore it", async { nodes.restore_backup() }).await?);
+        steps.push(timed(cluster, "defragment", async { nodes.defragment() }).await?);
+    }
+    steps.push(observed(cluster, "fill a new member", nodes.join_second()).await?);
 
     let mut revision = 0;
     let delete = async {

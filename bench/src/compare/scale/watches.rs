@@ -7,11 +7,11 @@ use bellwether_load::probe::process::resident_bytes;
 use bellwether_load::target::etcd::grpc::Channel;
 use bellwether_load::target::etcd::{PUT, WATCH};
 use bellwether_load::target::{Address, Driver};
-use bellwether_testkit::Cluster;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{fill, start_alone};
+use super::fill;
+use super::node::Nodes;
 
 pub const STREAMS: u64 = 100;
 
@@ -25,8 +25,9 @@ pub struct Measured {
     pub event_ms: f64,
 }
 
-pub async fn measure(cluster: &Cluster, watches: u64, prefixes: bool) -> Result<Measured> {
-    start_alone(cluster).await?;
+pub async fn measure(nodes: &Nodes<'_>, watches: u64, prefixes: bool) -> Result<Measured> {
+    nodes.start_first().await?;
+    let cluster = &nodes.cluster;
     let mut channel = Channel::open(&Address::parse(&cluster.url(0))?, Driver::Runtime).await?;
     let create = |number| {
         let range_end = if prefixes { fill::key(number + 1) } else { Default::default() };
