@@ -2,6 +2,7 @@ const js = require("@eslint/js");
 const { defineConfig, includeIgnoreFile } = require("eslint/config");
 const imports = require("eslint-plugin-import-x");
 const globals = require("globals");
+const typescript = require("typescript-eslint");
 
 module.exports = defineConfig(
   includeIgnoreFile(`${__dirname}/.gitignore`),
@@ -25,6 +26,12 @@ module.exports = defineConfig(
       "import-x/named": "error",
       "import-x/no-unresolved": "error",
     },
+  },
+  {
+    files: ["**/*.ts"],
+    extends: [typescript.configs.recommended],
+    // The starter's functions have the parameters that a student will need.
+    rules: { "@typescript-eslint/no-unused-vars": ["error", { args: "none" }] },
   },
   // The page loads this file as a classic script.
   { files: ["web/shared/theme.js"], languageOptions: { sourceType: "script" } },

@@ -23,7 +23,7 @@ Json = dict[str, Any]
 NAME = os.environ.get("NODE_ID", "node-1")
 PEERS = [url for url in os.environ.get("PEERS", "").split(",") if url]
 STATE_FILE = Path(os.environ.get("DATA_DIR", ".")) / "state.json"
-TIMEOUT = float(os.environ.get("TIMEOUT_SECONDS", "6"))
+TIMEOUT = float(os.environ.get("TIMEOUT_SECONDS") or int(os.environ.get("GRADER_TIMEOUT_MS", "6000")) / 1000)
 HEARTBEAT = TIMEOUT / 5
 MAJORITY = (len(PEERS) + 1) // 2 + 1
 

@@ -8,13 +8,15 @@ import { makeScissors } from "../lab/scissors.js";
 import { feed } from "./feed.js";
 
 const POLL_MS = 150;
-const MAX_LINES = 14;
+const MAX_LINES = 200;
 const DELAYS_MS = [0, 100, 500, 2000];
 const STATES = { silent: "no answer", paused: "paused", killed: "not running", crashed: "crashed" };
 
 let state = { nodes: [], links: [], messages: [] };
 /** The last messages, without heartbeats. */
 let lines = [];
+/** While the lists are paused, they keep their text, and the nodes run on. */
+let isPaused = false;
 
 const ring = makeRing();
 const numberOf = (name) => state.nodes.findIndex((node) => node.name === name);
@@ -30,7 +32,12 @@ const title = el("h1");
 const verdict = el("div", { class: "verdict" }, title);
 const cards = el("ul", { class: "rows lab-nodes" });
 const links = el("tbody");
-const [messages, replies] = [el("pre", { class: "lines" }), el("pre", { class: "lines", role: "status" })];
+const messages = el("pre", { class: "lines messages", tabindex: 0, "aria-label": "Messages" });
+const replies = el("pre", { class: "lines", role: "status" });
+const pause = actionButton("Pause the lists", () => {
+  isPaused = !isPaused;
+  setText(pause, isPaused ? "Continue the lists" : "Pause the lists");
+});
 const key = el("input", { value: "name", "aria-label": "Key" });
 const value = el("input", { value: "Alice", "aria-label": "Value" });
 const target = el("select", { "aria-label": "Node" });
@@ -42,10 +49,10 @@ const heal = actionButton("Heal everything", () => act({ action: "heal" }), "pri
 const left = [
   el("div", { class: "ring-place" }, ring.element),
   el("div", { class: "title-row" }, el("p", { class: "quiet" }, "Draw a line across links to cut them."), heal),
-  group("Messages", "The last requests between your nodes and their replies, without heartbeats.", messages),
+  group("Messages", "The last requests between your nodes and their replies, without heartbeats.", pause, messages),
 ];
 const right = [
-  group("Nodes", "A node that you kill keeps its files.", cards),
+  group("Nodes", "A node that you kill keeps its files. Restart runs your latest code.", cards),
   group("Client", "You can also use curl with the ports above.", el("div", { class: "buttons client" }, client), replies),
   group("Links", "A link carries the calls of one node, and their replies.", el("table", { class: "links-table" }, links)),
 ];
@@ -72,17 +79,22 @@ function makeButtons(node) {
 }
 
 function makeCard({ name, url }) {
-  const label = el("div", {}, el("b", {}, name), el("span"), el("small", {}, `port ${new URL(url).port}`));
+  const output = el("a", { href: `/output/${name}`, target: "_blank" }, "all output");
+  const label = el("div", {}, el("b", {}, name), el("span"), el("small", {}, `port ${new URL(url).port}, `, output));
   return el("li", { "aria-label": name }, label, makeButtons(numberOf(name)), el("pre", { class: "lines", tabindex: 0 }));
 }
 
 function updateCard(card, { process, role, output }) {
   const [label, , printed] = card.children;
   setText(label.children[1], STATES[process] ?? role);
-  const text = output.map(visible).join("\n");
-  if (printed.textContent === text) return;
-  setText(printed, text);
-  printed.scrollTop = printed.scrollHeight;
+  showLines(printed, output.map(visible));
+}
+
+function showLines(list, texts) {
+  const text = texts.join("\n");
+  if (isPaused || list.textContent === text) return;
+  setText(list, text);
+  list.scrollTop = list.scrollHeight;
 }
 
 function makeLinkRow({ from, to }, place = state.links.findIndex((link) => link.from === from && link.to === to)) {
@@ -120,7 +132,7 @@ function draw([text, tone]) {
   reconcile(cards, state.nodes, nameOf, makeCard, updateCard);
   reconcile(target, state.nodes, nameOf, ({ name }) => el("option", {}, name));
   reconcile(links, state.links, (_, place) => place, makeLinkRow, updateLinkRow);
-  setText(messages, lines.join("\n"));
+  showLines(messages, lines);
   ring.update();
 }
 

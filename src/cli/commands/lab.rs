@@ -1,6 +1,8 @@
 //! `bellwether lab`: plays lessons, each on its own cluster, or grades and shows a student's node.
 
 mod grade;
+mod grade_class;
+mod new;
 mod program;
 mod up;
 
@@ -56,8 +58,12 @@ enum LabAction {
         #[command(flatten)]
         port: PortArg,
     },
+    /// Write a starter for your own node, with a task for each stage of the grader
+    New(new::New),
     /// Test your own node: start three copies of a command, break them, and explain what goes wrong
     Grade(grade::Grade),
+    /// Grade a folder of submissions into a table and a web page
+    GradeClass(grade_class::GradeClass),
     /// Run three copies of your own node, with a web page on which you watch and break them
     Up(up::Up),
 }
@@ -84,7 +90,9 @@ impl Lab {
                 let audience = Audience::Reader { requests };
                 endpoints::run(Call::Read, play_lesson(&lesson, port, record.as_deref(), audience))
             }
+            LabAction::New(new) => new.run(),
             LabAction::Grade(grade) => grade.run(),
+            LabAction::GradeClass(class) => class.run(),
             LabAction::Up(up) => up.run(),
             LabAction::Check { lessons, port: PortArg { port } } => {
                 check(if lessons.is_empty() { lessons::names() } else { lessons }, port)

@@ -49,6 +49,8 @@ async fn a_students_cluster_is_shown_and_broken() {
 
     assert_eq!(act(page, json!({"action": "kill", "node": old})).await.0, 200);
     wait_nodes(page, |nodes| nodes[old]["process"] == "killed" && leader_among(nodes).is_some()).await;
+    let edited = read("examples/raft/node.py").replace("Store Node", "Edited Node");
+    std::fs::write(dir.path().join("node.py"), edited).expect("written");
     assert_eq!(act(page, json!({"action": "heal"})).await.0, 200);
     let state =
         wait_nodes(page, |nodes| nodes[old]["process"] == "running" && nodes[old]["leaderId"].is_string())
@@ -57,6 +59,9 @@ async fn a_students_cluster_is_shown_and_broken() {
         it["kind"] == "vote" && it["reply"].as_str().is_some_and(|it| it.contains("granted=true"))
     };
     assert!(state["messages"].as_array().expect("messages").iter().any(is_granted), "{state}");
+
+    let output = Request::get(&format!("/output/node-{}", old + 1)).send(page).await.expect("a reply").text();
+    assert!(output.contains("Store Node") && output.contains("Edited Node"), "{output}");
 
     for wrong in [
         json!({"action": "kill", "node": 3}),

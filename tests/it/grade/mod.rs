@@ -2,7 +2,10 @@
 //!
 //! This file has the chapter and its exercises, and `variants` has Raft.
 
+mod appeals;
+mod class;
 mod live;
+mod starter;
 mod variants;
 
 use std::path::Path;

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::http::connect;
 use super::network::Network;
-use super::output::Output;
+use super::output::{Log, Output};
 use super::process::{Process, explain_end, explain_spawn};
 use super::stages::{Flaw, Graded};
 use super::timeline::{Phase, Timeline};
@@ -31,7 +32,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The time between two searches for a port on which a node listens instead of its own. A search is slow.
 const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(4);
 
-const LINE_CHARS: usize = 200;
+pub const LINE_CHARS: usize = 200;
 
 #[derive(Default)]
 struct Node {
@@ -115,9 +116,40 @@ impl<'a> Cluster<'a> {
             Some(_) => output.lines_of_failure(has_listened.get()),
             None => output.last_lines(),
         };
-        // The student knows the files by their paths in the original directory.
-        let mirror = self.directories.work(node).display().to_string();
+        let mirror = self.mirror(node);
         lines.iter().map(|line| excerpt(&line.replace(&mirror, "."), LINE_CHARS)).collect()
+    }
+
+    /// The output of each node from this time of the timeline on.
+    pub fn logs_since(&self, since: Duration) -> Vec<Log> {
+        let log = |node: usize| {
+            let (mut log, mirror) =
+                (self.nodes[node].output.log(self.timeline.origin(), since), self.mirror(node));
+            log.lines.iter_mut().for_each(|(_, line)| *line = line.replace(&mirror, "."));
+            log
+        };
+        self.all().into_iter().map(log).collect()
+    }
+
+    /// The path that output should not show, because the student knows the files by those in the original directory.
+    fn mirror(&self, node: usize) -> String {
+        self.directories.work(node).display().to_string()
+    }
+
+    /// The student's files that a node has changed or deleted in its mirror.
+    pub fn changed_files(&self) -> Vec<PathBuf> {
+        self.directories.changed_files()
+    }
+
+    /// Gives a node that is down the present version of the student's files.
+    pub fn refresh_files(&self, workspace: &Workspace, node: usize) -> io::Result<()> {
+        assert!(!self.runs(node), "a running node may be reading them");
+        workspace.refresh(&self.directories, node)
+    }
+
+    /// Whether any node has opened its port.
+    pub fn has_started(&self) -> bool {
+        self.nodes.iter().any(|node| node.has_listened.get())
     }
 
     /// Whether the grader has started the node, and not killed it since.
@@ -162,6 +194,7 @@ impl<'a> Cluster<'a> {
         let this = &self.nodes[node];
         assert!(!self.runs(node), "a node is started once");
         self.timeline.note_fault(format!("{} starts", name(node)));
+        self.timeline.note_phase(node, Phase::Started);
 
         // The relays of the node's previous process hold their ports until their tasks have ended.
         drop(futures::future::join_all(this.relays.take()).await);
@@ -228,7 +261,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn environment(&self, node: usize) -> Vec<(&'static str, OsString)> {
-        let Program { api, election, .. } = self.program;
+        let Program { api, election, timeout, .. } = self.program;
         let links = self.network.links().iter().filter(|link| link.from == node);
         let peers: Vec<(usize, u16)> = links.map(|link| (link.to, link.port)).collect();
         let names: Vec<String> = peers.iter().map(|(peer, _)| name(*peer)).collect();
@@ -236,6 +269,7 @@ impl<'a> Cluster<'a> {
         let texts = [
             ("NODE_ID", api.node_id(node)),
             ("PORT", self.port(node).to_string()),
+            ("GRADER_TIMEOUT_MS", timeout.as_millis().to_string()),
             // Python would keep its last lines in a buffer, and a proxy for the web would get the peers' messages.
             ("PYTHONUNBUFFERED", "1".to_owned()),
             ("no_proxy", "127.0.0.1".to_owned()),
@@ -289,11 +323,13 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn thaw(&self, node: usize) {
-        let status = self.timeline.last_status(node).filter(|_| self.is_frozen(node));
-        self.signal(node, Signal::CONT);
-        if let Some((role, term)) = status.and_then(|status| status.parsed.role.zip(status.term())) {
-            self.timeline.note_phase(node, Phase::Running { role, term });
+        if self.is_frozen(node) {
+            let role =
+                self.timeline.last_status(node).and_then(|status| status.parsed.role.zip(status.term()));
+            self.timeline
+                .note_phase(node, role.map_or(Phase::Started, |(role, term)| Phase::Running { role, term }));
         }
+        self.signal(node, Signal::CONT);
     }
 
     fn signal(&self, node: usize, signal: Signal) {

@@ -9,11 +9,16 @@
 //! only a faulty node is slow to grade. And it fails a node only for what clients can see, such as a lost write. The
 //! situation that leads there is an attempt, and a node that avoids it passes.
 //!
-//! [`live`] runs the same cluster for a student who wants to break it by hand.
+//! A [`Grading`] runs the stages of an [`assignment`], and [`class`] runs one grading for each of many submissions.
+//! [`live`] runs the same cluster for a student who wants to break it by hand, and [`starter`] writes a first node.
 
 mod api;
+pub mod assignment;
+mod build;
 mod call;
+pub mod class;
 mod cluster;
+mod grading;
 mod http;
 pub mod live;
 mod network;
@@ -23,7 +28,9 @@ mod process;
 mod report;
 mod requests;
 mod stages;
+pub mod starter;
 mod timeline;
+mod timing;
 mod workdir;
 
 use std::ffi::OsString;
@@ -31,14 +38,11 @@ use std::io;
 use std::time::Duration;
 
 use bellwether_base::types::ElectionPolicy;
-use tokio::time::Instant;
 
 pub use self::api::Api;
-use self::cluster::Cluster;
+pub use self::grading::{Grading, Rules};
 pub use self::report::{Finding, Level, Outcome, Report, StageReport};
-use self::stages::{Coverage, Flaw};
 pub use self::stages::{Part, STAGES, Stage};
-use self::workdir::Workspace;
 
 // The names in released versions.
 #[deprecated(since = "0.5.0", note = "renamed to `ProgressListener`")]
@@ -66,6 +70,13 @@ pub struct Options {
     pub seed: u64,
 }
 
+impl Options {
+    /// Whether the stage affects the score.
+    fn counts(&self, stage: &Stage) -> bool {
+        stage.part != Part::Extra || self.requires_extras
+    }
+}
+
 /// Receives the grader's progress.
 pub trait ProgressListener {
     /// Called when the stage begins to wait for `what`.
@@ -73,98 +84,12 @@ pub trait ProgressListener {
     fn ended(&self, report: &StageReport);
 }
 
-/// Runs all stages whose result can mean something. An error is the grader's own, such as a lack of ports. All of the
-/// student's processes end when the future does, or is dropped.
+/// Runs a [`Grading`] without further [`Rules`].
 pub async fn grade(options: &Options, listener: &dyn ProgressListener) -> io::Result<Report> {
-    let workspace = Workspace::of_current_directory()?;
-    let mut grader = Grader {
-        options,
-        listener,
-        workspace: &workspace,
-        cluster: None,
-        has_fatal_failure: false,
-        has_had_leader: false,
-    };
-
-    let mut reports: Vec<StageReport> = Vec::new();
-    for stage in options.stages.iter().copied() {
-        let has_failed = |name| reports.iter().any(|it| it.name == name && it.outcome == Outcome::Failed);
-        if grader.has_fatal_failure || stage.needs.is_some_and(has_failed) {
-            reports.push(StageReport::skipped(stage, options));
-            continue;
-        }
-        let report = grader.run(stage).await?;
-        listener.ended(&report);
-        reports.push(report);
-    }
-    Ok(Report::new(options, reports))
-}
-
-struct Grader<'a> {
-    options: &'a Options,
-    listener: &'a dyn ProgressListener,
-    workspace: &'a Workspace,
-    /// The cluster of the last stage, if that stage passed.
-    cluster: Option<Cluster<'a>>,
-    /// The nodes do not even start or elect a first leader, which every stage needs.
-    has_fatal_failure: bool,
-    /// Three nodes have agreed on a leader in some stage, so they can.
-    has_had_leader: bool,
-}
-
-impl<'a> Grader<'a> {
-    async fn run(&mut self, stage: &'static Stage) -> io::Result<StageReport> {
-        let began = Instant::now();
-        let mut cluster = self.cluster_for(stage)?;
-        let mut result = self.attempt(stage, &cluster).await?;
-        // A busy machine can cause an election in a correct cluster, but hardly each time at the same step.
-        for _ in 0..stages::FLAKY_RETRIES {
-            if result.as_ref().is_err_and(|flaw| flaw.may_be_flaky) {
-                drop(cluster);
-                cluster = self.cluster_for(stage)?;
-                result = self.attempt(stage, &cluster).await?;
-            }
-        }
-
-        let diagram =
-            page::diagram(&cluster.timeline().take(), cluster.size(), result.as_ref().err().map(Box::as_ref));
-        let mut report = StageReport::passed(stage, self.options, began.elapsed(), diagram);
-        self.has_had_leader |= cluster.has_agreed.get() && cluster.size() > 1;
-        match result {
-            Ok(coverage) => {
-                report.is_untested = coverage == Coverage::Untested;
-                self.cluster = Some(cluster);
-            }
-            Err(mut flaw) => {
-                self.has_fatal_failure = flaw.is_fatal && !self.has_had_leader;
-                if !cluster.has_agreed.get() && self.has_had_leader {
-                    flaw.hint += " This happened at the start, before the stage came to its own rule.";
-                }
-                report.outcome = Outcome::Failed;
-                report.finding = Some(Finding::new(stage, *flaw, &cluster));
-            }
-        }
-        Ok(report)
-    }
-
-    /// The early stages share a cluster, because each first election takes a whole timeout. A stage on Raft's safety
-    /// gets a new one, so that it is not blamed for corruption that an earlier one has left unnoticed.
-    fn cluster_for(&mut self, stage: &Stage) -> io::Result<Cluster<'a>> {
-        let size = stage.nodes(self.options.program.api);
-        match self.cluster.take().filter(|cluster| cluster.size() == size && stage.part != Part::Raft) {
-            Some(cluster) => Ok(cluster),
-            None => Cluster::new(size, &self.options.program, self.workspace, None),
-        }
-    }
-
-    async fn attempt(
-        &self,
-        stage: &'static Stage,
-        cluster: &Cluster<'_>,
-    ) -> io::Result<Result<Coverage, Box<Flaw>>> {
-        let report_progress = |what: &str| self.listener.waits(stage, what);
-        stages::attempt(stage, cluster, self.options, &report_progress).await
-    }
+    let rules = Rules::default();
+    let mut grading = Grading::new(options, &rules);
+    grading.run(listener, |_| {}).await?;
+    Ok(grading.into_report())
 }
 
 /// The name of a node in all messages. Nodes are numbered from 0 here.

@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-/// The bytes kept from the start of the current process's output, and from the end of all output.
-const KEPT_BYTES: usize = 16 * 1024;
+/// The bytes kept from the end of all output.
+const KEPT_BYTES: usize = 256 * 1024;
+/// The bytes that are searched for an error, at the start of the current process's output and at the end.
+const SEARCHED_BYTES: usize = 16 * 1024;
 const LAST_LINES: usize = 8;
 /// A compiler or an interpreter quotes the faulty line before or after its message.
 const CONTEXT_LINES: usize = 3;
@@ -19,6 +23,26 @@ pub struct Output(Arc<Mutex<Buffers>>);
 struct Buffers {
     head: Vec<u8>,
     tail: VecDeque<u8>,
+    /// For each line of `tail`, the time at which its first byte arrived.
+    times: VecDeque<Instant>,
+    /// The time of the last line that has been dropped.
+    dropped_until: Option<Instant>,
+}
+
+/// The output of a node since some time.
+pub struct Log {
+    pub lines: Vec<(Duration, String)>,
+    /// False if its beginning has been dropped.
+    pub is_whole: bool,
+}
+
+impl Log {
+    /// All lines, each after its time.
+    pub fn text(&self) -> String {
+        let note = format!("[Only the last {} KiB are kept.]\n", KEPT_BYTES / 1024);
+        let lines = self.lines.iter().map(|(at, line)| format!("{:6.2} s  {line}\n", at.as_secs_f64()));
+        (!self.is_whole).then_some(note).into_iter().chain(lines).collect()
+    }
 }
 
 impl Output {
@@ -27,14 +51,39 @@ impl Output {
     }
 
     pub fn add(&self, bytes: &[u8]) {
-        let Buffers { head, tail } = &mut *self.0.lock();
-        head.extend(bytes.iter().take(KEPT_BYTES - head.len()));
-        tail.extend(bytes);
+        let now = Instant::now();
+        let Buffers { head, tail, times, dropped_until } = &mut *self.0.lock();
+        head.extend(bytes.iter().take(SEARCHED_BYTES - head.len()));
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if tail.back().is_none_or(|last| *last == b'\n') {
+                times.push_back(now);
+            }
+            tail.extend(part);
+        }
 
         // Whole lines are dropped, unless one is longer than all that is kept.
-        if let Some(surplus) = tail.len().checked_sub(KEPT_BYTES) {
-            let line_end = tail.range(surplus..tail.len() - 1).position(|byte| *byte == b'\n');
-            tail.drain(..surplus + line_end.map_or(0, |end| end + 1));
+        if tail.len() > KEPT_BYTES {
+            let surplus = tail.len() - KEPT_BYTES;
+            let line_end =
+                (times.len() > 1).then(|| tail.range(surplus..tail.len() - 1).position(|it| *it == b'\n'));
+            let end = surplus + line_end.flatten().map_or(0, |end| end + 1);
+            let lines = tail.drain(..end).filter(|byte| *byte == b'\n').count();
+            *dropped_until = Some(times[lines.saturating_sub(1)]);
+            times.drain(..lines);
+        }
+    }
+
+    /// The lines from the time `since` on. All times count from `origin`.
+    pub fn log(&self, origin: Instant, since: Duration) -> Log {
+        let Buffers { tail, times, dropped_until, .. } = &mut *self.0.lock();
+        let lines =
+            times.iter().map(|at| *at - origin).zip(tail.make_contiguous().split(|byte| *byte == b'\n'));
+        let lines = lines.filter(|(at, line)| *at >= since && !line.trim_ascii().is_empty());
+        Log {
+            lines: lines
+                .map(|(at, line)| (at, String::from_utf8_lossy(line).trim_end().to_owned()))
+                .collect(),
+            is_whole: dropped_until.is_none_or(|at| at - origin < since),
         }
     }
 
@@ -47,8 +96,15 @@ impl Output {
         String::from_utf8_lossy(&self.0.lock().head).into_owned()
     }
 
+    /// Begins with a whole line, if it has one.
     fn tail(&self) -> String {
-        String::from_utf8_lossy(self.0.lock().tail.make_contiguous()).into_owned()
+        let tail = &mut self.0.lock().tail;
+        let start = tail.len().saturating_sub(SEARCHED_BYTES);
+        let (before, last) = tail.make_contiguous().split_at(start);
+        let text = String::from_utf8_lossy(last);
+        let rest =
+            text.split_once('\n').map(|(_, rest)| rest).filter(|rest| !before.is_empty() && !rest.is_empty());
+        rest.unwrap_or(&text).to_owned()
     }
 
     /// Equal lines count as one, so that a chatty node does not push out the lines that matter.
@@ -95,6 +151,25 @@ fn is_error(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_kept_line_has_the_time_of_its_first_byte() {
+        let (output, origin, second) = (Output::default(), Instant::now(), Duration::from_secs(1));
+        let flood = "0123456789\n".repeat(KEPT_BYTES / 10);
+        let endless = "x".repeat(KEPT_BYTES + 5);
+        for part in [&endless, &endless, "\n", &flood, "one\ntw", "o\n\nthree"] {
+            output.add(part.as_bytes());
+            tokio::time::sleep(second).await;
+        }
+
+        let last = output.log(origin, 4 * second);
+        let lines: Vec<_> = last.lines.iter().map(|(at, line)| (at.as_secs(), line.as_str())).collect();
+        assert_eq!((lines, last.is_whole), (vec![(4, "one"), (4, "two"), (5, "three")], true));
+
+        let all = output.log(origin, Duration::ZERO);
+        assert!(!all.is_whole && all.lines[0] == (3 * second, "0123456789".to_owned()), "{:?}", all.lines[0]);
+        assert!(all.lines.len() <= KEPT_BYTES / 11 + 3);
+    }
 
     #[test]
     fn an_error_is_shown_however_much_follows_it() {

@@ -13,8 +13,13 @@ use bellwether_base::env::guard::Guard;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
+use tokio::time::sleep;
 
 use super::output::Output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A process that prints more must wait, so that it cannot take the grader's time from its stages.
+const MAX_BYTES_PER_MS: u64 = 4096;
 
 /// The command and everything that it starts are killed when this is dropped, or when the grader is killed.
 pub struct Process {
@@ -91,6 +96,15 @@ impl Process {
         tables.iter().flat_map(|table| table.lines()).filter_map(port_of).collect()
     }
 
+    pub async fn wait(&self) -> ExitStatus {
+        loop {
+            match self.ended() {
+                Some(status) => return status,
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
     /// How the command has ended, if it has. It is not reaped, so its group's number stays reserved until the drop.
     pub fn ended(&self) -> Option<ExitStatus> {
         let flags = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
@@ -119,9 +133,11 @@ fn group_of(process: &Path) -> Option<Pid> {
 }
 
 async fn collect(mut pipe: Receiver, output: Output) {
-    let mut buffer = [0; 8192];
+    let mut buffer = vec![0; 64 * 1024];
     while let Ok(read @ 1..) = pipe.read(&mut buffer).await {
         output.add(&buffer[..read]);
+        // A flood in small pieces fills the pipe meanwhile, and then comes in large ones.
+        sleep(Duration::from_millis(read as u64 / MAX_BYTES_PER_MS)).await;
     }
 }
 

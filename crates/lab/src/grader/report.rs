@@ -10,9 +10,54 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::page::{self, escape};
 use super::stages::{Flaw, Part, Stage};
-use super::{Options, name};
+use super::{Options, Rules, name};
 
-const SKIPPED: &str = "an earlier stage has failed";
+/// The reason why a stage has not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Skip {
+    EarlierFailure,
+    TimeLimit,
+    /// Its turn has not come, and never will if the grading has been stopped.
+    Stopped,
+}
+
+impl Skip {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::EarlierFailure => "an earlier stage has failed",
+            Self::TimeLimit => "the time limit was over",
+            Self::Stopped => "the grading was stopped before its end",
+        }
+    }
+}
+
+/// A sum of weights. It is written without the errors of binary fractions, and as an integer if it is whole.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Points(pub f64);
+
+impl Points {
+    fn rounded(self) -> f64 {
+        // An empty sum is -0.0.
+        (self.0 * 1e6).round().abs() / 1e6
+    }
+}
+
+impl fmt::Display for Points {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.rounded().fmt(f)
+    }
+}
+
+impl Serialize for Points {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let points = self.rounded();
+        if points.fract() == 0.0 {
+            serializer.serialize_u64(points as u64)
+        } else {
+            serializer.serialize_f64(points)
+        }
+    }
+}
 
 #[derive(Debug)]
 pub struct Report {
@@ -38,7 +83,7 @@ pub enum Level {
 pub enum Outcome {
     Passed,
     Failed,
-    /// An earlier stage has failed in a way that would fail this one too.
+    /// An earlier stage has failed in a way that would fail this one too, or the grading has ended before it.
     Skipped,
 }
 
@@ -57,7 +102,14 @@ pub struct StageReport {
     pub is_untested: bool,
     pub seconds: f64,
     pub finding: Option<Finding>,
-    /// The space-time diagram, as HTML.
+    /// Its points, if it counts.
+    pub(super) weight: Points,
+    /// What a student should know about a pass.
+    pub(super) remarks: Vec<String>,
+    /// Only for a stage that is skipped.
+    #[serde(skip)]
+    pub(super) skip: Skip,
+    /// The space-time diagram and the nodes' output, as HTML.
     #[serde(skip)]
     pub(super) diagram: String,
 }
@@ -76,10 +128,11 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(super) fn new(stage: &Stage, flaw: Flaw, cluster: &Cluster<'_>) -> Self {
+    pub(super) fn new(stage: &Stage, flaw: &Flaw, cluster: &Cluster<'_>) -> Self {
         let Flaw { expected, happened, hint, evidence, nodes, .. } = flaw;
         let requests = evidence.iter().map(ToString::to_string).collect();
-        let logs = nodes.into_iter().map(|node| (name(node), cluster.last_lines(node))).collect();
+        let logs = nodes.iter().map(|node| (name(*node), cluster.last_lines(*node))).collect();
+        let [expected, happened, hint] = [expected, happened, hint].map(String::clone);
         Self { expected, happened, requests, logs, hint, section: stage.section }
     }
 
@@ -112,25 +165,49 @@ impl StageReport {
     pub const UNTESTED: &str =
         "The grader could not get these nodes into this situation, so the pass shows little.";
 
-    pub(super) fn passed(stage: &Stage, options: &Options, time: Duration, diagram: String) -> Self {
-        let seconds = (time.as_secs_f64() * 1000.0).round() / 1000.0;
-        Self { outcome: Outcome::Passed, seconds, diagram, ..Self::skipped(stage, options) }
-    }
-
-    pub(super) fn skipped(stage: &Stage, options: &Options) -> Self {
+    pub(super) fn not_run(stage: &Stage, options: &Options, rules: &Rules) -> Self {
         Self {
             number: stage.number(),
             name: stage.name,
             title: stage.title,
             level: if stage.part == Part::Raft { Level::Raft } else { Level::Basic },
             part: stage.part,
-            counts: stage.part != Part::Extra || options.requires_extras,
+            counts: options.counts(stage),
             outcome: Outcome::Skipped,
             is_untested: false,
             seconds: 0.0,
             finding: None,
+            weight: Points(rules.weight(stage.name)),
+            remarks: Vec::new(),
+            skip: Skip::Stopped,
             diagram: String::new(),
         }
+    }
+
+    /// Without a `finding`, the stage has passed.
+    pub(super) fn end(&mut self, time: Duration, finding: Option<Finding>) {
+        self.seconds = (time.as_secs_f64() * 1000.0).round() / 1000.0;
+        self.outcome = if finding.is_some() { Outcome::Failed } else { Outcome::Passed };
+        self.finding = finding;
+    }
+
+    /// The remarks on a pass, which may contain the student's text. Empty if there are none.
+    #[doc(hidden)]
+    pub fn remark(&self) -> String {
+        let untested = self.is_untested.then_some(Self::UNTESTED);
+        untested.into_iter().chain(self.remarks.iter().map(String::as_str)).collect::<Vec<_>>().join(" ")
+    }
+
+    fn max_points(&self) -> f64 {
+        if self.counts { self.weight.0 } else { 0.0 }
+    }
+
+    fn points(&self) -> f64 {
+        if self.outcome == Outcome::Passed { self.max_points() } else { 0.0 }
+    }
+
+    fn is_skipped_for(&self, skip: Skip) -> bool {
+        self.outcome == Outcome::Skipped && self.skip == skip
     }
 
     /// Whether it has failed, and that fails the grading.
@@ -148,8 +225,11 @@ impl StageReport {
                 )
             }
             (Some(finding), _) => format!("<skipped message=\"an extra: {}\"/>", escape(&finding.happened)),
-            (None, Outcome::Skipped) => format!("<skipped message=\"{SKIPPED}\"/>"),
-            (None, _) => String::new(),
+            // Otherwise a grading that was stopped would look like a success.
+            _ if self.is_skipped_for(Skip::Stopped) => format!("<error message=\"{}\"/>", self.skip.reason()),
+            (None, Outcome::Skipped) => format!("<skipped message=\"{}\"/>", self.skip.reason()),
+            (None, _) if self.remark().is_empty() => String::new(),
+            (None, _) => format!("<system-out>{}</system-out>", escape(&self.remark())),
         };
         let level = if self.level == Level::Basic { "basic" } else { "raft" };
         format!(
@@ -162,15 +242,14 @@ impl StageReport {
         let has_passed = self.outcome == Outcome::Passed;
         let output = match (&self.finding, self.outcome) {
             (Some(finding), _) => finding.to_string(),
-            (None, Outcome::Skipped) => format!("Skipped, because {SKIPPED}."),
-            (None, _) if self.is_untested => Self::UNTESTED.to_owned(),
-            (None, _) => String::new(),
+            (None, Outcome::Skipped) => format!("Skipped, because {}.", self.skip.reason()),
+            (None, _) => self.remark(),
         };
         json!({
             "number": self.number.to_string(),
             "name": format!("{}: {}{}", self.name, self.title, if self.counts { "" } else { " (extra)" }),
-            "score": u8::from(self.counts && has_passed),
-            "max_score": u8::from(self.counts),
+            "score": Points(self.points()),
+            "max_score": Points(self.max_points()),
             "status": if has_passed { "passed" } else { "failed" },
             // Gradescope would otherwise choose, and the student's text must not become markup.
             "name_format": "text",
@@ -184,9 +263,59 @@ impl Report {
     pub(super) fn new(options: &Options, stages: Vec<StageReport>) -> Self {
         let command =
             options.program.command.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-        let mut report = Self { passed: false, command, seed: options.seed, stages };
-        report.passed = report.max_score() > 0 && report.score() == report.max_score();
-        report
+        Self { passed: false, command, seed: options.seed, stages }
+    }
+
+    pub(super) fn set_stage(&mut self, place: usize, stage: StageReport) {
+        self.stages[place] = stage;
+        self.passed = self.max_score() > 0 && self.score() == self.max_score();
+    }
+
+    /// Gives the reason for all stages whose turn has not come.
+    pub(super) fn skip_rest(&mut self, skip: Skip) {
+        self.stages
+            .iter_mut()
+            .filter(|stage| stage.is_skipped_for(Skip::Stopped))
+            .for_each(|stage| stage.skip = skip);
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        !self.stages.iter().any(|stage| stage.is_skipped_for(Skip::Stopped))
+    }
+
+    fn points(&self) -> Points {
+        Points(self.stages.iter().map(StageReport::points).sum())
+    }
+
+    fn max_points(&self) -> Points {
+        Points(self.stages.iter().map(StageReport::max_points).sum())
+    }
+
+    /// The sentences that must follow the number of passed stages, each after a space.
+    #[doc(hidden)]
+    pub fn qualifications(&self) -> String {
+        let counting = || self.stages.iter().filter(|stage| stage.counts);
+        let mut text = String::new();
+        if counting().any(|stage| stage.weight.0 != 1.0) {
+            text += &format!(" That is {} of {} points.", self.points(), self.max_points());
+        }
+
+        for skip in [Skip::EarlierFailure, Skip::TimeLimit, Skip::Stopped] {
+            text += &match (counting().filter(|stage| stage.is_skipped_for(skip)).count(), skip) {
+                (0, _) => continue,
+                (count, Skip::EarlierFailure) => {
+                    format!(" Skipped {count} that would fail for the same reason.")
+                }
+                (count, _) => format!(" Skipped {count}, because {}.", skip.reason()),
+            };
+        }
+
+        let untested: Vec<&str> =
+            counting().filter(|stage| stage.is_untested).map(|stage| stage.name).collect();
+        if !untested.is_empty() {
+            text += &format!(" Passed without being tested: {}.", untested.join(", "));
+        }
+        text
     }
 
     /// One point for each stage that counts, and has passed.
@@ -210,10 +339,12 @@ impl Report {
     pub fn junit(&self) -> String {
         let tests = self.stages.len();
         let failures = self.stages.iter().filter(|stage| stage.is_failure()).count();
-        let skipped = self.stages.iter().filter(|stage| stage.outcome != Outcome::Passed).count() - failures;
+        let errors = self.stages.iter().filter(|stage| stage.is_skipped_for(Skip::Stopped)).count();
+        let skipped =
+            self.stages.iter().filter(|stage| stage.outcome != Outcome::Passed).count() - failures - errors;
         let cases: String = self.stages.iter().map(StageReport::junit).collect();
         format!(
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"bellwether lab grade\" tests=\"{tests}\" failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\" time=\"{:.3}\">\n{cases}</testsuite>\n</testsuites>\n",
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"bellwether lab grade\" tests=\"{tests}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" time=\"{:.3}\">\n{cases}</testsuite>\n</testsuites>\n",
             self.seconds()
         )
     }
@@ -221,9 +352,9 @@ impl Report {
     /// The contents of `results.json`.
     pub fn gradescope(&self) -> String {
         let results = json!({
-            "score": self.score(),
+            "score": self.points(),
             "execution_time": self.seconds().round() as u64,
-            "output": format!("Passed {} of {} stages, with seed {}.", self.score(), self.max_score(), self.seed),
+            "output": format!("Passed {} of {} stages, with seed {}.{}", self.score(), self.max_score(), self.seed, self.qualifications()),
             "output_format": "text",
             "tests": self.stages.iter().map(StageReport::gradescope).collect::<Vec<_>>(),
         });
@@ -239,6 +370,9 @@ impl Serialize for Report {
             passed: bool,
             score: usize,
             max_score: usize,
+            points: Points,
+            max_points: Points,
+            complete: bool,
             command: &'a [String],
             seed: u64,
             stages: &'a [StageReport],
@@ -248,6 +382,9 @@ impl Serialize for Report {
             passed: *passed,
             score: self.score(),
             max_score: self.max_score(),
+            points: self.points(),
+            max_points: self.max_points(),
+            complete: self.is_complete(),
             command,
             seed: *seed,
             stages,

@@ -37,19 +37,29 @@ pub struct Exchange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     Down,
+    /// It runs, but has not reported a role since.
+    Started,
     Frozen,
-    Running { role: Role, term: u64 },
+    Running {
+        role: Role,
+        term: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Change {
+    /// The time at which the grader saw it.
     pub at: Duration,
+    /// The last time at which the node is known to have been in its previous phase.
+    pub not_before: Duration,
     pub node: usize,
     pub phase: Phase,
 }
 
 #[derive(Default)]
 pub struct Events {
+    /// The time from which they were recorded.
+    pub since: Duration,
     pub calls: VecDeque<Call>,
     pub exchanges: VecDeque<Exchange>,
     pub changes: VecDeque<Change>,
@@ -69,6 +79,7 @@ struct State {
     /// For each term, the first status in which a node led it.
     leaders: BTreeMap<u64, Call>,
     two_leaders: Option<[Call; 2]>,
+    first_status: Option<Duration>,
 }
 
 /// Clones share the events.
@@ -94,6 +105,11 @@ impl Timeline {
         self.began.elapsed()
     }
 
+    /// The instant from which its times count.
+    pub fn origin(&self) -> Instant {
+        self.began
+    }
+
     /// Shows a call in the diagram.
     pub fn show(&self, call: &Call) {
         push(&mut self.state.lock().events.calls, call.clone());
@@ -109,6 +125,7 @@ impl Timeline {
             return;
         };
 
+        state.first_status.get_or_insert(call.ended);
         if role == Role::Leader {
             let first = state.leaders.entry(term).or_insert_with(|| call.clone());
             if first.node != call.node && state.two_leaders.is_none() {
@@ -121,13 +138,20 @@ impl Timeline {
 
         // A slow reply may be older than the last change.
         if state.phases.get(&call.node).is_none_or(|last| last.at <= call.began) {
-            state.statuses.insert(call.node, call.clone());
-            state.change(Change { at: call.ended, node: call.node, phase: Phase::Running { role, term } });
+            let last_status = state.statuses.insert(call.node, call.clone());
+            let not_before = last_status.map_or(Duration::ZERO, |last| last.began);
+            state.change(Change {
+                at: call.ended,
+                not_before,
+                node: call.node,
+                phase: Phase::Running { role, term },
+            });
         }
     }
 
     pub fn note_phase(&self, node: usize, phase: Phase) {
-        self.state.lock().change(Change { at: self.now(), node, phase });
+        let now = self.now();
+        self.state.lock().change(Change { at: now, not_before: now, node, phase });
     }
 
     pub fn note_fault(&self, text: String) {
@@ -159,6 +183,16 @@ impl Timeline {
         self.state.lock().statuses.get(&node).cloned()
     }
 
+    /// The time at which any node first reported its role.
+    pub fn first_status(&self) -> Option<Duration> {
+        self.state.lock().first_status
+    }
+
+    /// The time at which the grader first saw the leader of the oldest term.
+    pub fn first_election(&self) -> Option<Duration> {
+        self.state.lock().leaders.first_key_value().map(|(_, status)| status.ended)
+    }
+
     /// The time at which the grader first saw the leader of the newest term.
     pub fn last_election(&self) -> Option<Duration> {
         self.state.lock().leaders.last_key_value().map(|(_, status)| status.ended)
@@ -172,8 +206,10 @@ impl Timeline {
     /// Returns the events since the last call. The next ones begin with the present phase of each node.
     pub fn take(&self) -> Events {
         let state = &mut *self.state.lock();
-        let changes = state.phases.values().map(|change| Change { at: self.now(), ..*change }).collect();
-        std::mem::replace(&mut state.events, Events { changes, ..Events::default() })
+        let since = self.now();
+        let changes =
+            state.phases.values().map(|change| Change { at: since, not_before: since, ..*change }).collect();
+        std::mem::replace(&mut state.events, Events { since, changes, ..Events::default() })
     }
 }
 

@@ -4,13 +4,17 @@
 //! stages. But its command names files relative to the directory in which the grader runs. So each node gets a *mirror*
 //! of that: its files are copied, and whatever is too large for that is a symbolic link. The directories above it are
 //! mirrored with links too, for `../node.py` and for tools that search upwards.
+//!
+//! The grader remembers the time of each copy's last change. So it can tell the files that a node writes, which may be
+//! the *leftovers* of a manual run, and the files that the student has edited since.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bellwether_base::env::guard::Guard;
 use tempfile::TempDir;
@@ -40,8 +44,15 @@ pub struct Workspace {
     source: PathBuf,
     /// Relative to the source. A directory comes before its contents.
     entries: Vec<(PathBuf, Kind)>,
+    /// The files that new clusters do not get.
+    left_out: RefCell<BTreeSet<PathBuf>>,
+    /// The files that turned out to be needed although the nodes write them.
+    needed: RefCell<BTreeSet<PathBuf>>,
     clusters: Cell<usize>,
 }
+
+/// The copies in one mirror, with the time of their last change when they were made.
+type Stamps = BTreeMap<PathBuf, SystemTime>;
 
 impl Workspace {
     pub fn of_current_directory() -> io::Result<Self> {
@@ -49,12 +60,35 @@ impl Workspace {
     }
 
     fn of(source: &Path) -> io::Result<Self> {
-        // Planned first, because the workspace may lie in the source.
-        let entries = plan(source);
         let private = Permissions::from_mode(0o700);
         let root = tempfile::Builder::new().prefix("bellwether-grade-").permissions(private).tempdir()?;
         let guard = Some(Guard::with_directory(CLEANUP_DELAY, root.path())?);
-        Ok(Self { root, guard, source: source.to_owned(), entries, clusters: Cell::new(0) })
+        let entries = plan(source, root.path());
+        let (left_out, needed) = Default::default();
+        Ok(Self { root, guard, source: source.to_owned(), entries, left_out, needed, clusters: Cell::new(0) })
+    }
+
+    /// Leaves these files out of later clusters. Returns false if that changes nothing.
+    pub fn leave_out(&self, files: &[PathBuf]) -> bool {
+        let (mut left_out, needed) = (self.left_out.borrow_mut(), self.needed.borrow());
+        let before = left_out.len();
+        left_out.extend(files.iter().filter(|file| !needed.contains(*file)).cloned());
+        left_out.len() > before
+    }
+
+    /// Undoes [`Workspace::leave_out`] for good.
+    pub fn put_back(&self, files: &[PathBuf]) {
+        self.left_out.borrow_mut().retain(|file| !files.contains(file));
+        self.needed.borrow_mut().extend(files.iter().cloned());
+    }
+
+    /// Brings a node's mirror up to date with the source, but keeps all that the node has written.
+    pub fn refresh(&self, directories: &Directories, node: usize) -> io::Result<()> {
+        let (work, stamps) = (directories.work(node), &mut directories.stamps.borrow_mut()[node]);
+        for (path, _) in stamps.extract_if(.., |path, stamp| is_unchanged(&work.join(path), *stamp)) {
+            fs::remove_file(work.join(path))?;
+        }
+        self.mirror_source(&plan(&self.source, self.root.path()), &work, stamps)
     }
 
     /// Makes the directories of a new cluster.
@@ -64,10 +98,13 @@ impl Workspace {
         fs::create_dir(&root)?;
         let parent = self.mirror_ancestors(root.join("root"))?;
 
-        let directories = Directories { root, parent };
+        let directories = Directories { root, parent, stamps: RefCell::default() };
         for node in 0..nodes {
             fs::create_dir(directories.data(node))?;
-            self.mirror_source(&directories.work(node))?;
+            fs::create_dir(directories.work(node))?;
+            let mut stamps = Stamps::new();
+            self.mirror_source(&self.entries, &directories.work(node), &mut stamps)?;
+            directories.stamps.borrow_mut().push(stamps);
         }
         Ok(directories)
     }
@@ -90,14 +127,25 @@ impl Workspace {
         }
     }
 
-    fn mirror_source(&self, work: &Path) -> io::Result<()> {
-        fs::create_dir(work)?;
-        for (path, kind) in &self.entries {
+    /// Adds the entries that the mirror lacks, but not the copies in `stamps` that a node has deleted.
+    fn mirror_source(&self, entries: &[(PathBuf, Kind)], work: &Path, stamps: &mut Stamps) -> io::Result<()> {
+        for (path, kind) in entries {
             let (original, mirror) = (self.source.join(path), work.join(path));
+            // The entry may have become small enough for a copy, which must not be written through its link.
+            if fs::read_link(&mirror).is_ok_and(|target| target == original) {
+                fs::remove_file(&mirror)?;
+            }
+            if mirror.symlink_metadata().is_ok()
+                || stamps.contains_key(path)
+                || self.left_out.borrow().contains(path)
+            {
+                continue;
+            }
+
             match kind {
                 Kind::Directory => fs::create_dir(mirror)?,
                 // A file that has gone or cannot be read is missing for the node as it is for the user.
-                Kind::Copy => drop(copy(&original, &mirror)),
+                Kind::Copy => stamps.extend(copy(&original, &mirror).ok().map(|stamp| (path.clone(), stamp))),
                 Kind::Link => symlink(original, mirror)?,
             }
         }
@@ -115,9 +163,22 @@ impl Drop for Workspace {
 pub struct Directories {
     root: PathBuf,
     parent: PathBuf,
+    /// For each node.
+    stamps: RefCell<Vec<Stamps>>,
 }
 
 impl Directories {
+    /// The copies that any node has changed or deleted, relative to the source.
+    pub fn changed_files(&self) -> Vec<PathBuf> {
+        let mut changed = BTreeSet::new();
+        for (node, stamps) in self.stamps.borrow().iter().enumerate() {
+            let work = self.work(node);
+            let own = stamps.iter().filter(|(path, stamp)| !is_unchanged(&work.join(path), **stamp));
+            changed.extend(own.map(|(path, _)| path.clone()));
+        }
+        changed.into_iter().collect()
+    }
+
     pub fn work(&self, node: usize) -> PathBuf {
         self.parent.join(format!("bellwether-{}", name(node)))
     }
@@ -134,10 +195,17 @@ impl Drop for Directories {
     }
 }
 
-/// Keeps the time of the last change, by which build tools tell whether their output is current.
-fn copy(original: &Path, mirror: &Path) -> io::Result<()> {
+/// Keeps the time of the last change, by which build tools tell whether their output is current. Returns that time as
+/// the copy's file system has stored it.
+pub fn copy(original: &Path, mirror: &Path) -> io::Result<SystemTime> {
     fs::copy(original, mirror)?;
-    File::open(mirror)?.set_modified(fs::metadata(original)?.modified()?)
+    let copy = File::open(mirror)?;
+    copy.set_modified(fs::metadata(original)?.modified()?)?;
+    copy.metadata()?.modified()
+}
+
+fn is_unchanged(copy: &Path, stamp: SystemTime) -> bool {
+    copy.symlink_metadata().and_then(|metadata| metadata.modified()).is_ok_and(|now| now == stamp)
 }
 
 /// The files of a directory, and then its subdirectories. One that cannot be read has none.
@@ -154,13 +222,13 @@ struct Budget {
     bytes: u64,
 }
 
-/// Copies each entry of the source that fits into the budget as a whole.
-fn plan(source: &Path) -> Vec<(PathBuf, Kind)> {
+/// Copies each entry of the source that fits into the budget as a whole. The `workspace` may lie in the source.
+fn plan(source: &Path, workspace: &Path) -> Vec<(PathBuf, Kind)> {
     let mut budget = Budget { entries: MAX_ENTRIES, bytes: MAX_BYTES };
     let mut entries = Vec::new();
     for path in list(source) {
         let mut tree = Vec::new();
-        match plan_tree(&path, budget, &mut tree) {
+        match plan_tree(&path, workspace, budget, &mut tree) {
             Some(rest) => budget = rest,
             None => tree = vec![(path, Kind::Link)],
         }
@@ -173,7 +241,16 @@ fn plan(source: &Path) -> Vec<(PathBuf, Kind)> {
 }
 
 /// Returns the rest of the budget, unless the tree exceeds it.
-fn plan_tree(path: &Path, mut budget: Budget, entries: &mut Vec<(PathBuf, Kind)>) -> Option<Budget> {
+fn plan_tree(
+    path: &Path,
+    workspace: &Path,
+    mut budget: Budget,
+    entries: &mut Vec<(PathBuf, Kind)>,
+) -> Option<Budget> {
+    // Its name is random, and unlike its path it does not depend on links.
+    if path.file_name() == workspace.file_name() {
+        return Some(budget);
+    }
     let metadata = fs::symlink_metadata(path).ok()?;
     // The hidden files of a home directory are secrets, and no part of a project.
     let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
@@ -187,7 +264,7 @@ fn plan_tree(path: &Path, mut budget: Budget, entries: &mut Vec<(PathBuf, Kind)>
     } else if metadata.is_dir() && !is_shared {
         entries.push((path.to_owned(), Kind::Directory));
         for child in list(path) {
-            budget = plan_tree(&child, budget, entries)?;
+            budget = plan_tree(&child, workspace, budget, entries)?;
         }
     } else {
         entries.push((path.to_owned(), Kind::Link));
@@ -198,6 +275,36 @@ fn plan_tree(path: &Path, mut budget: Budget, entries: &mut Vec<(PathBuf, Kind)>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refresh_brings_the_students_edits_and_keeps_the_nodes_files() {
+        let project = tempfile::tempdir().expect("a directory");
+        let write = |directory: &Path, name: &str, text: &str| {
+            fs::write(directory.join(name), text).expect("written")
+        };
+        for name in ["node.py", "old.py", "state.json", "deleted.log"] {
+            write(project.path(), name, "first");
+            let file = File::open(project.path().join(name)).expect("a file");
+            file.set_modified(SystemTime::UNIX_EPOCH).expect("an own file");
+        }
+        symlink("node.py", project.path().join("was-link")).expect("a link");
+        let workspace = Workspace::of(project.path()).expect("planned");
+        let directories = workspace.add_cluster(1).expect("made");
+        let work = directories.work(0);
+
+        write(&work, "state.json", "the node's");
+        fs::remove_file(work.join("deleted.log")).expect("a copy");
+        assert_eq!(directories.changed_files(), ["deleted.log", "state.json"].map(PathBuf::from));
+
+        ["old.py", "was-link"]
+            .iter()
+            .for_each(|name| fs::remove_file(project.path().join(name)).expect("a file"));
+        ["node.py", "new.py", "was-link"].iter().for_each(|name| write(project.path(), name, "second"));
+        workspace.refresh(&directories, 0).expect("refreshed");
+        let read = |name| fs::read_to_string(work.join(name)).unwrap_or_default();
+        let names = ["node.py", "new.py", "was-link", "state.json", "old.py", "deleted.log"];
+        assert_eq!(names.map(read), ["second", "second", "second", "the node's", "", ""]);
+    }
 
     #[test]
     fn a_node_finds_the_files_of_the_project_and_changes_none() {

@@ -14,9 +14,8 @@ use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
 use bellwether_base::types::ElectionPolicy;
-use bellwether_lab::grader::{
-    self, Options, Outcome, Part, ProgressListener, Report, STAGES, Stage, StageReport,
-};
+use bellwether_lab::grader::assignment::{Assignment, Level, stage};
+use bellwether_lab::grader::{Grading, ProgressListener, Report, Stage, StageReport};
 
 const HELP: &str = "\
 The command gets NODE_ID, PORT and PEERS as in the course chapter, an empty directory in DATA_DIR, and a copy of the \
@@ -25,6 +24,7 @@ working directory. The exit code is 0 only if every chosen stage passes, except 
 This is no sandbox: the command runs with your permissions. Grade other people's code in a container.
 
 Examples:
+  bellwether lab grade
   bellwether lab grade --level chapter -- python3 node.py
   bellwether lab grade --level raft --timeout 500ms --record grade.html -- node dist/node.js
   bellwether lab grade --api consensus --stage figure-8 -- npm start";
@@ -32,17 +32,17 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct Grade {
-    /// The level that the node must pass
-    #[arg(long, value_enum, default_value_t = Level::Basic)]
-    level: Level,
+    /// The level that the node must pass [default: basic]
+    #[arg(long, value_enum)]
+    level: Option<Level>,
 
     /// Run only this stage, by its number or its name in the grader's output. Repeat the flag for more
     #[arg(long, value_name = "STAGE", value_parser = stage, value_delimiter = ',')]
     stage: Vec<&'static Stage>,
 
-    /// The policy that must choose the leader. With raft, any node may win
-    #[arg(long, value_enum, value_name = "POLICY", default_value_t)]
-    election: ElectionPolicy,
+    /// The policy that must choose the leader. With raft, any node may win [default: raft]
+    #[arg(long, value_enum, value_name = "POLICY")]
+    election: Option<ElectionPolicy>,
 
     /// Your node's shortest election timeout, from which all waits follow [default: 6s, or 150ms with --api consensus]
     #[arg(long, value_name = "TIME", value_parser = timeout)]
@@ -52,13 +52,17 @@ pub struct Grade {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
 
-    /// Save a web page with a diagram of the messages in each stage, such as grade.html
+    /// Save a web page with a diagram of the messages and the output in each stage, such as grade.html
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
 
     /// The form of the result on standard output
     #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Format::Text)]
     output: Format,
+
+    /// Also save the result as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
 
     /// Also save the result as JUnit XML
     #[arg(long, value_name = "FILE")]
@@ -73,27 +77,6 @@ pub struct Grade {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Level {
-    /// The chapter's eight steps, and no more than its own code does
-    Chapter,
-    /// Also its exercises
-    #[value(alias = "exercises")]
-    Basic,
-    /// Also Raft's safety
-    Raft,
-}
-
-impl Level {
-    fn includes(self, stage: &Stage) -> bool {
-        match stage.part {
-            Part::Chapter => true,
-            Part::Exercises | Part::Extra => self != Self::Chapter,
-            Part::Raft => self == Self::Raft,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
     Text,
     Json,
@@ -101,75 +84,71 @@ enum Format {
     Gradescope,
 }
 
-fn stage(text: &str) -> Result<&'static Stage, String> {
-    let found = STAGES.iter().find(|stage| stage.name == text || stage.number().to_string() == text);
-    found.ok_or_else(|| {
-        let names: Vec<&str> = STAGES.iter().map(|stage| stage.name).collect();
-        format!("choose a number from 1 to {}, or one of {}", STAGES.len(), names.join(", "))
-    })
-}
-
 impl Grade {
     pub fn run(self) -> Result<(), Failure> {
+        let assignment = self.assignment()?;
+        let seed =
+            self.seed.unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros().into());
+        let options = assignment.options(seed);
         // A wrong path must not show only after minutes.
-        let record = open(self.record.as_deref())?;
-        let junit = open(self.junit.as_deref())?;
-        let gradescope = open(self.gradescope.as_deref())?;
-
-        let is_chosen = |stage: &&Stage| match self.stage.is_empty() {
-            true => self.level.includes(stage),
-            false => self.stage.iter().any(|chosen| chosen.name == stage.name),
-        };
-        let options = Options {
-            program: self.program.program(self.election, self.timeout),
-            stages: STAGES.iter().filter(is_chosen).collect(),
-            is_chapter_only: self.level == Level::Chapter,
-            requires_extras: !self.stage.is_empty(),
-            seed: self
-                .seed
-                .unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros().into()),
-        };
+        let files = self.result_files()?;
 
         output::note(format_args!(
-            "Grading with seed {}. This is no sandbox: the command runs with your permissions.",
-            options.seed
+            "Grading with seed {seed}. This is no sandbox: the command runs with your permissions.\n\
+             All waits assume that your shortest election timeout is {:?} (--timeout).",
+            options.program.timeout
         ));
         let progress = Progress::new(self.output);
-        let report = endpoints::run(Call::Read, async {
-            let graded = grader::grade(&options, &progress).await;
+        let mut grading = Grading::new(&options, &assignment.rules);
+        let graded = endpoints::run(Call::Read, async {
+            let save = |report: &Report| files.iter().for_each(|file| file.update(report));
+            let graded = grading.run(&progress, save).await;
             graded.map_err(|error| Failure::error(format!("the grader failed, not your node: {error}")))
         });
         progress.spinner.finish_and_clear();
-        let report = report?;
 
-        for (file, text) in
-            [(record, report.page()), (junit, report.junit()), (gradescope, report.gradescope())]
-        {
-            let Some((target, path)) = file else { continue };
-            target.write(text.as_bytes()).map_err(cannot("write", path))?;
-        }
-        progress.printed.into_inner()?;
-        match self.output {
-            Format::Text => self.conclude(&report)?,
-            Format::Json => {
-                // A reader that goes away must not turn a failed grading into exit code 0, as `output::data` would.
-                let json = serde_json::to_string(&report).map_err(Failure::error)?;
-                output::bytes(format!("{json}\n").as_bytes())?
-            }
-            Format::Junit => output::print(report.junit())?,
-            Format::Gradescope => output::print(report.gradescope())?,
-        }
+        // A grading that was stopped still has the results of its stages so far.
+        let report = grading.into_report();
+        let saved = files.into_iter().try_for_each(|file| file.finish(&report));
+        let printed = saved.and(progress.printed.into_inner()).and_then(|()| match self.output {
+            Format::Text => self.conclude(&report),
+            // A reader that goes away must not turn a failed grading into exit code 0, as `output::data` would.
+            Format::Json => output::bytes(json(&report).as_bytes()),
+            Format::Junit => output::print(report.junit()),
+            Format::Gradescope => output::print(report.gradescope()),
+        });
+        graded.and(printed)?;
         if report.passed { Ok(()) } else { Err(Failure::passed(1)) }
+    }
+
+    /// The assignment, with all flags applied.
+    fn assignment(&self) -> Result<Assignment, Failure> {
+        let mut assignment = self.program.assignment()?;
+        if self.level.is_some() || !self.stage.is_empty() {
+            assignment.stages = self.stage.clone();
+        }
+        assignment.level = self.level.unwrap_or(assignment.level);
+        assignment.election = self.election.unwrap_or(assignment.election);
+        assignment.timeout = self.timeout.or(assignment.timeout);
+        Ok(assignment)
+    }
+
+    fn result_files(&self) -> Result<Vec<ResultFile<'_>>, Failure> {
+        let forms: [(_, Form); 4] = [
+            (&self.record, Report::page),
+            (&self.junit, Report::junit),
+            (&self.gradescope, Report::gradescope),
+            (&self.json, json),
+        ];
+        forms.into_iter().filter_map(|(path, form)| Some(ResultFile::open(path.as_deref()?, form))).collect()
     }
 
     fn conclude(&self, report: &Report) -> Result<(), Failure> {
         let (score, max_score, seconds) = (report.score(), report.max_score(), report.seconds());
-        let skipped =
-            match report.stages.iter().filter(|it| it.counts && it.outcome == Outcome::Skipped).count() {
-                0 => String::new(),
-                count => format!(" Skipped {count} that would fail for the same reason."),
-            };
-        output::line(format_args!("\nPassed {score} of {max_score} stages in {seconds:.0} s.{skipped}"))?;
+        let qualifications = report.qualifications();
+        output::line(format_args!(
+            "\nPassed {score} of {max_score} stages in {seconds:.0} s.{qualifications}"
+        ))?;
 
         let Some(failed) = report.stages.iter().find(|stage| stage.is_failure()) else { return Ok(()) };
         let diagram = match &self.record {
@@ -183,8 +162,39 @@ impl Grade {
     }
 }
 
-fn open(path: Option<&Path>) -> Result<Option<(Target, &Path)>, Failure> {
-    path.map(|path| Ok((Target::open(path).map_err(cannot("write", path))?, path))).transpose()
+fn json(report: &Report) -> String {
+    serde_json::to_string(report).expect("its maps have strings as keys") + "\n"
+}
+
+type Form = fn(&Report) -> String;
+
+/// A file that is replaced after each stage, so that it has a result even if the grader is killed.
+struct ResultFile<'a> {
+    path: &'a Path,
+    form: Form,
+    /// A pipe or a device, which gets only the last result.
+    stream: Option<Target>,
+}
+
+impl<'a> ResultFile<'a> {
+    fn open(path: &'a Path, form: Form) -> Result<Self, Failure> {
+        let target = Target::open(path).map_err(cannot("write", path))?;
+        Ok(Self { path, form, stream: Some(target).filter(|target| !target.is_file()) })
+    }
+
+    /// An error does not stop the grading. If it lasts, [`ResultFile::finish`] reports it.
+    fn update(&self, report: &Report) {
+        if self.stream.is_none() {
+            let _ = Target::open(self.path).and_then(|target| target.write((self.form)(report).as_bytes()));
+        }
+    }
+
+    fn finish(self, report: &Report) -> Result<(), Failure> {
+        let target = self.stream.map_or_else(|| Target::open(self.path), Ok);
+        target
+            .and_then(|target| target.write((self.form)(report).as_bytes()))
+            .map_err(cannot("write", self.path))
+    }
 }
 
 /// Prints a line for each stage. A terminal also shows what the grader waits for.
@@ -241,7 +251,7 @@ fn explain(report: &StageReport) -> Result<(), Failure> {
     match &report.finding {
         Some(finding) if report.counts => print_finding(finding),
         Some(finding) => output::line(format_args!("{INDENT}Not passed, and not required. {}", finding.hint)),
-        None if report.is_untested => output::line(format_args!("{INDENT}{}", StageReport::UNTESTED)),
-        None => Ok(()),
+        None if report.remark().is_empty() => Ok(()),
+        None => output::line(format_args!("{INDENT}{}", output::cell(&report.remark()))),
     }
 }

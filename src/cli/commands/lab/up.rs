@@ -1,6 +1,5 @@
 //! `bellwether lab up`: runs a student's own cluster, with a web page that shows and breaks it.
 
-use bellwether_base::types::ElectionPolicy;
 use bellwether_lab::grader::live::{self, NODES};
 use bellwether_web as web;
 
@@ -10,11 +9,13 @@ use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::ui::output;
 
 const HELP: &str = "\
-The command gets the same variables as under `bellwether lab grade`. The nodes' data is gone when you stop it.
+The command gets the same variables as under `bellwether lab grade`. Restarting a node runs your latest code. The \
+nodes' data is gone when you stop the lab.
 
 This is no sandbox: the command runs with your permissions.
 
-Example:
+Examples:
+  bellwether lab up
   bellwether lab up -- python3 node.py";
 
 #[derive(Debug, clap::Args)]
@@ -31,7 +32,8 @@ pub struct Up {
 
 impl Up {
     pub fn run(self) -> Result<(), Failure> {
-        let program = self.program.program(ElectionPolicy::default(), None);
+        let assignment = self.program.assignment()?;
+        let (build, program) = (assignment.rules.build.as_deref(), assignment.program());
         let announce = || {
             output::note(format_args!(
                 "Your nodes listen on the ports {} to {}. Open http://localhost:{}/ to watch and break them, and press Ctrl-C to stop.",
@@ -43,7 +45,7 @@ impl Up {
 
         output::note("Starting three nodes. This is no sandbox: the command runs with your permissions.");
         let finding = endpoints::run(Call::Read, async {
-            let ran = live::run(&program, self.port, web::file, announce).await;
+            let ran = live::build_and_run(build, &program, self.port, web::file, announce).await;
             ran.map_err(|error| {
                 Failure::error(format!("cannot start the lab: {error}")).hint("--port chooses other ports")
             })

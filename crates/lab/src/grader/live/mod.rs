@@ -6,6 +6,7 @@
 mod server;
 mod state;
 
+use std::ffi::OsString;
 use std::io;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use super::cluster::Cluster;
 use super::network::Rule;
 use super::stages::Flaw;
 use super::workdir::Workspace;
-use super::{Finding, Program, STAGES, name};
+use super::{Finding, Program, STAGES, build, name};
 use crate::cluster::check_free;
 
 pub const NODES: u16 = 3;
@@ -38,9 +39,25 @@ pub async fn run(
     files: Files,
     on_ready: impl FnOnce(),
 ) -> io::Result<Finding> {
+    build_and_run(None, program, first_port, files, on_ready).await
+}
+
+/// Like [`run`], with a command that builds the program before each start.
+pub async fn build_and_run(
+    build: Option<&[OsString]>,
+    program: &Program,
+    first_port: u16,
+    files: Files,
+    on_ready: impl FnOnce(),
+) -> io::Result<Finding> {
     let page_port = first_port + NODES;
     (first_port..=page_port).try_for_each(check_free)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, page_port)).await?;
+    if let Some(command) = build
+        && let Err(finding) = build::run(command, None).await?
+    {
+        return Ok(*finding);
+    }
     let workspace = Workspace::of_current_directory()?;
     let cluster = Cluster::new(NODES.into(), program, &workspace, Some(first_port))?;
 
@@ -49,11 +66,12 @@ pub async fn run(
         started = cluster.start_all() => started,
     };
     if let Err(flaw) = started {
-        return cluster.own_error.take().map_or_else(|| Ok(Finding::new(&STAGES[0], *flaw, &cluster)), Err);
+        return cluster.own_error.take().map_or_else(|| Ok(Finding::new(&STAGES[0], &flaw, &cluster)), Err);
     }
 
     on_ready();
-    let live = Live { cluster: &cluster, starting: tokio::sync::Mutex::default() };
+    let live =
+        Live { cluster: &cluster, workspace: &workspace, build, starting: tokio::sync::Mutex::default() };
     tokio::select! { biased;
         never = cluster.watch_roles() => match never {},
         never = server::serve(&live, &listener, files) => match never {},
@@ -67,7 +85,7 @@ enum Action {
     Kill {
         node: usize,
     },
-    /// Also restarts a node that is running.
+    /// Starts the present version of the program. Also restarts a node that is running.
     Restart {
         node: usize,
     },
@@ -101,6 +119,8 @@ enum Action {
 
 struct Live<'a> {
     cluster: &'a Cluster<'a>,
+    workspace: &'a Workspace,
+    build: Option<&'a [OsString]>,
     /// Held while a node starts, so that a double click starts it once.
     starting: tokio::sync::Mutex<()>,
 }
@@ -147,9 +167,17 @@ impl Live<'_> {
 
     async fn restart(&self, node: usize) -> Result<(), String> {
         let _starting = self.starting.lock().await;
+        if let Some(command) = self.build
+            && let Err(finding) = build::run(command, None).await.map_err(|error| error.to_string())?
+        {
+            return Err(format!("the build did not succeed: {}\n{}", finding.happened, finding.details()));
+        }
+
         if self.cluster.runs(node) {
             self.cluster.kill(node);
         }
+        let refreshed = self.cluster.refresh_files(self.workspace, node);
+        refreshed.map_err(|error| format!("cannot copy your files: {error}"))?;
         self.cluster.spawn(node).await.map_err(|flaw: Box<Flaw>| flaw.happened)
     }
 

@@ -62,6 +62,7 @@ async fn handle(live: &Live<'_>, files: Files, request: Request<Incoming>) -> Re
             let first = request.uri().query().and_then(|query| query.strip_prefix("from=")?.parse().ok());
             reply(StatusCode::OK, JSON, json!(State::of(live.cluster, first.unwrap_or(0))).to_string())
         }
+        (&Method::GET, path) if let Some(name) = path.strip_prefix("/output/") => output(live, name),
         (&Method::POST, "/action") if header(CONTENT_TYPE) == JSON => {
             match perform(live, request.into_body()).await {
                 Ok(lines) => reply(StatusCode::OK, JSON, json!({"lines": lines}).to_string()),
@@ -81,6 +82,17 @@ async fn handle(live: &Live<'_>, files: Files, request: Request<Incoming>) -> Re
 async fn perform(live: &Live<'_>, body: Incoming) -> Result<Vec<String>, String> {
     let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(|error| error.to_string())?;
     live.perform(serde_json::from_slice(&body.to_bytes()).map_err(|error| error.to_string())?).await
+}
+
+fn output(live: &Live<'_>, node_name: &str) -> Response<Full<Bytes>> {
+    match live.cluster.all().into_iter().find(|node| super::name(*node) == node_name) {
+        Some(node) => reply(
+            StatusCode::OK,
+            "text/plain; charset=utf-8",
+            live.cluster.logs_since(Duration::ZERO)[node].text(),
+        ),
+        None => error(StatusCode::NOT_FOUND, "no such node"),
+    }
 }
 
 fn file(files: Files, name: &str) -> Response<Full<Bytes>> {

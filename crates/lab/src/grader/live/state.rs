@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::super::call::Role;
 use super::super::cluster::Cluster;
 use super::super::name;
-use super::super::page::label::{is_vote, label};
+use super::super::page::label::{is_pre_vote, is_vote, label};
 use super::super::timeline::{Events, Exchange};
 
 /// A message is reported when it is this old, because then it usually has its reply.
@@ -126,10 +126,9 @@ fn messages(cluster: &Cluster<'_>, events: &Events, first: u64) -> Vec<Message> 
 
 fn kind(label: &str) -> &'static str {
     let label = label.to_lowercase();
-    let is_pre_vote = ["prevote", "pre-vote", "pre_vote", "pre=true"].iter().any(|word| label.contains(word));
     let has_entries = label.split("=[").skip(1).any(|list| !list.starts_with(']'));
     match () {
-        () if is_pre_vote && !label.contains("vote=false") => "prevote",
+        () if is_pre_vote(&label) => "prevote",
         () if is_vote(&label) => "vote",
         () if has_entries || label.starts_with("replicat") => "entries",
         () => "heartbeat",

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -146,6 +147,8 @@ struct Chunk {
     /// The end of the delay that the link had when it was sent.
     due: Duration,
     place: MessageRef,
+    /// True if it could as well be the beginning of a new connection.
+    is_next_request: bool,
 }
 
 impl Relay {
@@ -181,30 +184,54 @@ impl Relay {
         transcript: &Transcript,
     ) -> io::Result<()> {
         let (caller_in, caller_out) = caller.split();
-        let (call_sender, mut calls) = mpsc::channel(MAX_CHUNKS);
-        let (reply_sender, replies) = mpsc::channel(MAX_CHUNKS);
+        let (call_sender, calls) = mpsc::channel(MAX_CHUNKS);
+        let (reply_sender, mut replies) = mpsc::channel(MAX_CHUNKS);
+        let carried = tokio::try_join!(
+            self.read(Direction::Call, caller_in, call_sender, transcript),
+            self.deliver(calls, called, reply_sender, transcript),
+            self.write(Direction::Reply, None, &mut replies, caller_out, transcript),
+        );
+        carried.map(drop)
+    }
 
-        let delivering = async {
-            // A held call gets its connection only when it arrives, because an idle one blocks a server with one
-            // thread.
-            let first = tokio::select! { biased;
-                () = self.until_rule(|rule| rule.holds[Direction::Call as usize].is_empty()) => None,
-                first = calls.recv() => first,
-            };
-            if let Some(first) = &first {
-                self.until_due(Direction::Call, first).await;
+    /// Passes the calls to the receiver, and collects its replies.
+    ///
+    /// A held call gets its connection only when it arrives. An idle one would block a server with one thread, and would
+    /// not survive a restart of the receiver.
+    async fn deliver(
+        &self,
+        mut calls: mpsc::Receiver<Chunk>,
+        called: &mut Option<TcpStream>,
+        replies: mpsc::Sender<Chunk>,
+        transcript: &Transcript,
+    ) -> io::Result<()> {
+        let mut held = tokio::select! { biased;
+            () = self.until_rule(|rule| rule.holds[Direction::Call as usize].is_empty()) => None,
+            first = calls.recv() => first,
+        };
+        loop {
+            *called = None;
+            if let Some(held) = &held {
+                self.until_due(Direction::Call, held).await;
             }
 
             // A receiver that is still starting must not keep the caller waiting, or two such nodes would wait for each
             // other.
             let (called_in, called_out) = called.insert(connect(self.target).await?).split();
-            tokio::try_join!(
-                self.write(Direction::Call, first, calls, called_out, transcript),
-                self.read(Direction::Reply, called_in, reply_sender, transcript),
-                self.write(Direction::Reply, None, replies, caller_out, transcript),
-            )
-        };
-        tokio::try_join!(self.read(Direction::Call, caller_in, call_sender, transcript), delivering).map(drop)
+            let mut writing = pin!(self.write(Direction::Call, held, &mut calls, called_out, transcript));
+            let mut reading = pin!(self.read(Direction::Reply, called_in, replies.clone(), transcript));
+            held = tokio::select! { biased;
+                next = &mut writing => next?,
+                ended = &mut reading => {
+                    // The caller learns of the end when no sender of replies is left.
+                    drop(replies);
+                    return ended.and(writing.await.map(drop));
+                }
+            };
+            if held.is_none() {
+                return reading.await;
+            }
+        }
     }
 
     async fn read(
@@ -218,26 +245,31 @@ impl Relay {
         while let Ok(Some(bytes)) = next_chunk(&mut input).await {
             let sent = self.timeline.now();
             let due = sent + self.rule.borrow().delay;
+            let is_next_request = direction == Direction::Call && transcript.is_next_request(&bytes);
             let place = transcript.note_sent(direction, &bytes);
             self.last_sent.send_modify(|last| last[direction as usize] = sent);
-            if chunks.send(Chunk { bytes, sent, due, place }).await.is_err() {
+            if chunks.send(Chunk { bytes, sent, due, place, is_next_request }).await.is_err() {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Writes `first` and then all other chunks of one direction in their order, each when it is due.
+    /// Writes `first` and then all other chunks of one direction in their order, each when it is due. Stops early at a
+    /// held request that can have a connection of its own, and returns it.
     async fn write(
         &self,
         direction: Direction,
         mut first: Option<Chunk>,
-        mut chunks: mpsc::Receiver<Chunk>,
+        chunks: &mut mpsc::Receiver<Chunk>,
         mut output: impl AsyncWrite + Unpin,
         transcript: &Transcript,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Chunk>> {
         let was_held = first.is_some();
         while let Some(chunk) = if first.is_some() { first.take() } else { chunks.recv().await } {
+            if chunk.is_next_request && self.rule.borrow().holds[direction as usize].contains(&chunk.sent) {
+                return Ok(Some(chunk));
+            }
             self.until_due(direction, &chunk).await;
             output.write_all(&chunk.bytes).await?;
             transcript.note_arrival(chunk.place);
@@ -245,7 +277,7 @@ impl Relay {
         if was_held {
             sleep(LATE_CLOSE_DELAY).await;
         }
-        output.shutdown().await
+        output.shutdown().await.map(|()| None)
     }
 
     async fn until_due(&self, direction: Direction, chunk: &Chunk) {

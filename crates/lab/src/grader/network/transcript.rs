@@ -39,6 +39,13 @@ impl Transcript {
         Self { caller, called, timeline, last: Mutex::default() }
     }
 
+    /// Whether these bytes of the caller begin an HTTP request after a response, so that they need nothing of the
+    /// connection's past.
+    pub fn is_next_request(&self, bytes: &[u8]) -> bool {
+        begins_http(bytes)
+            && self.last.lock().is_some_and(|last| last.direction == Direction::Reply && last.is_http)
+    }
+
     pub fn note_sent(&self, direction: Direction, bytes: &[u8]) -> MessageRef {
         let sent = self.timeline.now();
         let bytes = &bytes[..bytes.len().min(KEPT_BYTES)];

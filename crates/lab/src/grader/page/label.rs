@@ -49,6 +49,18 @@ pub fn is_vote(label: &str) -> bool {
     label.contains("vote") || label.contains("elect")
 }
 
+pub fn is_pre_vote(label: &str) -> bool {
+    let label = label.to_lowercase();
+    let names_it = ["prevote", "pre-vote", "pre_vote", "pre=true"].iter().any(|word| label.contains(word));
+    names_it && !label.contains("vote=false")
+}
+
+/// The value of the field `term` in a label.
+pub fn term(label: &str) -> Option<u64> {
+    let mut fields = label.split(' ').filter_map(|word| word.split_once('='));
+    fields.find(|(name, _)| name.eq_ignore_ascii_case("term"))?.1.parse().ok()
+}
+
 fn body_of(http: &str) -> &str {
     http.split_once("\r\n\r\n").map_or("", |(_, body)| body)
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use super::super::Api;
 use super::super::call::{Call, Role};
+use super::super::output::Log;
 use super::super::timeline::{Change, Events, Exchange, Message, Phase};
 use super::label::{is_vote, label, text};
+use super::lanes;
 
 /// A message or a reply that takes no longer is drawn as if it took no time.
 const MAX_INSTANT_DELAY: Duration = Duration::from_millis(30);
@@ -18,6 +20,7 @@ const HANDLING_TIME: Duration = Duration::from_millis(120);
 /// Limits of one diagram. The last ones stay.
 const MAX_EXCHANGES: usize = 200;
 const MAX_CALLS: usize = 60;
+const MAX_LINES_OF_NODE: usize = 60;
 
 /// `None` is the client.
 pub type Lane = Option<usize>;
@@ -38,6 +41,8 @@ pub struct Arrow {
 pub enum Content {
     Fault(String),
     Phase(usize, Phase),
+    /// A line that a node has printed.
+    Output(usize, String),
     /// A message that is sent and arrives in this row, or is lost.
     Arrow(Arrow),
     /// A late message leaves, and arrives in a later row.
@@ -50,8 +55,20 @@ pub struct Row {
     pub content: Content,
 }
 
+impl Content {
+    /// The order of rows with the same time. A node leads before it sends a request, but follows because of one.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Phase(_, Phase::Running { role: Role::Follower, .. }) => 2,
+            Self::Fault(_) | Self::Phase(..) | Self::Output(..) => 0,
+            Self::Arrow(arrow) | Self::Departure(arrow) if arrow.is_reply => 3,
+            Self::Arrow(_) | Self::Departure(_) | Self::Arrival(_) => 1,
+        }
+    }
+}
+
 /// The last of the `evidence` is the contradiction, and ends the diagram.
-pub fn arrange(events: &Events, evidence: &[Call]) -> Vec<Row> {
+pub fn arrange(events: &Events, logs: &[Log], evidence: &[Call]) -> Vec<Row> {
     let end = evidence.iter().map(|call| call.ended).max().unwrap_or(Duration::MAX);
     let exchanges = relevant_exchanges(events, end);
     let mut rows: Vec<Row> = Vec::new();
@@ -63,6 +80,10 @@ pub fn arrange(events: &Events, evidence: &[Call]) -> Vec<Row> {
     rows.extend(
         changes.map(|change| Row { at: change.at, content: Content::Phase(change.node, change.phase) }),
     );
+    for (node, log) in logs.iter().enumerate() {
+        let lines = relevant_lines(events, log, end).into_iter();
+        rows.extend(lines.map(|(at, line)| Row { at: *at, content: Content::Output(node, line.clone()) }));
+    }
     for exchange in exchanges {
         add_exchange(exchange, events, &mut rows);
     }
@@ -76,9 +97,8 @@ pub fn arrange(events: &Events, evidence: &[Call]) -> Vec<Row> {
         add_call(call, if place + 1 == evidence.len() { "contradiction" } else { "proof" }, &mut rows);
     }
 
-    // The sort is stable, so a prompt reply stays below its request.
     rows.retain(|row| row.at <= end);
-    rows.sort_by_key(|row| row.at);
+    rows.sort_by_key(|row| (row.at, row.content.rank()));
     rows
 }
 
@@ -159,7 +179,7 @@ fn without_sender(label: &str, sender: usize) -> String {
         .join(" ")
 }
 
-fn is_late(message: &Message) -> bool {
+pub fn is_late(message: &Message) -> bool {
     message.arrived.is_some_and(|arrived| arrived - message.sent > MAX_INSTANT_DELAY * 2)
 }
 
@@ -188,6 +208,18 @@ fn relevant_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
     kept.split_off(kept.len().saturating_sub(MAX_EXCHANGES))
 }
 
+/// Leaves out each line that the node has printed before, unless a fault or a new role lies in between.
+fn relevant_lines<'l>(events: &Events, log: &'l Log, end: Duration) -> Vec<&'l (Duration, String)> {
+    let mut seen = BTreeSet::new();
+    let is_new = |(at, line): &&'l (Duration, String)| {
+        let faults_before = events.faults.partition_point(|(fault, _)| fault <= at);
+        seen.insert((faults_before, events.changes.partition_point(|change| change.at <= *at), line))
+    };
+    let shown = log.lines.iter().filter(|(at, _)| (events.since..=end).contains(at));
+    let mut kept: Vec<_> = shown.filter(is_new).collect();
+    kept.split_off(kept.len().saturating_sub(MAX_LINES_OF_NODE))
+}
+
 /// Leaves out the values of numeric fields other than the term, which differ from one heartbeat to the next.
 fn without_counters(label: &str) -> String {
     let is_counter = |word: &&str| {
@@ -198,11 +230,12 @@ fn without_counters(label: &str) -> String {
 }
 
 /// Leaves out each candidacy after the first that no other node has received, and that the next one has replaced.
-fn relevant_changes<'e>(events: &'e Events, exchanges: &[&Exchange]) -> impl Iterator<Item = &'e Change> {
+fn relevant_changes(events: &Events, exchanges: &[&Exchange]) -> impl Iterator<Item = Change> + use<> {
+    let changes = lanes::changes(events);
     let is_candidacy = |change: &Change| matches!(change.phase, Phase::Running { role: Role::Candidate, .. });
     let mut unheard = BTreeSet::new();
     for node in 0..3 {
-        let own: Vec<&Change> = events.changes.iter().filter(|change| change.node == node).collect();
+        let own: Vec<&Change> = changes.iter().filter(|change| change.node == node).collect();
         for three in own.windows(3).filter(|three| three.iter().copied().all(is_candidacy)) {
             let is_heard = |it: &&Exchange| {
                 it.from == node
@@ -214,5 +247,5 @@ fn relevant_changes<'e>(events: &'e Events, exchanges: &[&Exchange]) -> impl Ite
             }
         }
     }
-    events.changes.iter().filter(move |change| !unheard.contains(&(change.node, change.at)))
+    changes.into_iter().filter(move |change| !unheard.contains(&(change.node, change.at)))
 }

@@ -17,6 +17,8 @@ const RIGHT: i32 = 250;
 const BAND: i32 = 26;
 const STRIPE: i32 = 4;
 const LABEL_CHARS: usize = 78;
+const CHAR_WIDTH: i32 = 7;
+const TOOLTIP_CHARS: usize = 1000;
 /// As many colours as the style has for terms.
 const TERM_COLOURS: u64 = 6;
 
@@ -62,6 +64,7 @@ pub fn body(rows: &[Row], nodes: usize) -> String {
         svg += &match content {
             Content::Fault(text) => fault(text, y, width),
             Content::Phase(node, phase) => phase_label(*node, *phase, y),
+            Content::Output(node, line) => output(*node, line, y, nodes),
             Content::Arrow(arrow) | Content::Departure(arrow) | Content::Arrival(arrow) => {
                 draw_arrow(content, arrow, y, last_rows.insert(arrow.exchange, y))
             }
@@ -86,6 +89,7 @@ fn bands(rows: &[Row], node: usize) -> String {
         };
         match phase {
             Phase::Down => String::new(),
+            Phase::Started => rect("started", BAND),
             Phase::Frozen => rect("frozen", BAND),
             Phase::Running { role, term } => {
                 rect(role.word(), BAND) + &rect(&format!("stripe term-{}", term % TERM_COLOURS), STRIPE)
@@ -98,6 +102,7 @@ fn bands(rows: &[Row], node: usize) -> String {
 fn phase_label(node: usize, phase: Phase, y: i32) -> String {
     let (class, text) = match phase {
         Phase::Down => ("away".to_owned(), "down".to_owned()),
+        Phase::Started => ("away".to_owned(), "started".to_owned()),
         Phase::Frozen => ("away".to_owned(), "frozen".to_owned()),
         Phase::Running { role, term } => {
             (format!("term-{}", term % TERM_COLOURS), format!("{}, term {term}", role.word()))
@@ -106,6 +111,22 @@ fn phase_label(node: usize, phase: Phase, y: i32) -> String {
     format!(
         r#"<text class="phase {class}" x="{}" y="{}">{text}</text>"#,
         x_of(Some(node)) + BAND / 2 + 4,
+        y - 2
+    )
+}
+
+/// A mark on the lane, and the line beside it. A long line of the last node has more room on the left.
+fn output(node: usize, line: &str, y: i32, nodes: usize) -> String {
+    let (x, gap) = (x_of(Some(node)), BAND / 2 + 4);
+    let [left, right] = [x - LEFT, width(nodes) - x].map(|room| ((room - gap) / CHAR_WIDTH) as usize);
+    let (start, anchor, chars) = match node + 1 == nodes && line.chars().nth(right).is_some() {
+        true => (x - gap, "end", left),
+        false => (x + gap, "start", right),
+    };
+    let [title, line] = [TOOLTIP_CHARS, chars].map(|chars| escape(&excerpt(line, chars)));
+    format!(
+        r#"<g class="output"><title>{title}</title><circle cx="{x}" cy="{}" r="4"/><text x="{start}" y="{}" text-anchor="{anchor}">{line}</text></g>"#,
+        y - 6,
         y - 2
     )
 }

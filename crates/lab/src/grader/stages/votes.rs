@@ -3,12 +3,15 @@
 //! The grader freezes both followers until their timers have run out, so each begins the next term as soon as it goes
 //! on. They reach only the third node, the *voter*. That is the old leader, which a restart has made a follower.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
+use super::super::timeline::Exchange;
 use super::steering::HANDLING_TIME;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
@@ -128,14 +131,40 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     let hint = if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES };
     expect_one_leader(trial, hint).map_err(|flaw| flaw.about(voter))?;
 
+    let asked = if order == Order::Together { asked_at } else { asked };
+    let rival = asked.filter(|it| it.term() == victory.term() && it.parsed.role != Some(Role::Follower));
+    let is_tested = rival.is_some_and(|rival| has_reached_voter(trial, &rival, voter, released_at, between));
+
     // The loser is still a candidate when it hears the winner.
     trial.network.heal();
     trial.start_and_agree().await?;
+    Ok(Coverage::tested_if(is_tested))
+}
 
-    let asked = if order == Order::Together { asked_at } else { asked };
-    let is_rival =
-        |status: Call| status.term() == victory.term() && status.parsed.role != Some(Role::Follower);
-    Ok(Coverage::tested_if(asked.is_some_and(is_rival)))
+/// Whether the voter has got a request of this candidacy after `released_at`. `rival` is the status that shows it.
+fn has_reached_voter(
+    trial: &Trial<'_>,
+    rival: &Call,
+    voter: usize,
+    released_at: Duration,
+    between: Between,
+) -> bool {
+    trial.timeline().read(|events| {
+        let mut calls = events.exchanges.iter().filter(|it| (it.from, it.to) == (rival.node, voter));
+        let replied_at = |call: &Exchange| call.reply.as_ref().map(|reply| reply.sent);
+
+        // Otherwise the candidate may have its term from the refusal of a pre-vote.
+        let is_own_term =
+            !calls.clone().filter_map(replied_at).any(|at| (released_at..rival.began).contains(&at));
+        is_own_term
+            && calls.any(|call| {
+                // Bytes for a process that has died since are lost, so only a reply shows that they have arrived.
+                let may_be_lost = between == Between::Crash && call.request.sent < released_at;
+                let arrived = if may_be_lost { replied_at(call) } else { call.request.arrived };
+                call.request.sent < released_at.max(rival.ended + HANDLING_TIME * 4)
+                    && arrived >= Some(released_at)
+            })
+    })
 }
 
 /// Cuts all links, and freezes these nodes until their timers have run out. The `victim` is killed meanwhile.

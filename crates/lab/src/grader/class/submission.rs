@@ -1,0 +1,203 @@
+//! One student's directory: its fingerprint, its private copy, and the process that grades it.
+
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bellwether_base::env::guard::Guard;
+use bellwether_base::env::target::Target;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::super::assignment::{self, Assignment};
+use super::super::cluster::OUTPUT_DELAY;
+use super::super::output::Output;
+use super::super::process::Process;
+use super::{is_clutter, naming};
+
+pub const DIAGRAM_FILE: &str = "grade.html";
+const SAVED_FILE: &str = ".result.json";
+/// Limits of a submission, which leave room for installed dependencies.
+const MAX_ENTRIES: usize = 200_000;
+const MAX_BYTES: u64 = 1 << 30;
+/// After an interruption, the guards of the nodes have done their work within this time.
+const CLEANUP_DELAY: Duration = Duration::from_secs(3);
+
+/// The part of `lab grade --json` that the class needs.
+#[derive(Deserialize, Serialize)]
+pub struct Grade {
+    complete: bool,
+    pub stages: Vec<StageGrade>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub struct StageGrade {
+    pub name: String,
+    pub outcome: String,
+    pub untested: bool,
+    pub finding: Option<Happened>,
+}
+
+#[derive(Deserialize, Serialize)]
+pub struct Happened {
+    pub happened: String,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Saved {
+    fingerprint: String,
+    grade: Grade,
+}
+
+#[derive(Clone)]
+pub struct Submission {
+    pub name: String,
+    pub file_name: OsString,
+    source: PathBuf,
+    /// The directory for its result.
+    results: PathBuf,
+    /// All that its grade depends on besides its files.
+    terms: String,
+}
+
+impl Submission {
+    pub fn new(directory: &Path, all_results: &Path, terms: &str) -> Self {
+        let file_name = directory.file_name().expect("it is an entry of a directory").to_owned();
+        Self {
+            name: file_name.to_string_lossy().into_owned(),
+            source: project_in(directory),
+            results: all_results.join(&file_name),
+            terms: terms.to_owned(),
+            file_name,
+        }
+    }
+
+    /// The result of an earlier run, if it still holds.
+    pub fn saved_grade(&self) -> Option<io::Result<Grade>> {
+        let saved: Saved = serde_json::from_slice(&fs::read(self.results.join(SAVED_FILE)).ok()?).ok()?;
+        (self.fingerprint(&self.source).ok()? == saved.fingerprint).then_some(Ok(saved.grade))
+    }
+
+    /// An error is not the node's fault, and gives no grade.
+    pub async fn grade(&self, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
+        let private = Permissions::from_mode(0o700);
+        let scratch = tempfile::Builder::new().prefix("bellwether-class-").permissions(private).tempdir()?;
+        let guard = Guard::with_directory(CLEANUP_DELAY, scratch.path())?;
+        let graded = self.grade_in(scratch.path(), assignment, seed).await;
+        guard.dismiss();
+        graded
+    }
+
+    async fn grade_in(&self, scratch: &Path, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
+        // The copy has the fingerprint, because the original may change meanwhile.
+        let [copy, rules, report] =
+            ["submission", assignment::FILE_NAME, "report.json"].map(|it| scratch.join(it));
+        let copying = {
+            let (this, copy) = (self.clone(), copy.clone());
+            move || copy_tree(&this.source, &copy).and_then(|()| this.fingerprint(&copy))
+        };
+        let fingerprint = tokio::task::spawn_blocking(copying).await??;
+        fs::write(&rules, &assignment.essence)?;
+
+        // An older result must not outlive its diagram.
+        let saved_path = self.results.join(SAVED_FILE);
+        fs::create_dir_all(&self.results)?;
+        fs::remove_file(&saved_path)
+            .or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) })?;
+
+        let mut command = vec![std::env::current_exe()?.into_os_string()];
+        command.extend(["lab", "grade", "--output", "json", "--seed", &seed.to_string()].map(OsString::from));
+        for (flag, path) in
+            [("--assignment", &rules), ("--json", &report), ("--record", &self.results.join(DIAGRAM_FILE))]
+        {
+            command.extend([flag.into(), path.into()]);
+        }
+        let output = Output::default();
+        let status = Process::start(&command, &copy, &[("TMPDIR", scratch.into())], &output)?.wait().await;
+
+        let grade = fs::read(&report).ok().and_then(|json| serde_json::from_slice::<Grade>(&json).ok());
+        let Some(grade) = grade.filter(|grade| grade.complete) else {
+            sleep(OUTPUT_DELAY).await;
+            let why = output.last_lines().into_iter().rfind(|line| line.starts_with("error"));
+            return Err(io::Error::other(why.unwrap_or(format!("its grader ended early ({status})"))));
+        };
+        let saved = Saved { fingerprint, grade };
+        Target::open(&saved_path)?.write(&serde_json::to_vec(&saved)?)?;
+        Ok(saved.grade)
+    }
+
+    fn fingerprint(&self, root: &Path) -> io::Result<String> {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(self.terms.as_bytes());
+        for (path, metadata) in walk(root)? {
+            let full = root.join(&path);
+            let content = match metadata.file_type() {
+                kind if kind.is_file() => blake3::Hasher::new().update_reader(File::open(full)?)?.finalize(),
+                kind if kind.is_symlink() => {
+                    blake3::hash(fs::read_link(full)?.as_os_str().as_encoded_bytes())
+                }
+                _ => blake3::hash(b"directory"),
+            };
+            let is_executable = metadata.is_file() && metadata.permissions().mode() & 0o100 != 0;
+            hasher.update(path.as_os_str().as_encoded_bytes()).update(&[0, is_executable.into()]);
+            hasher.update(content.as_bytes());
+        }
+        Ok(hasher.finalize().to_hex().to_string())
+    }
+}
+
+/// A student who packs the starter's directory instead of its files hands in a directory with only that in it.
+fn project_in(directory: &Path) -> PathBuf {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    match &entries.filter(|path| !is_clutter(path)).take(2).collect::<Vec<_>>()[..] {
+        [only] if !only.is_symlink() && only.join(assignment::FILE_NAME).is_file() => only.clone(),
+        _ => directory.to_owned(),
+    }
+}
+
+/// All directories, files and links below `root`, in order. The history of git is left out, and so are pipes, which
+/// could block a reader for ever.
+fn walk(root: &Path) -> io::Result<Vec<(PathBuf, Metadata)>> {
+    let (mut found, mut bytes) = (Vec::new(), 0_u64);
+    let mut unread = vec![PathBuf::new()];
+    while let Some(directory) = unread.pop() {
+        for entry in fs::read_dir(root.join(&directory)).map_err(naming(&root.join(&directory)))? {
+            let entry = entry?;
+            let (path, metadata) = (directory.join(entry.file_name()), entry.metadata()?);
+            if entry.file_name() == ".git"
+                || !(metadata.is_dir() || metadata.is_file() || metadata.is_symlink())
+            {
+                continue;
+            }
+
+            bytes = bytes.saturating_add(if metadata.is_file() { metadata.len() } else { 0 });
+            if found.len() == MAX_ENTRIES || bytes > MAX_BYTES {
+                return Err(io::Error::other(format!("it has more than {MAX_ENTRIES} files or 1 GiB")));
+            }
+            unread.extend(metadata.is_dir().then(|| path.clone()));
+            found.push((path, metadata));
+        }
+    }
+    found.sort_by(|one, other| one.0.cmp(&other.0));
+    Ok(found)
+}
+
+fn copy_tree(source: &Path, copy: &Path) -> io::Result<()> {
+    fs::create_dir(copy)?;
+    for (path, metadata) in walk(source)? {
+        let (from, to) = (source.join(&path), copy.join(&path));
+        if metadata.is_dir() {
+            fs::create_dir(to)?;
+        } else if metadata.is_symlink() {
+            symlink(fs::read_link(from)?, to)?;
+        } else {
+            super::super::workdir::copy(&from, &to).map_err(naming(&from))?;
+            // A teacher may have protected the submissions, but a build must be able to replace its files.
+            fs::set_permissions(to, Permissions::from_mode(metadata.permissions().mode() & 0o777 | 0o600))?;
+        }
+    }
+    Ok(())
+}

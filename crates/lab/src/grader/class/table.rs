@@ -1,0 +1,171 @@
+//! The result of each submission with the assignment's weights, and all of them as CSV.
+
+use std::ffi::OsString;
+use std::io;
+
+use bellwether_base::text::cell;
+
+use super::super::assignment::Assignment;
+use super::super::report::Points;
+use super::submission::{Grade, Submission};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    Passed,
+    /// Passed without getting into the stage's situation.
+    Untested,
+    Failed,
+    Skipped,
+}
+
+pub(super) struct Cell {
+    pub stage: &'static str,
+    pub mark: Mark,
+    pub points: f64,
+}
+
+pub struct Row {
+    pub name: String,
+    pub(super) file_name: OsString,
+    /// One for each stage that counts. Empty unless the submission is graded.
+    pub(super) cells: Vec<Cell>,
+    max_points: f64,
+    /// The first failure, or the reason why there is no grade.
+    pub(super) note: String,
+}
+
+impl Row {
+    /// `graded` is `None` before the submission's turn.
+    pub(super) fn new(
+        submission: &Submission,
+        assignment: &Assignment,
+        graded: Option<io::Result<Grade>>,
+    ) -> Self {
+        let (cells, note) = match graded {
+            None => Default::default(),
+            Some(Err(error)) => (Vec::new(), error.to_string()),
+            Some(Ok(grade)) => score(&grade, assignment),
+        };
+        let Submission { name, file_name, .. } = submission.clone();
+        Self { name, file_name, cells, max_points: assignment.max_points(), note }
+    }
+
+    pub fn is_graded(&self) -> bool {
+        !self.cells.is_empty()
+    }
+
+    pub fn has_passed(&self) -> bool {
+        self.is_graded() && self.cells.iter().all(|cell| matches!(cell.mark, Mark::Passed | Mark::Untested))
+    }
+
+    pub fn status(&self) -> &'static str {
+        match (self.is_graded(), self.has_passed()) {
+            (true, true) => "passed",
+            (true, false) => "failed",
+            (false, _) => "not graded",
+        }
+    }
+
+    pub(super) fn points(&self) -> Points {
+        Points(self.cells.iter().map(|cell| cell.points).sum())
+    }
+
+    /// The names of the stages with this mark.
+    pub(super) fn stages(&self, mark: Mark) -> Vec<&'static str> {
+        self.cells.iter().filter(|cell| cell.mark == mark).map(|cell| cell.stage).collect()
+    }
+
+    pub fn has_untested_stages(&self) -> bool {
+        !self.stages(Mark::Untested).is_empty()
+    }
+
+    /// One line for the terminal, without the name. It may contain the student's text.
+    pub fn summary(&self) -> String {
+        if !self.is_graded() {
+            return self.note.clone();
+        }
+        let mut text = format!("{} of {} points", self.points(), Points(self.max_points));
+        for (word, mark) in [("failed", Mark::Failed), ("untested", Mark::Untested)] {
+            if let stages @ [_, ..] = &self.stages(mark)[..] {
+                text += &format!("; {word}: {}", stages.join(", "));
+            }
+        }
+        text
+    }
+}
+
+/// Returns the cells, and the first failure.
+fn score(grade: &Grade, assignment: &Assignment) -> (Vec<Cell>, String) {
+    let (mut cells, mut first_failure) = (Vec::new(), None);
+    for stage in assignment.counting_stages() {
+        let result = grade.stages.iter().find(|result| result.name == stage.name);
+        let (mark, points) = match result.map(|result| (result.outcome.as_str(), result.untested)) {
+            Some(("passed", false)) => (Mark::Passed, assignment.rules.weight(stage.name)),
+            Some(("passed", true)) => (Mark::Untested, assignment.rules.weight(stage.name)),
+            Some(("failed", _)) => (Mark::Failed, 0.0),
+            _ => (Mark::Skipped, 0.0),
+        };
+        cells.push(Cell { stage: stage.name, mark, points });
+        if let Some(finding) = result.and_then(|result| result.finding.as_ref()) {
+            first_failure.get_or_insert_with(|| format!("{}: {}", stage.name, finding.happened));
+        }
+    }
+    (cells, first_failure.unwrap_or_default())
+}
+
+/// A submission without a grade has empty fields instead of zeros.
+pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
+    let stages: Vec<&str> = assignment.counting_stages().iter().map(|stage| stage.name).collect();
+    // Without the byte-order mark, Excel garbles names outside of ASCII.
+    let mut csv = format!(
+        "\u{feff}submission,points,max_points,status,first_failure,untested,{}\r\n",
+        stages.join(",")
+    );
+    for row in rows {
+        let mut fields = vec![
+            text_field(&row.name),
+            if row.is_graded() { row.points().to_string() } else { String::new() },
+            Points(row.max_points).to_string(),
+            row.status().to_owned(),
+            row.stages(Mark::Failed).first().copied().unwrap_or_default().to_owned(),
+            row.stages(Mark::Untested).join(" "),
+        ];
+        let points = |place| row.cells.get(place).map(|cell: &Cell| Points(cell.points).to_string());
+        fields.extend((0..stages.len()).map(|place| points(place).unwrap_or_default()));
+        csv += &(fields.join(",") + "\r\n");
+    }
+    csv
+}
+
+/// A spreadsheet would run a name such as `=1+1`, and change `007` or `3-4`. An apostrophe before it prevents both.
+fn text_field(name: &str) -> String {
+    let is_formula = !name.starts_with(char::is_alphanumeric);
+    let is_numeric = name.starts_with(|c: char| c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_digit() || ".,:/+-eE% ".contains(c));
+    // A student's number comes back as it is, and must still match in other tables.
+    let stays = name.len() <= 11 && !name.starts_with('0') && name.chars().all(|c| c.is_ascii_digit());
+    let guard = if is_formula || (is_numeric && !stays) { "'" } else { "" };
+    format!("\"{guard}{}\"", cell(name).replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_text_in_a_spreadsheet() {
+        for (name, field) in [
+            ("Zoë, \"Z\"", r#""Zoë, ""Z""""#),
+            ("=HYPERLINK(1)", r#""'=HYPERLINK(1)""#),
+            (" @x", r#""' @x""#),
+            ("a\n=1", r#""a\u000a=1""#),
+            ("007", r#""'007""#),
+            ("3-4", r#""'3-4""#),
+            ("1234567890123456", r#""'1234567890123456""#),
+            ("20261234", r#""20261234""#),
+            ("2026_team", r#""2026_team""#),
+        ] {
+            assert_eq!(text_field(name), field);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Notices that the nodes' election timeout is not the one from which the grader's waits follow.
+
+use std::time::Duration;
+
+use super::cluster::Cluster;
+use super::{Part, Stage};
+
+/// Random timeouts may be twice the nominal one, and the grader sees a leader a little late.
+const SLACK: Duration = Duration::from_millis(300);
+
+/// The times that the nodes have taken for their elections, in all stages so far.
+pub struct Elections {
+    assumed_timeout: Duration,
+    times: Vec<Duration>,
+    /// The last cluster has had no leader for longer than any timeout that fits the assumed one.
+    has_waited_in_vain: bool,
+}
+
+impl Elections {
+    pub fn new(assumed_timeout: Duration) -> Self {
+        Self { assumed_timeout, times: Vec::new(), has_waited_in_vain: false }
+    }
+
+    pub fn observe(&mut self, cluster: &Cluster<'_>) {
+        let timeline = cluster.timeline();
+        let first =
+            timeline.first_status().zip(timeline.first_election()).map(|(up, led)| led.saturating_sub(up));
+        let has_waited =
+            timeline.first_status().is_some_and(|up| timeline.now() - up > self.longest_election());
+        self.has_waited_in_vain = first.is_none() && has_waited;
+
+        // A node that is alone need not wait, so only its slowness means something.
+        let first = first.filter(|time| cluster.size() > 1 || *time > self.longest_election());
+        self.times.extend(first.into_iter().chain(cluster.failover.get()));
+    }
+
+    fn longest_election(&self) -> Duration {
+        self.assumed_timeout * 2 + SLACK
+    }
+
+    /// A sentence that names `--timeout`, if a wrong one may explain the result of this stage.
+    pub fn doubt(&self, stage: &Stage) -> Option<String> {
+        let timeout = self.assumed_timeout;
+        let (fastest, slowest) = (self.times.iter().min(), self.times.iter().max());
+        let seen = match fastest.zip(slowest) {
+            None if self.has_waited_in_vain => String::new(),
+            Some((time, _)) if *time > self.longest_election() => {
+                format!("Your nodes needed at least {time:.1?} for an election. ")
+            }
+            // The chapter's stages only take longer if the grader waits too long.
+            Some((_, time)) if *time < timeout / 2 && stage.part != Part::Chapter => {
+                format!("Your nodes needed at most {time:.1?} for an election. ")
+            }
+            _ => return None,
+        };
+        Some(format!(
+            "{seen}The grader assumes that your shortest election timeout is {timeout:?}: pass any other with --timeout."
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::STAGES;
+    use super::*;
+
+    #[test]
+    fn only_elections_that_all_contradict_the_timeout_raise_a_doubt() {
+        let [chapter, raft] = [&STAGES[3], &STAGES[19]];
+        for (times_ms, stage, words) in [
+            (&[1200, 1900][..], raft, None),
+            (&[1200, 9000], raft, None),
+            (&[6100, 7000], chapter, Some("at least 6.1s")),
+            (&[100, 200], raft, Some("at most 200.0ms")),
+            (&[100, 200], chapter, None),
+            (&[], chapter, None),
+        ] {
+            let mut elections = Elections::new(Duration::from_secs(1));
+            elections.times = times_ms.iter().map(|ms| Duration::from_millis(*ms)).collect();
+            let doubt = elections.doubt(stage);
+            assert_eq!(doubt.is_some(), words.is_some(), "{times_ms:?}: {doubt:?}");
+            assert!(doubt.zip(words).is_none_or(|(doubt, words)| doubt.contains(words)), "{times_ms:?}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Grades that are wrong, or lost, for a reason outside of the student's code.
+
+use std::fs;
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use super::{changed, grade_changed, grader, grader_with};
+use crate::support::repository::read;
+use crate::support::{WAIT_TIMEOUT, eventually, output_text};
+
+#[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
+fn a_wrong_timeout_is_named() {
+    let (output, _) =
+        grade_changed(&[("\nHEARTBEAT =", "\nTIMEOUT = 30\nHEARTBEAT =")], &["--stage", "leader"]);
+    let printed = output_text(&output);
+    assert!(printed.contains("timeout is 1.5s: pass any other with --timeout"), "{printed}");
+}
+
+#[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
+fn the_files_of_a_manual_run_fail_no_correct_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let changes = [(r#"Path(os.environ.get("DATA_DIR", ".")) / "state.json""#, r#"Path(f"{NAME}.json")"#)];
+    fs::write(dir.path().join("node.py"), changed(read("examples/raft/node.py"), &changes)).expect("written");
+    // The entries are those of an earlier version of the program.
+    let old = r#"{"term": 1, "log": [{"term": 0}, {"term": 1, "method": "PUT", "key": "a"}]}"#;
+    fs::write(dir.path().join("node-1.json"), old).expect("written");
+
+    let output = grader_with("0.5", dir.path(), &["--stage", "routes"], &["python3", "node.py"]).output();
+    let output = output.expect("it runs");
+    let printed = output_text(&output);
+    assert!(output.status.success() && printed.contains("passed without them: node-1.json"), "{printed}");
+    assert_eq!(fs::read_to_string(dir.path().join("node-1.json")).expect("it stays"), old);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grading_that_is_stopped_leaves_its_results() {
+    // Only a node with peers hangs.
+    let script = "[ -z \"$PEERS\" ] || exec sleep 600; exec python3 node.py";
+    for signal in [Signal::INT, Signal::KILL] {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("node.py"), read("examples/node/node.py")).expect("written");
+        let flags = ["--stage", "1,2", "--junit", "grade.xml", "--json", "grade.json", "--output", "json"];
+        let mut grader = grader(dir.path(), &flags, &["sh", "-c", script]);
+        let grader = grader.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
+
+        let text = |file| fs::read_to_string(dir.path().join(file)).unwrap_or_default();
+        let has_a_point = || async {
+            if text("grade.json").contains("\"score\":1") { Ok(()) } else { Err(text("grade.json")) }
+        };
+        eventually(WAIT_TIMEOUT, has_a_point).await;
+        kill_process(Pid::from_child(&grader), signal).expect("it runs");
+        let output = grader.wait_with_output().expect("it ends");
+
+        let report: Value = serde_json::from_str(&text("grade.json")).expect("JSON");
+        assert!(report["passed"] == false && report["complete"] == false, "{report}");
+        assert!(text("grade.xml").contains("errors=\"1\""), "{}", text("grade.xml"));
+        assert_eq!(output.stdout == text("grade.json").as_bytes(), signal == Signal::INT);
+    }
+}

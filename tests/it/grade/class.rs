@@ -1,0 +1,116 @@
+//! `bellwether lab grade-class`.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::PROGRAM;
+use crate::support::repository::read;
+use crate::support::{WAIT_TIMEOUT, eventually, output_text};
+
+const ASSIGNMENT: &str = r#"
+build = "echo $PWD >> $BUILDS; sh build.sh"
+command = "python3 node.py"
+stages = ["routes"]
+timeout = "300ms"
+time_limit = "10s"
+weights.routes = 2.5
+"#;
+
+fn submit(dir: &Path, name: &str, build: &str, source: &str) {
+    let submission = dir.join("in").join(name);
+    fs::create_dir_all(&submission).expect("made");
+    // The student's own assignment has no effect.
+    for (file, text) in [("build.sh", build), ("node.py", source), ("assignment.toml", "command = 1")] {
+        fs::write(submission.join(file), text).expect("written");
+    }
+}
+
+fn grade_class(dir: &Path) -> Command {
+    let mut command = Command::new(PROGRAM);
+    command.args(["lab", "grade-class", "in"]).current_dir(dir).env("BUILDS", dir.join("builds"));
+    command
+}
+
+fn text_of(dir: &Path, file: &str) -> String {
+    fs::read_to_string(dir.join(file)).unwrap_or_default()
+}
+
+#[test]
+#[ignore = "waits for a time limit: .ci/run slow"]
+fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
+    let (temporary, example) = (tempfile::tempdir().expect("a directory"), read("examples/node/node.py"));
+    let dir = temporary.path();
+    fs::write(dir.join("assignment.toml"), ASSIGNMENT).expect("written");
+    submit(dir, "=1+1 <b> #?", "touch built", &example);
+    submit(dir, "packed/store", "", &example);
+    submit(dir, "floods", "", "while True: print('<script>' * 100)");
+    submit(dir, "hangs", "sleep 600", &example);
+    submit(dir, "wrong", "echo 'error: no semicolon'; false", &example);
+    submit(dir, "kills", "", "import os; os.kill(int(os.environ['_BELLWETHER_GUARD'].split('-')[0]), 9)");
+    fs::write(dir.join("in/late.zip"), "").expect("written");
+
+    let output = grade_class(dir).output().expect("it runs");
+    let printed = output_text(&output);
+    assert!(output.status.code() == Some(1) && printed.contains("2 of 6 submissions passed"), "{printed}");
+    assert!(printed.contains("your permissions") && printed.contains("late.zip"), "{printed}");
+    let rows = [
+        "\u{feff}submission,points,max_points,status,first_failure,untested,routes",
+        r#""'=1+1 <b> #?",2.5,2.5,passed,,,2.5"#,
+        r#""floods",0,2.5,failed,routes,,0"#,
+        r#""hangs",0,2.5,failed,routes,,0"#,
+        r#""kills",,2.5,not graded,,,"#,
+        r#""packed",2.5,2.5,passed,,,2.5"#,
+        r#""wrong",0,2.5,failed,routes,,0"#,
+    ];
+    assert_eq!(text_of(dir, "grades/grades.csv").lines().collect::<Vec<_>>(), rows);
+    assert!(!dir.join("in/=1+1 <b> #?/built").exists(), "the build has changed the original");
+
+    let page = text_of(dir, "grades/index.html");
+    assert!(
+        page.contains("submissions/%3D1%2B1%20%3Cb%3E%20%23%3F/grade.html") && !page.contains("<b> #"),
+        "{page}"
+    );
+    assert!(text_of(dir, "grades/submissions/wrong/grade.html").contains("no semicolon"));
+    let flood = text_of(dir, "grades/submissions/floods/grade.html");
+    assert!(flood.contains("Only the last 256 KiB") && flood.len() < 2 << 20 && !flood.contains("<script"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_run_grades_only_what_is_missing_or_has_changed() {
+    let (temporary, example) = (tempfile::tempdir().expect("a directory"), read("examples/node/node.py"));
+    let dir = temporary.path();
+    let assignment = ASSIGNMENT.replace("10s", "10m");
+    fs::write(dir.join("assignment.toml"), &assignment).expect("written");
+    submit(dir, "a", "", &example);
+    submit(dir, "b", "[ -e $BUILDS.go ] || sleep 600", &example);
+    let builds = || text_of(dir, "builds").lines().count();
+
+    let mut first = grade_class(dir).stderr(Stdio::null()).spawn().expect("it starts");
+    eventually(WAIT_TIMEOUT, || async {
+        let table = text_of(dir, "grades/grades.csv");
+        if table.contains("\"a\",2.5") && builds() == 2 { Ok(()) } else { Err(table) }
+    })
+    .await;
+    let rival = grade_class(dir).output().expect("it runs");
+    kill_process(Pid::from_child(&first), Signal::KILL).expect("it runs");
+    first.wait().expect("it ends");
+    assert!(output_text(&rival).contains("another grading"), "{rival:?}");
+
+    let run = || {
+        let output = grade_class(dir).output().expect("it runs");
+        assert!(output.status.success(), "{}", output_text(&output));
+        (builds(), text_of(dir, "grades/grades.csv").lines().skip(1).collect::<Vec<_>>().join(" "))
+    };
+    fs::write(dir.join("builds.go"), "").expect("written");
+    assert_eq!(run(), (3, r#""a",2.5,2.5,passed,,,2.5 "b",2.5,2.5,passed,,,2.5"#.to_owned()));
+
+    fs::write(dir.join("assignment.toml"), assignment.replace("2.5", "4")).expect("written");
+    submit(dir, "b", "false", &example);
+    assert_eq!(run(), (4, r#""a",4,4,passed,,,4 "b",0,4,failed,routes,,0"#.to_owned()));
+
+    let foreign = grade_class(dir).args(["--results", "in/a"]).output().expect("it runs");
+    assert!(output_text(&foreign).contains("other files than results"), "{foreign:?}");
+}
