@@ -26,7 +26,6 @@ jobs:
     strategy:
       matrix:
         include:
-          - {step: archive, path: target/archive}
           - {step: package, path: target/debian/*.deb}
           - {step: chart, path: target/chart}
           - {step: wheel, path: target/wheel}
@@ -38,6 +37,41 @@ jobs:
         with:
           name: ${{ matrix.step }}
           path: ${{ matrix.path }}
+          if-no-files-found: error
+
+  program:
+    needs: version
+    runs-on: ${{ matrix.runner }}
+    # Linux builds in a container for the same reason as above.
+    container: ${{ matrix.container && fromJSON('{"image":"rust:1.95.0-bookworm","options":"--init"}') || null }}
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - {name: linux-x86_64, runner: ubuntu-24.04, container: true}
+          - {name: linux-aarch64, runner: ubuntu-24.04-arm, container: true}
+          - {name: macos-x86_64, runner: macos-15-intel, container: false}
+          - {name: macos-aarch64, runner: macos-15, container: false}
+    steps:
+      - uses: actions/checkout@v5
+      - if: matrix.container
+        run: apt-get update && apt-get install --yes python3-pip
+      - if: ${{ !matrix.container }}
+        uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: rustup component add llvm-tools
+      - run: packaging/build-archive
+      - run: packaging/build-program-wheel target/dist/bellwether
+      - run: packaging/try-program target/archive/*.tar.gz
+      - run: packaging/try-program target/program-wheel/*.whl
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}
+          path: |
+            target/archive
+            target/program-wheel
           if-no-files-found: error
 
   image:

@@ -1,12 +1,14 @@
 """Fresh clusters for tests. pytest finds the fixtures `bellwether_cluster` and `bellwether_client` by itself.
 
-They need the program `bellwether` on the `PATH`, or its path in the variable `BELLWETHER`.
+They need the program `bellwether`: on the `PATH`, installed from its wheel by pip or pipx, or named by the variable
+`BELLWETHER`.
 """
 
 import json
 import os
 import shutil
 import subprocess
+import sysconfig
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -18,14 +20,24 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 
+def _find_program() -> str:
+    if named := os.environ.get("BELLWETHER"):
+        program = shutil.which(named)
+    else:
+        # An editor runs pytest without activating its environment, and pipx leaves the PATH alone.
+        pipx = os.environ.get("PIPX_BIN_DIR") or os.path.expanduser("~/.local/bin")
+        installed = os.pathsep.join([sysconfig.get_path("scripts"), pipx])
+        program = shutil.which("bellwether") or shutil.which("bellwether", path=installed)
+    if program is None:
+        raise FileNotFoundError("the program bellwether is not on the PATH; set BELLWETHER to its path")
+    return program
+
+
 class Cluster:
     """A cluster of `bellwether up --temporary`, which takes further `flags`, such as `"--nodes=1"` or `"--tls"`."""
 
     def __init__(self, *flags: str) -> None:
-        program = shutil.which(os.environ.get("BELLWETHER") or "bellwether")
-        if program is None:
-            raise FileNotFoundError("the program bellwether is not on the PATH; set BELLWETHER to its path")
-        self._program = program
+        self._program = program = _find_program()
 
         self._owner = os.getpid()
         # The command ends with a line or with its input, and the cluster with it, even if this process is killed.
