@@ -3,13 +3,14 @@
 use std::fs;
 use std::time::Duration;
 
+use bellwether_etcd_api::etcdserverpb::LeaseKeepAliveRequest;
 use futures::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use crate::support::metrics::metric;
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Request, Session, WAIT_TIMEOUT, eventually, exclusive, others,
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, eventually, exclusive, others,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,6 +69,20 @@ async fn appended_entries(cluster: &Cluster, node: usize) -> u64 {
     metric(cluster, node, "bellwether_log_appended_entries_total", "").await
 }
 
+/// Opens a stream of renewals, and returns a function that renews a lease on it.
+async fn renewer(etcd: &Etcd, is_go_client: bool) -> impl AsyncFnMut(i64) {
+    let (requests, stream) = futures::channel::mpsc::unbounded();
+    let mut call = tonic::Request::new(stream);
+    if is_go_client {
+        call.metadata_mut().insert("client-api-version", "3.7".parse().expect("a value"));
+    }
+    let mut replies = etcd.lease().lease_keep_alive(call).await.expect("a stream").into_inner();
+    async move |id| {
+        requests.unbounded_send(LeaseKeepAliveRequest { id }).expect("the stream is open");
+        assert!(replies.message().await.expect("no error").expect("a reply").ttl > 0, "lease {id} has ended");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the renewals of sessions: .ci/run slow"]
 async fn the_renewals_of_many_sessions_share_entries() {
@@ -80,18 +95,14 @@ async fn the_renewals_of_many_sessions_share_entries() {
     // The sessions are spread over all nodes and evenly in time, so that no two renewals meet by chance.
     let began = Instant::now();
     let keep_alive = async |number: u32| {
-        let mut connection =
-            Session::open(cluster.port(number as usize % 3), None).await.expect("it listens");
-        let granted =
-            connection.send(Request::post("/v1/leases?ttl=10s&forward=true", "")).await.expect("a reply");
-        let lease = granted.expect(200).json()["lease"].as_str().expect("a lease").to_owned();
+        let etcd = Etcd::at(&cluster, number as usize % 3);
+        let (lease, mut renew) = (etcd.grant(10).await.expect("granted"), renewer(&etcd, true).await);
         for round in 0..=RENEWALS {
             sleep_until(began + INTERVAL * round + INTERVAL * number / SESSIONS).await;
-            let renewal = Request::put(format!("/v1/leases/{lease}?forward=true"), "");
-            connection.send(renewal).await.expect("a reply").expect(200);
+            renew(lease).await;
         }
     };
-    // The first renewal on a connection never waits.
+    // The first renewal on a stream never waits.
     let after_first_round = async {
         sleep_until(began + INTERVAL).await;
         appended_entries(&cluster, leader).await
@@ -100,6 +111,26 @@ async fn the_renewals_of_many_sessions_share_entries() {
 
     let entries = appended_entries(&cluster, leader).await - before;
     assert!(entries < u64::from(SESSIONS * RENEWALS / 4), "{entries} entries");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
+    let cluster = Cluster::started(1, &[]).await;
+    cluster.wait_leader().await;
+    let etcd = Etcd::at(&cluster, 0);
+    let mut sessions = Vec::new();
+    for _ in 0..60 {
+        sessions.push((etcd.grant(10).await.expect("granted"), renewer(&etcd, false).await));
+    }
+
+    // With a turn of 300 ms for each renewal, a round would take longer than the TTL.
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for (lease, renew) in &mut sessions {
+            renew(*lease).await;
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,7 +150,11 @@ async fn a_large_log_is_kept_only_for_a_member_that_lacks_it() {
     let log_bytes = || metric(&cluster, leader, "bellwether_log_disk_bytes", "");
     cluster.start(absent).await;
     cluster.wait_equal_hashes().await;
-    assert!(!cluster.has_logged(absent, "installed a snapshot"), "the log has lost entries: {}", cluster.log(absent));
+    assert!(
+        !cluster.has_logged(absent, "installed a snapshot"),
+        "the log has lost entries: {}",
+        cluster.log(absent)
+    );
     eventually(WAIT_TIMEOUT, || async {
         let bytes = log_bytes().await;
         if bytes <= 260 * MIB { Ok(()) } else { Err(format!("{bytes} bytes of log")) }

@@ -1,6 +1,7 @@
 //! The Lease service: grants, renews, revokes and lists leases.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -23,6 +24,18 @@ use bellwether_node::session::ops::Granted;
 /// Limit of concurrent keep-alives on one stream. The next one is read when one of them has been answered.
 const MAX_PIPELINED: usize = 64;
 
+/// Only etcd's Go client sends this header.
+const GO_CLIENT_HEADER: &str = "client-api-version";
+
+/// Whether a renewal may wait for others, by its `number` on its stream and the number of responses so far.
+///
+/// That is harmless only if no later renewal waits for it, and nothing in a request shows that. It holds for the Go
+/// client's `KeepAlive`, which has one stream and sends by the clock. Its `KeepAliveOnce` has a stream for each renewal.
+fn may_wait(is_go_client: bool, number: usize, answered: usize) -> bool {
+    // After the renewal that fills the pipeline, this node reads no further one.
+    is_go_client && number > 0 && number - answered + 1 < MAX_PIPELINED
+}
+
 pub struct Lease(pub Api);
 
 impl Service for Lease {
@@ -42,17 +55,26 @@ impl Service for Lease {
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let (api, head) = (self.0.clone(), Arc::new(OwnedHead::of(&request)));
         let deadline = timeout_of(request.metadata().as_ref());
+        let is_go_client = request.metadata().contains_key(GO_CLIENT_HEADER);
         let renewals = move |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
-            let renew = move |request: Result<LeaseKeepAliveRequest, Status>| {
+            let answered = Arc::new(AtomicUsize::new(0));
+            let counter = answered.clone();
+            let renew = move |(number, request): (usize, Result<LeaseKeepAliveRequest, Status>)| {
                 let (api, head) = (api.clone(), head.clone());
+                let may_wait = may_wait(is_go_client, number, answered.load(Ordering::Relaxed));
+                let sharing_timeout =
+                    if may_wait { deadline.unwrap_or(api.timeout()) } else { Duration::ZERO };
                 async move {
                     let id = request?.id;
                     // The stream may outlive its client's token.
-                    let renewed = async { api.reidentify(&head).await?.lease_keep_alive(id, deadline).await };
+                    let renewed =
+                        async { api.reidentify(&head).await?.lease_keep_alive(id, sharing_timeout).await };
                     Ok(renewed.await.map_err(Refused::in_stream)?)
                 }
             };
-            requests.map(renew).buffered(MAX_PIPELINED)
+            requests.enumerate().map(renew).buffered(MAX_PIPELINED).inspect(move |_| {
+                counter.fetch_add(1, Ordering::Relaxed);
+            })
         };
         self.0.stream(request, renewals).await
     }
@@ -88,10 +110,10 @@ impl Api {
     }
 
     /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
-    /// lease may conclude that the lease was alive at revision n. `deadline` is the time that its stream has.
-    async fn lease_keep_alive(&self, id: i64, deadline: Option<Duration>) -> Result<LeaseKeepAliveResponse> {
+    /// lease may conclude that the lease was alive at revision n.
+    async fn lease_keep_alive(&self, id: i64, sharing_timeout: Duration) -> Result<LeaseKeepAliveResponse> {
         let header = self.header_now();
-        let session = self.session.sharing_renewals(deadline.unwrap_or(self.timeout()));
+        let session = self.session.sharing_renewals(sharing_timeout);
         let ttl = match session.keep_lease_alive(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,
@@ -117,5 +139,18 @@ impl Api {
         let (revision, ids) = self.session.leases(&*self.common.long_reads, self.read_options(false)).await?;
         let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: self.header(revision), leases })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_renewal_waits_while_a_later_one_may_wait_for_it() {
+        assert!(may_wait(true, 1, 1) && may_wait(true, 100 + MAX_PIPELINED - 2, 100));
+        assert!(!may_wait(false, 1, 1), "another client");
+        assert!(!may_wait(true, 0, 0), "KeepAliveOnce");
+        assert!(!may_wait(true, 100 + MAX_PIPELINED - 1, 100), "a full pipeline");
     }
 }

@@ -130,7 +130,6 @@ struct Shared {
     knows_users: AtomicBool,
     backups: session::Backups,
     lease_owners: session::LeaseOwners,
-    renewal_times: session::RenewalTimes,
     requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,
     guard: Arc<Guard>,

@@ -31,7 +31,7 @@ use super::membership::guard::{Guard, evidence};
 use super::membership::takeover;
 use super::reads::Reads;
 use super::requests::Requests;
-use super::session::{Backups, LeaseOwners, Logins, RenewalTimes};
+use super::session::{Backups, LeaseOwners, Logins};
 use super::vitals::Vitals;
 use super::watch::WatchEndReason;
 use super::{Node, Shared, watch};
@@ -185,7 +185,6 @@ impl Node {
             knows_users: false.into(),
             backups: Backups::default(),
             lease_owners: LeaseOwners::default(),
-            renewal_times: RenewalTimes::default(),
             requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,
             jumping_clock,

@@ -258,6 +258,9 @@ impl Store {
             let result = state.check_order(at).and_then(|()| work(&mut state));
             let reply = result.map_err(|error| shared.fail(error))?;
             state.end_entry(at);
+            if needs_flush {
+                state.tail.note_change(at.index);
+            }
 
             // These copies are published under the lock, so that requests can read them without it.
             shared.auth_revision.store(state.applied.users.auth_revision(), Ordering::Release);

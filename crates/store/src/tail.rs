@@ -56,6 +56,8 @@ pub(super) struct Tail {
     bytes: u64,
     tombstone_bytes: u64,
     overhead_bytes: u64,
+    /// The last entry that did more than keep time.
+    last_change: LogIndex,
     /// The number of `entries` with a mark.
     marks: usize,
 }
@@ -67,6 +69,15 @@ impl Tail {
 
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub fn note_change(&mut self, index: LogIndex) {
+        self.last_change = index;
+    }
+
+    /// Whether it has any entry that is worth a flush.
+    pub fn has_changes(&self) -> bool {
+        self.entries.front().is_some_and(|oldest| oldest.is_upto(self.last_change))
     }
 
     /// The size of the changes alone. Ticks of the lease clock and renewals add nothing, however many gather.

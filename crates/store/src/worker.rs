@@ -260,7 +260,7 @@ impl Flusher {
         let has_steps = self.checkpoint_writer.is_some() || self.rebuilding.is_some();
         if has_steps || state.needs_flush_soon() || self.shared.sweep_goal(&state.view.meta).is_some() {
             self.shared.schedule.flush_soon();
-        } else if !state.tail.is_empty() {
+        } else if state.tail.has_changes() {
             self.shared.schedule.flush_later();
         }
     }

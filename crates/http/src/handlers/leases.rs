@@ -75,8 +75,7 @@ impl Write for Renewal {
 
     async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<LeaseReply>> {
         let (Renewal(lease), session) = (self, writer.session());
-        let timeout = writer.options.timeout;
-        let ttl = session.sharing_renewals(timeout).renew_lease(lease.0, timeout).await?;
+        let ttl = session.renew_lease(lease.0, writer.options.timeout).await?;
         let revision = session.revision();
         Ok(WriteOutcome::at(revision, LeaseReply { lease, ttl, revision }))
     }

@@ -176,7 +176,7 @@ impl Write for Renewal<'_> {
         let (Self { queue, lease, value }, timeout) = (self, writer.options.timeout);
         let head = writer.unkeyed.leader_of(queue, timeout).await?.kvs.pop();
         let Some(own) = head.filter(|head| head.lease == lease) else { return Ok(WriteOutcome::at(0, None)) };
-        let ttl_s = match writer.unkeyed.sharing_renewals(timeout).renew_lease(lease, timeout).await {
+        let ttl_s = match writer.unkeyed.renew_lease(lease, timeout).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => return Ok(WriteOutcome::at(0, None)),
             renewed => renewed?,
         };

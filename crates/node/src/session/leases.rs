@@ -104,10 +104,7 @@ impl Session {
             };
 
             match written.and_then(Written::applied) {
-                Ok((Granted { ttl_s, .. }, _)) => {
-                    self.note_renewal_answered();
-                    return Ok(ttl_s);
-                }
+                Ok((Granted { ttl_s, .. }, _)) => return Ok(ttl_s),
                 Err(error)
                     if !error.is_temporary() || Instant::now() + RENEWAL_RETRY_INTERVAL >= deadline =>
                 {

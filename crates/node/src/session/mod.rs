@@ -59,7 +59,6 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry};
 pub use self::login::{Credentials, Logins, hash_of as password_hash};
-pub(crate) use self::patience::RenewalTimes;
 pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};
 pub use self::timeline::Timeline;

@@ -83,3 +83,24 @@ async fn a_tick_takes_no_quota_and_is_flushed_if_it_finishes_an_upgrade() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(fixture.store.durable().format, BATCH_FORMAT);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_that_leaves_only_renewals_behind_causes_no_further_one() {
+    let renewal = Op::LeaseRenew(LeaseRenew { id: 7 }).into();
+    for (left_behind, is_flushed) in [(put("small", "1"), true), (renewal, false)] {
+        let mut fixture = Fixture::new();
+        fixture.apply_one(Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 10 }).into());
+        fixture.flush_all().await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+
+        // The log does not have this entry yet, so the flush cannot take it.
+        let flushed = fixture.store.durable().last.expect("an entry");
+        fixture.store.log_is_durable_upto(flushed.index + 1);
+        fixture.apply_one(put("durable", ""));
+        fixture.apply_one(left_behind);
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        fixture.store.log_is_durable_upto(LogIndex::MAX - 1);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(fixture.store.durable().last.expect("an entry").index > flushed.index + 1, is_flushed);
+    }
+}
