@@ -13,8 +13,10 @@ const DELAYS_MS = [0, 100, 500, 2000];
 const STATES = { silent: "no answer", paused: "paused", killed: "not running", crashed: "crashed" };
 
 let state = { nodes: [], links: [], messages: [] };
-/** The last messages, without heartbeats. */
+/** The last messages, without repetitions. */
 let lines = [];
+/** The last message on each link, in the form in which two are compared. */
+const lastOnLink = new Map();
 /** While the lists are paused, they keep their text, and the nodes run on. */
 let isPaused = false;
 
@@ -49,7 +51,7 @@ const heal = actionButton("Heal everything", () => act({ action: "heal" }), "pri
 const left = [
   el("div", { class: "ring-place" }, ring.element),
   el("div", { class: "title-row" }, el("p", { class: "quiet" }, "Draw a line across links to cut them."), heal),
-  group("Messages", "The last requests between your nodes and their replies, without heartbeats.", pause, messages),
+  group("Messages", "The last requests between your nodes and their replies, without repetitions.", pause, messages),
 ];
 const right = [
   group("Nodes", "A node that you kill keeps its files. Restart runs your latest code.", cards),
@@ -60,6 +62,8 @@ const columns = [left, right].map((parts) => el("div", { class: "stack" }, parts
 document.getElementById("screen-lab").append(verdict, el("div", { class: "columns" }, columns));
 
 async function act(action) {
+  // The build may take a while.
+  if (action.action === "restart") tell(`Restarting ${state.nodes[action.node].name} with your latest code.`);
   const options = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(action) };
   const reply = await fetch("/action", options).then(
     (response) => response.json(),
@@ -125,6 +129,16 @@ function lineOf({ from, to, label, reply, lost }) {
   return visible(`${state.nodes[from].name} → ${state.nodes[to].name}: ${label}${result}`);
 }
 
+/** A heartbeat may carry all data, or a counter, so only a comparison tells whether it says something new. */
+function isNews(message) {
+  const link = `${message.from} ${message.to}`;
+  const line = lineOf(message);
+  const form = message.kind === "heartbeat" ? line.replace(/\b(?!term=)\w+=[\d.]+/gi, "") : line;
+  const last = lastOnLink.get(link);
+  lastOnLink.set(link, form);
+  return form !== last;
+}
+
 function draw([text, tone]) {
   setText(title, text);
   setAttribute(verdict, "class", `verdict ${tone}`);
@@ -144,8 +158,7 @@ for (let next = 0; ; await new Promise((resolve) => setTimeout(resolve, POLL_MS)
   if (fresh) {
     state = fresh;
     feed(state);
-    const telling = state.messages.filter(({ kind }) => kind !== "heartbeat");
-    lines = [...lines, ...telling.map(lineOf)].slice(-MAX_LINES);
+    lines = [...lines, ...state.messages.filter(isNews).map(lineOf)].slice(-MAX_LINES);
   }
   // A lab that starts again counts from 0.
   next = fresh ? (fresh.messages.at(-1)?.id ?? next - 1) + 1 : 0;

@@ -1,12 +1,12 @@
 //! Grades that are wrong, or lost, for a reason outside of the student's code.
 
 use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use super::{changed, grade_changed, grader, grader_with};
+use super::{PROGRAM, changed, grade_changed, grader, grader_with};
 use crate::support::repository::read;
 use crate::support::{WAIT_TIMEOUT, eventually, output_text};
 
@@ -34,6 +34,47 @@ fn the_files_of_a_manual_run_fail_no_correct_node() {
     let printed = output_text(&output);
     assert!(output.status.success() && printed.contains("passed without them: node-1.json"), "{printed}");
     assert_eq!(fs::read_to_string(dir.path().join("node-1.json")).expect("it stays"), old);
+}
+
+#[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
+fn a_file_that_the_nodes_write_and_need_is_there_after_a_failed_stage() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let changes = [
+        (
+            "    server.serve_forever()",
+            "    time.sleep(0.3)\n    open('runs', 'r+').write('1')\n    server.serve_forever()",
+        ),
+        ("404, {\"error\": \"Key not found\"", "410, {\"error\": \"Key not found\""),
+    ];
+    fs::write(dir.path().join("node.py"), changed(read("examples/node/node.py"), &changes)).expect("written");
+    fs::write(dir.path().join("runs"), "0").expect("written");
+
+    let output =
+        grader(dir.path(), &["--stage", "routes,leader"], &["python3", "node.py"]).output().expect("it runs");
+    let printed = output_text(&output);
+    assert!(printed.contains("gets 404") && printed.contains("Passed 1 of 2"), "{printed}");
+}
+
+#[test]
+fn the_stages_after_the_time_limit_are_errors() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let assignment = "command = 'sleep 600'\nstages = [9, 10]\ntime_limit = '1s'";
+    fs::write(dir.path().join("assignment.toml"), assignment).expect("written");
+    let output = Command::new(PROGRAM).args(["lab", "grade", "-o", "junit"]).current_dir(dir.path()).output();
+    let printed = output_text(&output.expect("it runs"));
+    assert!(printed.contains(r#"<error message="the time limit was over"/>"#), "{printed}");
+}
+
+#[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
+fn elections_that_nobody_wins_are_not_blamed_on_the_timer() {
+    let (output, _) = grade_changed(&[(r#"reply.get("granted", False)"#, "False")], &["--stage", "leader"]);
+    let printed = output_text(&output);
+    assert!(
+        printed.contains("No candidate gets a majority") && !printed.contains("pass any other"),
+        "{printed}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -45,7 +45,8 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
     let dir = temporary.path();
     fs::write(dir.join("assignment.toml"), ASSIGNMENT).expect("written");
     submit(dir, "=1+1 <b> #?", "touch built", &example);
-    submit(dir, "packed/store", "", &example);
+    submit(dir, "packed/hw3/store", "", &example);
+    fs::write(dir.join("in/packed/report.pdf"), "").expect("written");
     submit(dir, "floods", "", "while True: print('<script>' * 100)");
     submit(dir, "hangs", "sleep 600", &example);
     submit(dir, "wrong", "echo 'error: no semicolon'; false", &example);
@@ -59,11 +60,11 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
     let rows = [
         "\u{feff}submission,points,max_points,status,first_failure,untested,routes",
         r#""'=1+1 <b> #?",2.5,2.5,passed,,,2.5"#,
-        r#""floods",0,2.5,failed,routes,,0"#,
-        r#""hangs",0,2.5,failed,routes,,0"#,
+        r#""floods",0,2.5,did not start,routes,,0"#,
+        r#""hangs",0,2.5,did not start,routes,,0"#,
         r#""kills",,2.5,not graded,,,"#,
         r#""packed",2.5,2.5,passed,,,2.5"#,
-        r#""wrong",0,2.5,failed,routes,,0"#,
+        r#""wrong",0,2.5,did not start,routes,,0"#,
     ];
     assert_eq!(text_of(dir, "grades/grades.csv").lines().collect::<Vec<_>>(), rows);
     assert!(!dir.join("in/=1+1 <b> #?/built").exists(), "the build has changed the original");
@@ -73,7 +74,7 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
         page.contains("submissions/%3D1%2B1%20%3Cb%3E%20%23%3F/grade.html") && !page.contains("<b> #"),
         "{page}"
     );
-    assert!(text_of(dir, "grades/submissions/wrong/grade.html").contains("no semicolon"));
+    assert!(page.contains("no semicolon") && printed.contains("did not start: 3"), "{page}\n{printed}");
     let flood = text_of(dir, "grades/submissions/floods/grade.html");
     assert!(flood.contains("Only the last 256 KiB") && flood.len() < 2 << 20 && !flood.contains("<script"));
 }
@@ -108,9 +109,21 @@ async fn a_later_run_grades_only_what_is_missing_or_has_changed() {
     assert_eq!(run(), (3, r#""a",2.5,2.5,passed,,,2.5 "b",2.5,2.5,passed,,,2.5"#.to_owned()));
 
     fs::write(dir.join("assignment.toml"), assignment.replace("2.5", "4")).expect("written");
-    submit(dir, "b", "false", &example);
-    assert_eq!(run(), (4, r#""a",4,4,passed,,,4 "b",0,4,failed,routes,,0"#.to_owned()));
+    submit(dir, "b", "[ -e $BUILDS.tool ]", &example);
+    assert_eq!(run(), (4, r#""a",4,4,passed,,,4 "b",0,4,did not start,routes,,0"#.to_owned()));
 
+    // Neither a missing tool nor a run with another seed has a lasting effect.
+    assert!(grade_class(dir).args(["--seed", "2"]).output().expect("it runs").status.success());
+    fs::write(dir.join("builds.tool"), "").expect("written");
+    assert_eq!(run(), (7, r#""a",4,4,passed,,,4 "b",4,4,passed,,,4"#.to_owned()));
+
+    fs::create_dir_all(dir.join("late/c")).expect("made");
+    let late = Command::new(PROGRAM)
+        .args(["lab", "grade-class", "late"])
+        .current_dir(dir)
+        .output()
+        .expect("it runs");
+    assert!(output_text(&late).contains("it has the results of in/"), "{late:?}");
     let foreign = grade_class(dir).args(["--results", "in/a"]).output().expect("it runs");
     assert!(output_text(&foreign).contains("other files than results"), "{foreign:?}");
 }

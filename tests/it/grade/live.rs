@@ -60,7 +60,7 @@ async fn a_students_cluster_is_shown_and_broken() {
     };
     assert!(state["messages"].as_array().expect("messages").iter().any(is_granted), "{state}");
 
-    let output = Request::get(&format!("/output/node-{}", old + 1)).send(page).await.expect("a reply").text();
+    let output = Request::get(format!("/output/node-{}", old + 1)).send(page).await.expect("a reply").text();
     assert!(output.contains("Store Node") && output.contains("Edited Node"), "{output}");
 
     for wrong in [

@@ -109,6 +109,11 @@ impl Call {
         self.parsed.role == Some(Role::Leader)
     }
 
+    /// Whether this status shows that some node has begun an election. A first term may be 0 or 1.
+    pub fn has_campaigned(&self) -> bool {
+        self.term() > Some(1) || self.parsed.role.is_some_and(|role| role != Role::Follower)
+    }
+
     pub fn term(&self) -> Option<u64> {
         self.parsed.term
     }

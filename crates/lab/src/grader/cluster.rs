@@ -1,6 +1,7 @@
 //! The processes of the student's nodes: how the grader starts, kills and freezes them. `requests` is their client.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
@@ -15,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::http::connect;
 use super::network::Network;
-use super::output::{Log, Output};
+use super::output::{KILLED, Log, Output};
 use super::process::{Process, explain_end, explain_spawn};
 use super::stages::{Flaw, Graded};
 use super::timeline::{Phase, Timeline};
@@ -137,7 +138,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The student's files that a node has changed or deleted in its mirror.
-    pub fn changed_files(&self) -> Vec<PathBuf> {
+    pub fn changed_files(&self) -> BTreeSet<PathBuf> {
         self.directories.changed_files()
     }
 
@@ -310,7 +311,7 @@ impl<'a> Cluster<'a> {
         drop(this.process.take());
         this.is_frozen.set(false);
         this.relays.borrow().iter().for_each(AbortOnDropHandle::abort);
-        this.output.add(b"\n[killed]\n");
+        this.output.add(format!("\n{KILLED}\n").as_bytes());
         self.timeline.note_fault(format!("{} is killed", name(node)));
         self.timeline.note_phase(node, Phase::Down);
     }

@@ -1,7 +1,7 @@
 //! One grading from its build to its last stage, with a report that is valid at every moment.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
@@ -149,67 +149,97 @@ struct Attempt<'a> {
     result: Graded<Coverage>,
 }
 
-/// The result of an attempt, in the form that outlives its cluster.
-struct Verdict {
-    finding: Option<Finding>,
-    diagram: String,
-    is_fatal: bool,
-}
-
 impl<'a> Grader<'a> {
     async fn run(&mut self, stage: &'static Stage, mut report: StageReport) -> io::Result<StageReport> {
         let began = Instant::now();
-        let mut attempt = self.attempt_unless_flaky(stage).await?;
-        let mut verdict = self.judge(stage, &attempt);
+        let attempt = self.attempt_unless_flaky(stage).await?;
+        report.has_started = attempt.cluster.has_started();
+        report.diagram = self.observe(&attempt);
+        let Err(flaw) = &attempt.result else { return Ok(self.pass(stage, attempt, report, began)) };
+        let (mut finding, is_fatal) = (self.explain(stage, flaw, &attempt.cluster), flaw.is_fatal);
 
         // The failure may come from the state of a manual run, which each node has found in its directory.
-        let mut leftovers = Vec::new();
-        for _ in 0..LEFTOVER_RETRIES {
-            let changed = if attempt.result.is_err() { attempt.cluster.changed_files() } else { Vec::new() };
-            if Instant::now() >= self.deadline || !self.workspace.leave_out(&changed) {
-                break;
-            }
-            drop(attempt);
-            attempt = self.attempt_unless_flaky(stage).await?;
-            if attempt.result.is_err() && !attempt.cluster.has_started() {
-                // The program needs these files, so the verdict with them stands.
-                self.workspace.put_back(&changed);
-                break;
-            }
-            verdict = self.judge(stage, &attempt);
-            leftovers.extend(changed);
+        let mut leftovers = attempt.cluster.changed_files();
+        drop(attempt);
+        if let Some(attempt) = self.pass_without(stage, &mut leftovers).await? {
+            report.has_started = true;
+            report.diagram = self.observe(&attempt);
+            report.remarks.push(format!(
+                "The stage failed while the nodes used files of an earlier run, and passed without them: {}. Delete them, or keep your data in DATA_DIR.",
+                names(&leftovers)
+            ));
+            return Ok(self.pass(stage, attempt, report, began));
         }
 
-        report.end(began.elapsed(), verdict.finding);
-        report.diagram = verdict.diagram;
-        self.has_fatal_failure = verdict.is_fatal;
-        if let Ok(coverage) = attempt.result {
-            report.is_untested = coverage == Coverage::Untested;
-            let doubt = self.elections.doubt(stage).filter(|_| report.is_untested);
-            report.remarks.extend(leftover_remark(&leftovers).into_iter().chain(doubt));
-            self.cluster = Some(attempt.cluster);
+        if !leftovers.is_empty() {
+            let names = names(&leftovers);
+            finding.hint += &format!(
+                " The nodes write to files that your directory has already: {names}. Delete any that an earlier run has left."
+            );
         }
+        self.has_fatal_failure = is_fatal && !self.has_had_leader;
+        report.end(began.elapsed(), Some(finding));
         Ok(report)
     }
 
-    fn judge(&mut self, stage: &Stage, Attempt { cluster, began, result }: &Attempt<'_>) -> Verdict {
+    fn pass(
+        &mut self,
+        stage: &Stage,
+        attempt: Attempt<'a>,
+        mut report: StageReport,
+        began: Instant,
+    ) -> StageReport {
+        report.is_untested = attempt.result.expect("the attempt has passed") == Coverage::Untested;
+        report.remarks.extend(self.elections.doubt(stage).filter(|_| report.is_untested));
+        report.end(began.elapsed(), None);
+        self.cluster = Some(attempt.cluster);
+        report
+    }
+
+    /// Repeats a stage without the `leftovers`, to which it adds any further files that the nodes change. Returns only
+    /// a pass, because the program may fail for the lack of a file that it needs.
+    async fn pass_without(
+        &mut self,
+        stage: &'static Stage,
+        leftovers: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<Option<Attempt<'a>>> {
+        let mut tried = 0;
+        for _ in 0..LEFTOVER_RETRIES {
+            if leftovers.len() == tried || Instant::now() >= self.deadline {
+                break;
+            }
+            tried = leftovers.len();
+            self.workspace.leave_out(leftovers.clone());
+            let attempt = self.attempt_unless_flaky(stage).await?;
+            self.workspace.leave_out(BTreeSet::new());
+            if attempt.result.is_ok() {
+                return Ok(Some(attempt));
+            }
+            leftovers.extend(attempt.cluster.changed_files());
+        }
+        Ok(None)
+    }
+
+    /// Notes what the attempt has shown about the nodes, and returns its diagram.
+    fn observe(&mut self, Attempt { cluster, began, result }: &Attempt<'_>) -> String {
         self.has_had_leader |= cluster.has_agreed.get() && cluster.size() > 1;
         self.elections.observe(cluster);
-        let flaw = result.as_ref().err().map(Box::as_ref);
-        let diagram = page::diagram(&cluster.timeline().take(), &cluster.logs_since(*began), flaw);
+        page::diagram(
+            &cluster.timeline().take(),
+            &cluster.logs_since(*began),
+            result.as_ref().err().map(Box::as_ref),
+        )
+    }
 
-        let explain = |flaw: &Flaw| {
-            let mut finding = Finding::new(stage, flaw, cluster);
-            if Instant::now() < self.deadline && !cluster.has_agreed.get() && self.has_had_leader {
-                finding.hint += " This happened at the start, before the stage came to its own rule.";
-            }
-            if let Some(doubt) = self.elections.doubt(stage).filter(|_| cluster.has_started()) {
-                finding.hint += &format!(" {doubt}");
-            }
-            finding
-        };
-        let is_fatal = flaw.is_some_and(|flaw| flaw.is_fatal) && !self.has_had_leader;
-        Verdict { finding: flaw.map(explain), diagram, is_fatal }
+    fn explain(&self, stage: &Stage, flaw: &Flaw, cluster: &Cluster<'_>) -> Finding {
+        let mut finding = Finding::new(stage, flaw, cluster);
+        if Instant::now() < self.deadline && !cluster.has_agreed.get() && self.has_had_leader {
+            finding.hint += " This happened at the start, before the stage came to its own rule.";
+        }
+        if let Some(doubt) = self.elections.doubt(stage).filter(|_| cluster.has_started()) {
+            finding.hint += &format!(" {doubt}");
+        }
+        finding
     }
 
     /// A busy machine can cause an election in a correct cluster, but hardly each time at the same step.
@@ -260,12 +290,7 @@ impl<'a> Grader<'a> {
     }
 }
 
-fn leftover_remark(leftovers: &[PathBuf]) -> Option<String> {
-    let names: Vec<_> = leftovers.iter().map(|path| path.to_string_lossy()).collect();
-    let names = excerpt(&names.join(", "), 200);
-    (!leftovers.is_empty()).then(|| {
-        format!(
-            "The stage failed while the nodes used files of an earlier run, and passed without them: {names}. Delete them, or keep your data in DATA_DIR."
-        )
-    })
+fn names(files: &BTreeSet<PathBuf>) -> String {
+    let names: Vec<_> = files.iter().map(|path| path.to_string_lossy()).collect();
+    excerpt(&names.join(", "), 200)
 }

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 const KEPT_BYTES: usize = 256 * 1024;
 /// The bytes that are searched for an error, at the start of the current process's output and at the end.
 const SEARCHED_BYTES: usize = 16 * 1024;
+/// The line that the grader adds when it kills a node.
+pub const KILLED: &str = "[killed]";
 const LAST_LINES: usize = 8;
 /// A compiler or an interpreter quotes the faulty line before or after its message.
 const CONTEXT_LINES: usize = 3;
@@ -143,7 +145,7 @@ fn relevant_lines(text: &str) -> Vec<&str> {
     text.lines().map(str::trim_end).filter(|line| !line.is_empty() && !is_frame(line)).collect()
 }
 
-fn is_error(line: &str) -> bool {
+pub fn is_error(line: &str) -> bool {
     let line = line.to_lowercase();
     ["error:", "error[", "error ts", "exception", "panic:", "panicked"].iter().any(|word| line.contains(word))
 }

@@ -186,6 +186,6 @@ pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'st
     } else if status.success() {
         "The command must keep running in the foreground. Check that it starts its server, and then waits."
     } else {
-        "The node crashed. Its last lines should say why: an error in a request or from a peer, such as invalid JSON, must not end it."
+        "The node crashed. Its last lines should say why. If the cause is a bad request, such as invalid JSON, answer that with an error instead."
     }
 }

@@ -106,6 +106,9 @@ pub struct StageReport {
     pub(super) weight: Points,
     /// What a student should know about a pass.
     pub(super) remarks: Vec<String>,
+    /// Whether any node has opened its port.
+    #[serde(rename = "started")]
+    pub(super) has_started: bool,
     /// Only for a stage that is skipped.
     #[serde(skip)]
     pub(super) skip: Skip,
@@ -179,6 +182,7 @@ impl StageReport {
             finding: None,
             weight: Points(rules.weight(stage.name)),
             remarks: Vec::new(),
+            has_started: false,
             skip: Skip::Stopped,
             diagram: String::new(),
         }
@@ -206,6 +210,11 @@ impl StageReport {
         if self.outcome == Outcome::Passed { self.max_points() } else { 0.0 }
     }
 
+    /// Whether it lacks a result although no earlier stage explains that.
+    fn is_unfinished(&self) -> bool {
+        self.outcome == Outcome::Skipped && self.skip != Skip::EarlierFailure
+    }
+
     fn is_skipped_for(&self, skip: Skip) -> bool {
         self.outcome == Outcome::Skipped && self.skip == skip
     }
@@ -225,8 +234,8 @@ impl StageReport {
                 )
             }
             (Some(finding), _) => format!("<skipped message=\"an extra: {}\"/>", escape(&finding.happened)),
-            // Otherwise a grading that was stopped would look like a success.
-            _ if self.is_skipped_for(Skip::Stopped) => format!("<error message=\"{}\"/>", self.skip.reason()),
+            // Otherwise a grading that has ended early could look like a success.
+            _ if self.is_unfinished() => format!("<error message=\"{}\"/>", self.skip.reason()),
             (None, Outcome::Skipped) => format!("<skipped message=\"{}\"/>", self.skip.reason()),
             (None, _) if self.remark().is_empty() => String::new(),
             (None, _) => format!("<system-out>{}</system-out>", escape(&self.remark())),
@@ -339,7 +348,7 @@ impl Report {
     pub fn junit(&self) -> String {
         let tests = self.stages.len();
         let failures = self.stages.iter().filter(|stage| stage.is_failure()).count();
-        let errors = self.stages.iter().filter(|stage| stage.is_skipped_for(Skip::Stopped)).count();
+        let errors = self.stages.iter().filter(|stage| stage.is_unfinished()).count();
         let skipped =
             self.stages.iter().filter(|stage| stage.outcome != Outcome::Passed).count() - failures - errors;
         let cases: String = self.stages.iter().map(StageReport::junit).collect();

@@ -43,7 +43,7 @@ impl Language {
                 ],
             ),
             Self::TypeScript => (
-                "build = \"npm install --prefer-offline --no-audit --no-fund --loglevel=error && npx tsc\"\n\
+                "build = \"npm install --prefer-offline --no-audit --no-fund --loglevel=error && node node_modules/typescript/lib/tsc.js\"\n\
                  command = \"node --enable-source-maps dist/node.js\"\n",
                 &[
                     ("src/node.ts", starter!("typescript/src/node.ts")),

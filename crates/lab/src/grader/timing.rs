@@ -11,8 +11,9 @@ const SLACK: Duration = Duration::from_millis(300);
 /// The times that the nodes have taken for their elections, in all stages so far.
 pub struct Elections {
     assumed_timeout: Duration,
-    times: Vec<Duration>,
-    /// The last cluster has had no leader for longer than any timeout that fits the assumed one.
+    /// Each took at least and at most this long.
+    times: Vec<(Duration, Duration)>,
+    /// The last cluster has begun no election for longer than any timeout that fits the assumed one.
     has_waited_in_vain: bool,
 }
 
@@ -23,15 +24,19 @@ impl Elections {
 
     pub fn observe(&mut self, cluster: &Cluster<'_>) {
         let timeline = cluster.timeline();
-        let first =
-            timeline.first_status().zip(timeline.first_election()).map(|(up, led)| led.saturating_sub(up));
+        let is_waiting = |node| timeline.last_status(node).is_none_or(|status| !status.has_campaigned());
         let has_waited =
             timeline.first_status().is_some_and(|up| timeline.now() - up > self.longest_election());
-        self.has_waited_in_vain = first.is_none() && has_waited;
+        self.has_waited_in_vain = has_waited && cluster.all().into_iter().all(is_waiting);
 
+        // A timer begins between the start of the cluster and its node's first response.
+        let first = timeline
+            .first_status()
+            .zip(timeline.first_election())
+            .map(|(up, led)| (led.saturating_sub(up), led));
         // A node that is alone need not wait, so only its slowness means something.
-        let first = first.filter(|time| cluster.size() > 1 || *time > self.longest_election());
-        self.times.extend(first.into_iter().chain(cluster.failover.get()));
+        let first = first.filter(|(least, _)| cluster.size() > 1 || *least > self.longest_election());
+        self.times.extend(first.into_iter().chain(cluster.failover.get().map(|time| (time, time))));
     }
 
     fn longest_election(&self) -> Duration {
@@ -41,14 +46,15 @@ impl Elections {
     /// A sentence that names `--timeout`, if a wrong one may explain the result of this stage.
     pub fn doubt(&self, stage: &Stage) -> Option<String> {
         let timeout = self.assumed_timeout;
-        let (fastest, slowest) = (self.times.iter().min(), self.times.iter().max());
+        let (fastest, slowest) =
+            (self.times.iter().map(|it| it.0).min(), self.times.iter().map(|it| it.1).max());
         let seen = match fastest.zip(slowest) {
             None if self.has_waited_in_vain => String::new(),
-            Some((time, _)) if *time > self.longest_election() => {
+            Some((time, _)) if time > self.longest_election() => {
                 format!("Your nodes needed at least {time:.1?} for an election. ")
             }
             // The chapter's stages only take longer if the grader waits too long.
-            Some((_, time)) if *time < timeout / 2 && stage.part != Part::Chapter => {
+            Some((_, time)) if time < timeout / 2 && stage.part != Part::Chapter => {
                 format!("Your nodes needed at most {time:.1?} for an election. ")
             }
             _ => return None,
@@ -76,7 +82,8 @@ mod tests {
             (&[], chapter, None),
         ] {
             let mut elections = Elections::new(Duration::from_secs(1));
-            elections.times = times_ms.iter().map(|ms| Duration::from_millis(*ms)).collect();
+            elections.times =
+                times_ms.iter().map(|ms| Duration::from_millis(*ms)).map(|time| (time, time)).collect();
             let doubt = elections.doubt(stage);
             assert_eq!(doubt.is_some(), words.is_some(), "{times_ms:?}: {doubt:?}");
             assert!(doubt.zip(words).is_none_or(|(doubt, words)| doubt.contains(words)), "{times_ms:?}");

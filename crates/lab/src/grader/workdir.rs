@@ -46,8 +46,6 @@ pub struct Workspace {
     entries: Vec<(PathBuf, Kind)>,
     /// The files that new clusters do not get.
     left_out: RefCell<BTreeSet<PathBuf>>,
-    /// The files that turned out to be needed although the nodes write them.
-    needed: RefCell<BTreeSet<PathBuf>>,
     clusters: Cell<usize>,
 }
 
@@ -64,22 +62,13 @@ impl Workspace {
         let root = tempfile::Builder::new().prefix("bellwether-grade-").permissions(private).tempdir()?;
         let guard = Some(Guard::with_directory(CLEANUP_DELAY, root.path())?);
         let entries = plan(source, root.path());
-        let (left_out, needed) = Default::default();
-        Ok(Self { root, guard, source: source.to_owned(), entries, left_out, needed, clusters: Cell::new(0) })
+        let left_out = RefCell::default();
+        Ok(Self { root, guard, source: source.to_owned(), entries, left_out, clusters: Cell::new(0) })
     }
 
-    /// Leaves these files out of later clusters. Returns false if that changes nothing.
-    pub fn leave_out(&self, files: &[PathBuf]) -> bool {
-        let (mut left_out, needed) = (self.left_out.borrow_mut(), self.needed.borrow());
-        let before = left_out.len();
-        left_out.extend(files.iter().filter(|file| !needed.contains(*file)).cloned());
-        left_out.len() > before
-    }
-
-    /// Undoes [`Workspace::leave_out`] for good.
-    pub fn put_back(&self, files: &[PathBuf]) {
-        self.left_out.borrow_mut().retain(|file| !files.contains(file));
-        self.needed.borrow_mut().extend(files.iter().cloned());
+    /// Leaves these files, and no others, out of the next clusters.
+    pub fn leave_out(&self, files: BTreeSet<PathBuf>) {
+        self.left_out.replace(files);
     }
 
     /// Brings a node's mirror up to date with the source, but keeps all that the node has written.
@@ -135,18 +124,16 @@ impl Workspace {
             if fs::read_link(&mirror).is_ok_and(|target| target == original) {
                 fs::remove_file(&mirror)?;
             }
-            if mirror.symlink_metadata().is_ok()
-                || stamps.contains_key(path)
-                || self.left_out.borrow().contains(path)
-            {
+            if stamps.contains_key(path) || self.left_out.borrow().contains(path) {
                 continue;
             }
 
             match kind {
+                Kind::Link => link(&original, &mirror)?,
+                _ if mirror.symlink_metadata().is_ok() => {}
                 Kind::Directory => fs::create_dir(mirror)?,
                 // A file that has gone or cannot be read is missing for the node as it is for the user.
                 Kind::Copy => stamps.extend(copy(&original, &mirror).ok().map(|stamp| (path.clone(), stamp))),
-                Kind::Link => symlink(original, mirror)?,
             }
         }
         Ok(())
@@ -169,14 +156,14 @@ pub struct Directories {
 
 impl Directories {
     /// The copies that any node has changed or deleted, relative to the source.
-    pub fn changed_files(&self) -> Vec<PathBuf> {
+    pub fn changed_files(&self) -> BTreeSet<PathBuf> {
         let mut changed = BTreeSet::new();
         for (node, stamps) in self.stamps.borrow().iter().enumerate() {
             let work = self.work(node);
             let own = stamps.iter().filter(|(path, stamp)| !is_unchanged(&work.join(path), **stamp));
             changed.extend(own.map(|(path, _)| path.clone()));
         }
-        changed.into_iter().collect()
+        changed
     }
 
     pub fn work(&self, node: usize) -> PathBuf {
@@ -202,6 +189,17 @@ pub fn copy(original: &Path, mirror: &Path) -> io::Result<SystemTime> {
     let copy = File::open(mirror)?;
     copy.set_modified(fs::metadata(original)?.modified()?)?;
     copy.metadata()?.modified()
+}
+
+/// A directory that has grown too large for a copy exists in the mirror already, so its entries get the links.
+fn link(original: &Path, mirror: &Path) -> io::Result<()> {
+    match mirror.symlink_metadata() {
+        Err(_) => symlink(original, mirror),
+        Ok(known) if known.is_dir() => list(original)
+            .iter()
+            .try_for_each(|entry| link(entry, &mirror.join(entry.file_name().expect("an entry")))),
+        Ok(_) => Ok(()),
+    }
 }
 
 fn is_unchanged(copy: &Path, stamp: SystemTime) -> bool {
@@ -287,6 +285,8 @@ mod tests {
             let file = File::open(project.path().join(name)).expect("a file");
             file.set_modified(SystemTime::UNIX_EPOCH).expect("an own file");
         }
+        fs::create_dir(project.path().join("modules")).expect("made");
+        write(project.path(), "modules/0", "first");
         symlink("node.py", project.path().join("was-link")).expect("a link");
         let workspace = Workspace::of(project.path()).expect("planned");
         let directories = workspace.add_cluster(1).expect("made");
@@ -294,16 +294,18 @@ mod tests {
 
         write(&work, "state.json", "the node's");
         fs::remove_file(work.join("deleted.log")).expect("a copy");
-        assert_eq!(directories.changed_files(), ["deleted.log", "state.json"].map(PathBuf::from));
+        assert_eq!(directories.changed_files(), ["deleted.log", "state.json"].map(PathBuf::from).into());
 
         ["old.py", "was-link"]
             .iter()
             .for_each(|name| fs::remove_file(project.path().join(name)).expect("a file"));
         ["node.py", "new.py", "was-link"].iter().for_each(|name| write(project.path(), name, "second"));
+        (0..=MAX_ENTRIES).for_each(|n| write(project.path(), &format!("modules/{n}"), "second"));
         workspace.refresh(&directories, 0).expect("refreshed");
         let read = |name| fs::read_to_string(work.join(name)).unwrap_or_default();
         let names = ["node.py", "new.py", "was-link", "state.json", "old.py", "deleted.log"];
         assert_eq!(names.map(read), ["second", "second", "second", "the node's", "", ""]);
+        assert_eq!(["modules/0", "modules/7"].map(read), ["second"; 2]);
     }
 
     #[test]

@@ -72,6 +72,7 @@ impl GradeClass {
         graded.map_err(|failure| {
             failure.hint("the results so far are saved, and the same command continues")
         })?;
+        class.warnings().iter().for_each(|warning| output::note(output::cell(warning)));
         self.conclude(class.rows())
     }
 
@@ -100,10 +101,6 @@ impl GradeClass {
 
 fn announce(class: &Class<'_>, jobs: usize) -> Progress {
     let (all, done) = (class.rows().len(), class.rows().iter().filter(|row| row.is_graded()).count());
-    if !class.left_out().is_empty() {
-        let names = class.left_out().join(", ");
-        output::note(format_args!("Left out, because a submission is a directory: {}", output::cell(&names)));
-    }
     output::note(format_args!(
         "Grading {} of {all} submissions, {jobs} at a time. This is no sandbox: they run with your permissions.",
         all - done
@@ -139,7 +136,7 @@ impl ClassListener for Progress {
         self.change_running(|running| running.retain(|name| *name != row.name));
         self.bar.inc(1);
         let (done, all) = (self.bar.position(), self.bar.length().unwrap_or_default());
-        let line = format!("[{done}/{all}] {:<11}{}: {}", row.status(), truncated(&row.name), row.summary());
+        let line = format!("[{done}/{all}] {:<14}{}: {}", row.status(), truncated(&row.name), row.summary());
         self.bar.suspend(|| output::note(output::cell(&line)));
     }
 }

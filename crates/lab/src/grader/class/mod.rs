@@ -9,7 +9,7 @@ mod submission;
 mod table;
 
 use std::fs::{self, File, TryLockError};
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bellwether_base::env::target::Target;
@@ -23,7 +23,7 @@ pub const TABLE_FILE: &str = "grades.csv";
 pub const PAGE_FILE: &str = "index.html";
 /// The directory with a subdirectory for each submission's result.
 const RESULTS_DIR: &str = "submissions";
-/// It also shows that the directory is one of results, whose files may be replaced.
+/// It names the folder whose results these are, so that no other run replaces them.
 const LOCK_FILE: &str = ".bellwether-grades";
 
 pub struct Class<'a> {
@@ -51,7 +51,7 @@ impl<'a> Class<'a> {
             let why = "it has no submissions. Each is a directory of its own, so unpack any archives";
             return Err(naming(folder)(io::Error::other(why)));
         }
-        let lock = lock(results).map_err(naming(results))?;
+        let lock = lock(results, folder).map_err(naming(results))?;
         let results = fs::canonicalize(results)?;
 
         let terms = format!("{} {seed} {}", env!("CARGO_PKG_VERSION"), assignment.essence);
@@ -59,7 +59,7 @@ impl<'a> Class<'a> {
             |directory: &&PathBuf| !fs::canonicalize(directory).is_ok_and(|it| results.starts_with(it));
         let submission = |directory: &PathBuf| Submission::new(directory, &results.join(RESULTS_DIR), &terms);
         let submissions: Vec<_> = directories.iter().filter(is_submission).map(submission).collect();
-        let rows = submissions.iter().map(|it| Row::new(it, assignment, it.saved_grade())).collect();
+        let rows = submissions.iter().map(|it| Row::new(it, assignment, it.saved_grade().map(Ok))).collect();
         Ok(Self { assignment, seed, results, submissions, rows, left_out, _lock: lock })
     }
 
@@ -67,8 +67,34 @@ impl<'a> Class<'a> {
         &self.rows
     }
 
-    pub fn left_out(&self) -> &[String] {
-        &self.left_out
+    /// What the teacher should check before using the grades. The sentences contain the names of files.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !self.left_out.is_empty() {
+            let names = self.left_out.join(", ");
+            warnings.push(format!(
+                "These files are not graded until you unpack or move each into a directory: {names}"
+            ));
+        }
+
+        let counting = self.assignment.counting_stages();
+        let weighted = self.assignment.rules.weights.keys().copied();
+        let idle: Vec<&str> =
+            weighted.filter(|name| counting.iter().all(|stage| stage.name != *name)).collect();
+        if !idle.is_empty() {
+            warnings.push(format!(
+                "These stages have weights, but are not part of the assignment: {}",
+                idle.join(", ")
+            ));
+        }
+
+        let unstarted = self.rows.iter().filter(|row| row.has_failed_to_start()).count();
+        if unstarted > 0 {
+            warnings.push(format!(
+                "Submissions that did not start: {unstarted}. Read the reasons before you use their zeros, because a missing tool or a misplaced file looks the same as a bug. Each run tries them again."
+            ));
+        }
+        warnings
     }
 
     /// Grades all submissions without a result, `jobs` at a time. Their processes end when the future is dropped.
@@ -126,7 +152,7 @@ fn list(folder: &Path) -> io::Result<(Vec<PathBuf>, Vec<String>)> {
     Ok((directories, names.collect()))
 }
 
-fn lock(results: &Path) -> io::Result<File> {
+fn lock(results: &Path, folder: &Path) -> io::Result<File> {
     fs::create_dir_all(results)?;
     let path = results.join(LOCK_FILE);
     if !path.exists() && fs::read_dir(results)?.flatten().any(|entry| !is_clutter(&entry.path())) {
@@ -135,12 +161,22 @@ fn lock(results: &Path) -> io::Result<File> {
         ));
     }
 
-    let file = File::options().create(true).append(true).open(path)?;
-    match file.try_lock() {
-        Err(TryLockError::WouldBlock) => {
-            Err(io::Error::other("another grading is writing its results there"))
-        }
-        // Some network file systems have no locks.
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
+    let mut file = File::options().create(true).append(true).open(&path)?;
+    // Any other error is that of a network file system without locks.
+    if let Err(TryLockError::WouldBlock) = file.try_lock() {
+        return Err(io::Error::other("another grading is writing its results there"));
     }
+
+    // A relative path still holds when both directories have moved together.
+    let (folder, results) = (fs::canonicalize(folder)?, fs::canonicalize(results)?);
+    let folder = folder.strip_prefix(results.parent().unwrap_or(&results)).unwrap_or(&folder);
+    let (own, known) = (format!("{}/", folder.display()), fs::read_to_string(path)?);
+    if known.is_empty() {
+        file.write_all(own.as_bytes())?;
+    } else if known != own {
+        return Err(io::Error::other(format!(
+            "it has the results of {known}; choose a new directory with --results"
+        )));
+    }
+    Ok(file)
 }

@@ -13,7 +13,7 @@ const LEGEND: &str = r#"<p class="legend"><span class="mark passed">✓</span> p
 <span class="mark failed">✗</span> failed, <span class="mark">–</span> skipped. Each mark leads to its diagram.</p>"#;
 
 pub fn page(class: &Class<'_>) -> String {
-    let Class { assignment, seed, rows, left_out, .. } = class;
+    let Class { assignment, seed, rows, .. } = class;
     let stages = assignment.counting_stages();
     let count = |holds: fn(&Row) -> bool| rows.iter().filter(|row| holds(row)).count();
     let title = format!("{} of {} submissions passed", count(Row::has_passed), rows.len());
@@ -25,12 +25,7 @@ pub fn page(class: &Class<'_>) -> String {
             "<p><b>Without a grade so far: {missing}.</b> The same command continues with them.</p>"
         );
     }
-    if !left_out.is_empty() {
-        notes += &format!(
-            "<p>Left out, because a submission is a directory: {}</p>",
-            escape(&left_out.join(", "))
-        );
-    }
+    notes.extend(class.warnings().iter().map(|warning| format!("<p>{}</p>", escape(warning))));
 
     let head = |place: usize| {
         let stage = stages[place];
@@ -43,10 +38,7 @@ pub fn page(class: &Class<'_>) -> String {
     };
     let passes = |place: usize| {
         let marks = rows.iter().filter_map(|row| Some(row.cells.get(place)?.mark));
-        format!(
-            r#"<td class="mark">{}"#,
-            marks.filter(|it| matches!(it, Mark::Passed | Mark::Untested)).count()
-        )
+        format!(r#"<td class="mark">{}"#, marks.filter(|mark| mark.is_pass()).count())
     };
     let heads: String = (0..stages.len()).map(head).collect();
     let passes: String = (0..stages.len()).map(passes).collect();

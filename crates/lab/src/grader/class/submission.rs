@@ -1,15 +1,16 @@
 //! One student's directory: its fingerprint, its private copy, and the process that grades it.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
 use bellwether_base::env::target::Target;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::super::assignment::{self, Assignment};
@@ -19,7 +20,10 @@ use super::super::process::Process;
 use super::{is_clutter, naming};
 
 pub const DIAGRAM_FILE: &str = "grade.html";
-const SAVED_FILE: &str = ".result.json";
+/// The directory with each result and its diagram, under their fingerprint. A run with a wrong flag destroys none.
+const SAVED_DIR: &str = ".results";
+/// The depth to which a starter's directory is searched.
+const MAX_NESTING: usize = 4;
 /// Limits of a submission, which leave room for installed dependencies.
 const MAX_ENTRIES: usize = 200_000;
 const MAX_BYTES: u64 = 1 << 30;
@@ -27,29 +31,32 @@ const MAX_BYTES: u64 = 1 << 30;
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
 /// The part of `lab grade --json` that the class needs.
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 pub struct Grade {
     complete: bool,
     pub stages: Vec<StageGrade>,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Deserialize)]
 pub struct StageGrade {
     pub name: String,
     pub outcome: String,
     pub untested: bool,
-    pub finding: Option<Happened>,
+    started: bool,
+    pub finding: Option<Finding>,
 }
 
-#[derive(Deserialize, Serialize)]
-pub struct Happened {
+#[derive(Deserialize)]
+pub struct Finding {
     pub happened: String,
+    pub logs: BTreeMap<String, Vec<String>>,
 }
 
-#[derive(Deserialize, Serialize)]
-struct Saved {
-    fingerprint: String,
-    grade: Grade,
+impl Grade {
+    /// If not, the cause may be the teacher's machine or the form of the submission.
+    pub fn has_started(&self) -> bool {
+        self.stages.iter().any(|stage| stage.started)
+    }
 }
 
 #[derive(Clone)]
@@ -75,10 +82,12 @@ impl Submission {
         }
     }
 
-    /// The result of an earlier run, if it still holds.
-    pub fn saved_grade(&self) -> Option<io::Result<Grade>> {
-        let saved: Saved = serde_json::from_slice(&fs::read(self.results.join(SAVED_FILE)).ok()?).ok()?;
-        (self.fingerprint(&self.source).ok()? == saved.fingerprint).then_some(Ok(saved.grade))
+    /// The result of an earlier run, if it still holds. Its diagram is then the present one again.
+    pub fn saved_grade(&self) -> Option<Grade> {
+        fs::metadata(self.results.join(SAVED_DIR)).ok()?;
+        let saved = self.results.join(SAVED_DIR).join(self.fingerprint(&self.source).ok()?);
+        let grade = serde_json::from_slice(&fs::read(saved.with_extension("json")).ok()?).ok()?;
+        fs::copy(saved.with_extension("html"), self.results.join(DIAGRAM_FILE)).ok().and(Some(grade))
     }
 
     /// An error is not the node's fault, and gives no grade.
@@ -102,31 +111,32 @@ impl Submission {
         let fingerprint = tokio::task::spawn_blocking(copying).await??;
         fs::write(&rules, &assignment.essence)?;
 
-        // An older result must not outlive its diagram.
-        let saved_path = self.results.join(SAVED_FILE);
-        fs::create_dir_all(&self.results)?;
-        fs::remove_file(&saved_path)
-            .or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) })?;
+        let diagram = self.results.join(DIAGRAM_FILE);
+        fs::create_dir_all(self.results.join(SAVED_DIR))?;
 
         let mut command = vec![std::env::current_exe()?.into_os_string()];
         command.extend(["lab", "grade", "--output", "json", "--seed", &seed.to_string()].map(OsString::from));
-        for (flag, path) in
-            [("--assignment", &rules), ("--json", &report), ("--record", &self.results.join(DIAGRAM_FILE))]
-        {
+        for (flag, path) in [("--assignment", &rules), ("--json", &report), ("--record", &diagram)] {
             command.extend([flag.into(), path.into()]);
         }
         let output = Output::default();
         let status = Process::start(&command, &copy, &[("TMPDIR", scratch.into())], &output)?.wait().await;
 
-        let grade = fs::read(&report).ok().and_then(|json| serde_json::from_slice::<Grade>(&json).ok());
+        let json = fs::read(&report).unwrap_or_default();
+        let grade = serde_json::from_slice::<Grade>(&json).ok();
         let Some(grade) = grade.filter(|grade| grade.complete) else {
             sleep(OUTPUT_DELAY).await;
             let why = output.last_lines().into_iter().rfind(|line| line.starts_with("error"));
             return Err(io::Error::other(why.unwrap_or(format!("its grader ended early ({status})"))));
         };
-        let saved = Saved { fingerprint, grade };
-        Target::open(&saved_path)?.write(&serde_json::to_vec(&saved)?)?;
-        Ok(saved.grade)
+
+        // A program that did not start gets another chance in each run, because the teacher may have installed its tools.
+        if grade.has_started() {
+            let saved = self.results.join(SAVED_DIR).join(fingerprint);
+            Target::open(&saved.with_extension("html"))?.write(&fs::read(diagram)?)?;
+            Target::open(&saved.with_extension("json"))?.write(&json)?;
+        }
+        Ok(grade)
     }
 
     fn fingerprint(&self, root: &Path) -> io::Result<String> {
@@ -149,13 +159,21 @@ impl Submission {
     }
 }
 
-/// A student who packs the starter's directory instead of its files hands in a directory with only that in it.
+/// Students often pack the starter's directory, or one above it, instead of its files. Its assignment file marks it. If
+/// several are equally near, none is chosen.
 fn project_in(directory: &Path) -> PathBuf {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    match &entries.filter(|path| !is_clutter(path)).take(2).collect::<Vec<_>>()[..] {
-        [only] if !only.is_symlink() && only.join(assignment::FILE_NAME).is_file() => only.clone(),
-        _ => directory.to_owned(),
+    let mut level = vec![directory.to_owned()];
+    for _ in 0..=MAX_NESTING {
+        match &level.iter().filter(|it| it.join(assignment::FILE_NAME).is_file()).collect::<Vec<_>>()[..] {
+            [] => {}
+            [only] => return (*only).clone(),
+            _ => break,
+        }
+        let entries = level.iter().flat_map(fs::read_dir).flatten().flatten().take(MAX_ENTRIES);
+        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        level = directories.map(|entry| entry.path()).filter(|path| !is_clutter(path)).collect();
     }
+    directory.to_owned()
 }
 
 /// All directories, files and links below `root`, in order. The history of git is left out, and so are pipes, which

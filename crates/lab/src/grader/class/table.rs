@@ -6,6 +6,7 @@ use std::io;
 use bellwether_base::text::cell;
 
 use super::super::assignment::Assignment;
+use super::super::output::is_error;
 use super::super::report::Points;
 use super::submission::{Grade, Submission};
 
@@ -16,6 +17,12 @@ pub(super) enum Mark {
     Untested,
     Failed,
     Skipped,
+}
+
+impl Mark {
+    pub fn is_pass(self) -> bool {
+        matches!(self, Self::Passed | Self::Untested)
+    }
 }
 
 pub(super) struct Cell {
@@ -30,6 +37,7 @@ pub struct Row {
     /// One for each stage that counts. Empty unless the submission is graded.
     pub(super) cells: Vec<Cell>,
     max_points: f64,
+    has_started: bool,
     /// The first failure, or the reason why there is no grade.
     pub(super) note: String,
 }
@@ -41,13 +49,14 @@ impl Row {
         assignment: &Assignment,
         graded: Option<io::Result<Grade>>,
     ) -> Self {
+        let has_started = matches!(&graded, Some(Ok(grade)) if grade.has_started());
         let (cells, note) = match graded {
             None => Default::default(),
             Some(Err(error)) => (Vec::new(), error.to_string()),
-            Some(Ok(grade)) => score(&grade, assignment),
+            Some(Ok(grade)) => (score(&grade, assignment), first_failure(&grade, assignment)),
         };
         let Submission { name, file_name, .. } = submission.clone();
-        Self { name, file_name, cells, max_points: assignment.max_points(), note }
+        Self { name, file_name, cells, max_points: assignment.max_points(), has_started, note }
     }
 
     pub fn is_graded(&self) -> bool {
@@ -55,12 +64,18 @@ impl Row {
     }
 
     pub fn has_passed(&self) -> bool {
-        self.is_graded() && self.cells.iter().all(|cell| matches!(cell.mark, Mark::Passed | Mark::Untested))
+        self.is_graded() && self.cells.iter().all(|cell| cell.mark.is_pass())
+    }
+
+    /// Whether its build has failed, or its nodes never listened.
+    pub fn has_failed_to_start(&self) -> bool {
+        self.is_graded() && !self.has_started
     }
 
     pub fn status(&self) -> &'static str {
         match (self.is_graded(), self.has_passed()) {
             (true, true) => "passed",
+            (true, false) if self.has_failed_to_start() => "did not start",
             (true, false) => "failed",
             (false, _) => "not graded",
         }
@@ -81,7 +96,7 @@ impl Row {
 
     /// One line for the terminal, without the name. It may contain the student's text.
     pub fn summary(&self) -> String {
-        if !self.is_graded() {
+        if !self.has_started {
             return self.note.clone();
         }
         let mut text = format!("{} of {} points", self.points(), Points(self.max_points));
@@ -94,9 +109,8 @@ impl Row {
     }
 }
 
-/// Returns the cells, and the first failure.
-fn score(grade: &Grade, assignment: &Assignment) -> (Vec<Cell>, String) {
-    let (mut cells, mut first_failure) = (Vec::new(), None);
+fn score(grade: &Grade, assignment: &Assignment) -> Vec<Cell> {
+    let mut cells = Vec::new();
     for stage in assignment.counting_stages() {
         let result = grade.stages.iter().find(|result| result.name == stage.name);
         let (mark, points) = match result.map(|result| (result.outcome.as_str(), result.untested)) {
@@ -106,11 +120,27 @@ fn score(grade: &Grade, assignment: &Assignment) -> (Vec<Cell>, String) {
             _ => (Mark::Skipped, 0.0),
         };
         cells.push(Cell { stage: stage.name, mark, points });
-        if let Some(finding) = result.and_then(|result| result.finding.as_ref()) {
-            first_failure.get_or_insert_with(|| format!("{}: {}", stage.name, finding.happened));
-        }
     }
-    (cells, first_failure.unwrap_or_default())
+    cells
+}
+
+/// Empty if the submission has passed.
+fn first_failure(grade: &Grade, assignment: &Assignment) -> String {
+    let counting = assignment.counting_stages();
+    let mut results =
+        grade.stages.iter().filter(|result| counting.iter().any(|stage| stage.name == result.name));
+    let Some(result) = results.find(|result| result.outcome != "passed") else { return String::new() };
+    let Some(finding) = &result.finding else {
+        return format!("{}: the grading ended before it", result.name);
+    };
+
+    // Only its output tells a syntax error from a missing file or a missing tool.
+    let lines =
+        finding.logs.values().next().filter(|_| !grade.has_started()).map(Vec::as_slice).unwrap_or_default();
+    match lines.iter().find(|line| is_error(line)).or(lines.last()) {
+        Some(line) => format!("{}: {}", finding.happened, line.trim()),
+        None => format!("{}: {}", result.name, finding.happened),
+    }
 }
 
 /// A submission without a grade has empty fields instead of zeros.
@@ -127,7 +157,7 @@ pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
             if row.is_graded() { row.points().to_string() } else { String::new() },
             Points(row.max_points).to_string(),
             row.status().to_owned(),
-            row.stages(Mark::Failed).first().copied().unwrap_or_default().to_owned(),
+            row.cells.iter().find(|cell| !cell.mark.is_pass()).map_or("", |cell| cell.stage).to_owned(),
             row.stages(Mark::Untested).join(" "),
         ];
         let points = |place| row.cells.get(place).map(|cell: &Cell| Points(cell.points).to_string());

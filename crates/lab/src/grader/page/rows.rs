@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::super::Api;
 use super::super::call::{Call, Role};
-use super::super::output::Log;
+use super::super::output::{KILLED, Log};
 use super::super::timeline::{Change, Events, Exchange, Message, Phase};
 use super::label::{is_vote, label, text};
 use super::lanes;
@@ -215,7 +215,7 @@ fn relevant_lines<'l>(events: &Events, log: &'l Log, end: Duration) -> Vec<&'l (
         let faults_before = events.faults.partition_point(|(fault, _)| fault <= at);
         seen.insert((faults_before, events.changes.partition_point(|change| change.at <= *at), line))
     };
-    let shown = log.lines.iter().filter(|(at, _)| (events.since..=end).contains(at));
+    let shown = log.lines.iter().filter(|(at, line)| (events.since..=end).contains(at) && line != KILLED);
     let mut kept: Vec<_> = shown.filter(is_new).collect();
     kept.split_off(kept.len().saturating_sub(MAX_LINES_OF_NODE))
 }

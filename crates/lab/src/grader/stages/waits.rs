@@ -22,6 +22,8 @@ const SPOILED_ELECTIONS: usize = 4;
 
 pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
 const REFUSED_READ: &str = "Every node, a follower too, must answer a plain read from its own copy, even if that is stale. The grader has no other way to see that copy.";
+const NO_REQUESTS: &str = "No node has sent anything to its PEERS. A candidate must ask for votes at exactly the URLs in that variable.";
+const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply.";
 const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
 /// A leader on which some nodes agree, and the statuses that show it.
@@ -160,6 +162,21 @@ impl Trial<'_> {
                 "PEERS holds URLs, but NODE_ID is a name. Sorted together, http://... always comes before node-1, so no node is ever the lowest. Compare names with names: ask each peer for the nodeId in its /status, which also tells whether it is alive.",
                 Some(status),
             ),
+            (_, _, [])
+                if statuses.len() > 1
+                    && !self.has_agreed.get()
+                    && statuses.iter().any(Call::has_campaigned) =>
+            {
+                (
+                    "no node leads, although elections begin".to_owned(),
+                    if self.timeline().read(|events| events.exchanges.is_empty()) {
+                        NO_REQUESTS
+                    } else {
+                        NO_WINNER
+                    },
+                    statuses.iter().find(|status| status.parsed.role == Some(Role::Candidate)),
+                )
+            }
             (_, _, []) => ("no node leads".to_owned(), hint, None),
             _ if self.timeline().read(|events| events.exchanges.is_empty()) => (
                 format!("{} leads alone, and no node has sent anything to its PEERS", names(leaders.clone())),
