@@ -356,7 +356,7 @@ fn every_ignored_test_names_the_step_that_runs_it() {
         for line in read(&file)
             .lines()
             .map(str::trim)
-            .filter(|line| line.starts_with("#[") && line.contains("ignore"))
+            .filter(|line| line.starts_with("#[") && line.contains("ignore") && !line.contains("ignore_"))
         {
             let step = line.rsplit_once(": ").and_then(|(_, end)| end.split('"').next());
             // The simulation's step runs its whole package with optimisation, and CI runs on Linux.

@@ -202,9 +202,11 @@ async fn a_lock_of_etcds_api_is_handed_over_with_one_entry() {
     for number in 0..=WAITERS {
         let lease = json!({"ID": number + 1, "TTL": 600}).to_string();
         cluster.post(leader, "/v3/lease/grant", &lease).await.expect(200);
-        // The name is "jobs".
-        let lock =
-            Request::post("/v3/lock/lock", json!({"name": "am9icw==", "lease": number + 1}).to_string());
+        // The name is "locks/jobs".
+        let lock = Request::post(
+            "/v3/lock/lock",
+            json!({"name": "bG9ja3Mvam9icw==", "lease": number + 1}).to_string(),
+        );
         let contender = cluster.clone();
         places.push(tokio::spawn(async move { contender.ask(number % 3, lock.timeout(WAIT_TIMEOUT)).await }));
         eventually(WAIT_TIMEOUT, || async {

@@ -26,7 +26,7 @@ fn the_files_of_a_manual_run_fail_no_correct_node() {
     let changes = [(r#"Path(os.environ.get("DATA_DIR", ".")) / "state.json""#, r#"Path(f"{NAME}.json")"#)];
     fs::write(dir.path().join("node.py"), changed(read("examples/raft/node.py"), &changes)).expect("written");
     // The entries are those of an earlier version of the program.
-    let old = r#"{"term": 1, "log": [{"term": 0}, {"term": 1, "method": "PUT", "key": "a"}]}"#;
+    let old = r#"{"term": 1, "log": [{"key": "a", "value": 1}]}"#;
     fs::write(dir.path().join("node-1.json"), old).expect("written");
 
     let output = grader_with("0.5", dir.path(), &["--stage", "routes"], &["python3", "node.py"]).output();
