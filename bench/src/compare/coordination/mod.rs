@@ -1,4 +1,4 @@
-//! What people use such a store for: locks, sessions, watches and lists.
+//! The usual work of such a store: locks, sessions, watches and lists.
 //!
 //! Each system has one cluster for the whole run. In a round, the systems take short turns at each workload, because
 //! the speed of a shared machine drifts within a minute.

@@ -104,7 +104,7 @@ pub struct StageReport {
     pub finding: Option<Finding>,
     /// Its points, if it counts.
     pub(super) weight: Points,
-    /// What a student should know about a pass.
+    /// The remarks on a pass.
     pub(super) remarks: Vec<String>,
     /// Whether any node has opened its port.
     #[serde(rename = "started")]
@@ -195,7 +195,7 @@ impl StageReport {
         self.finding = finding;
     }
 
-    /// The remarks on a pass, which may contain the student's text. Empty if there are none.
+    /// The remarks on a pass, which may contain the student's text.
     #[doc(hidden)]
     pub fn remark(&self) -> String {
         let untested = self.is_untested.then_some(Self::UNTESTED);

@@ -53,7 +53,7 @@ impl Elections {
             Some((time, _)) if time > self.longest_election() => {
                 format!("Your nodes needed at least {time:.1?} for an election. ")
             }
-            // The chapter's stages only take longer if the grader waits too long.
+            // The stages of the course chapter only take longer if the grader waits too long.
             Some((_, time)) if time < timeout / 2 && stage.part != Part::Chapter => {
                 format!("Your nodes needed at most {time:.1?} for an election. ")
             }

@@ -67,7 +67,7 @@ impl<'a> Class<'a> {
         &self.rows
     }
 
-    /// What the teacher should check before using the grades. The sentences contain the names of files.
+    /// The facts that a teacher should check before using the grades. The sentences contain the names of files.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if !self.left_out.is_empty() {

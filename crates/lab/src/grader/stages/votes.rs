@@ -20,6 +20,10 @@ const TWO_VOTES: &str = "A node gave two votes in one term. It must remember who
 const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote.";
 const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
 
+/// The time in which the relays close the connections of a cut that has ended. A node that goes on sooner would lose its
+/// first request on one that it has kept alive.
+const CLOSING_TIME: Duration = Duration::from_millis(10);
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     /// Both candidates begin at once. With pre-votes, only this gets them into the same term.
@@ -60,6 +64,7 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     trial
         .timeline()
         .note_fault(format!("only {} reach each other, and their timers have run out", names(pair)));
+    sleep(CLOSING_TIME).await;
     pair.into_iter().for_each(|node| trial.thaw(node));
 
     // Only the requests for votes pass, because a heartbeat would depose a second leader before anybody sees it.
@@ -91,23 +96,18 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     let limit = trial.longest_timeout();
     let is_campaigning = |status: &Call| status.term() > old_term;
     trial.thaw(first);
+    let mut asked_at = None;
     if order == Order::Together {
         // Pre-votes pass, and the requests for real votes are held.
         trial.thaw(second);
-        let [first, second] =
-            [first, second].map(|node| trial.pass_calls_until(node, voter, limit, is_campaigning));
-        tokio::join!(first, second);
-    }
-    let asked_at = trial.timeline().last_status(second).filter(|_| order == Order::Together);
-    if order == Order::Together && between == Between::Crash {
-        // Its request must be on its way, and its timer must not begin another term during the restart.
-        let sent = trial
-            .network
-            .link(second, voter)
-            .until_sent(Direction::Call, trial.network.link(second, voter).rule().holds[0].start);
-        let _ = timeout(HANDLING_TIME * 2, sent).await;
-        sleep(HANDLING_TIME / 4).await;
-        trial.freeze(second);
+        let first_asks = trial.pass_calls_until(first, voter, limit, is_campaigning);
+        let second_asks = async {
+            asked_at = trial.pass_calls_until(second, voter, limit, is_campaigning).await;
+            if between == Between::Crash {
+                freeze_with_request(trial, second, voter).await;
+            }
+        };
+        tokio::join!(first_asks, second_asks);
     }
 
     let Some(victory) = trial.pass_calls_until(first, voter, limit, Call::leads).await else {
@@ -139,6 +139,16 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     trial.network.heal();
     trial.start_and_agree().await?;
     Ok(Coverage::tested_if(is_tested))
+}
+
+/// Freezes a candidate as soon as its request is on its way. It must neither give that request up, nor begin another
+/// term, while the voter votes and restarts.
+async fn freeze_with_request(trial: &Trial<'_>, candidate: usize, voter: usize) {
+    let link = trial.network.link(candidate, voter);
+    let held_since = link.rule().holds[Direction::Call as usize].start;
+    let _ = timeout(HANDLING_TIME * 2, link.until_sent(Direction::Call, held_since)).await;
+    sleep(HANDLING_TIME / 4).await;
+    trial.freeze(candidate);
 }
 
 /// Whether the voter has got a request of this candidacy after `released_at`. `rival` is the status that shows it.
@@ -196,6 +206,7 @@ async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Gra
         names(candidates),
         name(voter)
     ));
+    sleep(CLOSING_TIME).await;
     Ok(())
 }
 
