@@ -48,13 +48,13 @@ def test_a_students_cluster_is_shown_and_broken(page, url):
     expect(page.locator("pre[role=status]")).to_have_text(re.compile("<b>Alice</b>.*acknowledged"))
 
     page.get_by_role("button", name="Pause the lists").click()
-    paused = page.get_by_label("Messages").text_content()
+    paused = page.get_by_label("Messages", exact=True).text_content()
     page.get_by_role("listitem", name=old).get_by_role("button", name="Isolate").click()
     expect(page.locator(".links .cut")).to_have_count(4)
     expect(page.get_by_role("heading", level=1)).to_have_text(re.compile(r"leads term \d+, and node-\d leads term"))
-    assert page.get_by_label("Messages").text_content() == paused
+    assert page.get_by_label("Messages", exact=True).text_content() == paused
     page.get_by_role("button", name="Continue the lists").click()
-    expect(page.get_by_label("Messages")).not_to_have_text(paused)
+    expect(page.get_by_label("Messages", exact=True)).not_to_have_text(paused)
     expect(page.get_by_text("granted=true")).to_be_visible()
 
     page.get_by_role("listitem", name=old).get_by_role("button", name="Kill").click()
