@@ -48,10 +48,11 @@ const write = () => act({ action: "write", node: target.selectedIndex, key: key.
 const read = () => act({ action: "read", key: key.value });
 const client = [key, value, target, actionButton("Write", write), actionButton("Read at all nodes", read)];
 const heal = actionButton("Heal everything", () => act({ action: "heal" }), "primary");
+const listOfMessages = [el("div", { class: "buttons" }, pause), messages];
 const left = [
   el("div", { class: "ring-place" }, ring.element),
   el("div", { class: "title-row" }, el("p", { class: "quiet" }, "Draw a line across links to cut them."), heal),
-  group("Messages", "The last requests between your nodes and their replies, without repetitions.", pause, messages),
+  group("Messages", "The last requests between your nodes and their replies, without repetitions.", ...listOfMessages),
 ];
 const right = [
   group("Nodes", "A node that you kill keeps its files. Restart runs your latest code.", cards),
@@ -83,9 +84,10 @@ function makeButtons(node) {
 }
 
 function makeCard({ name, url }) {
-  const output = el("a", { href: `/output/${name}`, target: "_blank" }, "all output");
-  const label = el("div", {}, el("b", {}, name), el("span"), el("small", {}, `port ${new URL(url).port}, `, output));
-  return el("li", { "aria-label": name }, label, makeButtons(numberOf(name)), el("pre", { class: "lines", tabindex: 0 }));
+  const label = el("div", {}, el("b", {}, name), el("span"), el("small", {}, `port ${new URL(url).port}`));
+  const buttons = makeButtons(numberOf(name));
+  buttons.append(el("a", { href: `/output/${name}`, target: "_blank" }, "All output"));
+  return el("li", { "aria-label": name }, label, buttons, el("pre", { class: "lines", tabindex: 0 }));
 }
 
 function updateCard(card, { process, role, output }) {
