@@ -138,8 +138,7 @@ async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
 async fn a_large_log_is_kept_only_for_a_member_that_lacks_it() {
     const MIB: u64 = 1 << 20;
     let _alone = exclusive().await;
-    // A node deletes one segment in each second, so they have their usual size.
-    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, ("LOG_SEGMENT_BYTES", "67108864")]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
     let leader = cluster.wait_leader().await;
     let [absent, _] = others(leader);
     cluster.kill9(absent);

@@ -68,12 +68,12 @@ impl Consensus {
         }
     }
 
-    /// Whether each member has said in a ping that it has applied this entry, so that no leader will have to send it.
+    /// The last entry up to `upto` that each member has applied, by its pings, so that no leader will have to send it.
     #[doc(hidden)]
-    pub fn is_applied_everywhere(&self, index: LogIndex) -> bool {
+    pub fn applied_everywhere(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();
         let mut others = view.members.iter().filter(|member| member.id != self.me());
-        others.all(|member| self.peer(member.id).is_some_and(|peer| peer.applied() >= index))
+        others.try_fold(upto, |least, member| Some(least.min(self.peer(member.id)?.applied())))
     }
 
     /// The entry after which a follower needs the log, if that is before `upto`.

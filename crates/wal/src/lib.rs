@@ -289,11 +289,20 @@ impl Log {
         self.0.state.lock().busy_since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// The entry up to which a purge deletes the oldest segment with entries. The one that is being written stays.
-    pub fn end_of_oldest_segment(&self) -> Option<LogIndex> {
+    /// The entry up to which a purge deletes the oldest segments: enough to free `bytes`, and at least one with entries.
+    /// The one that is being written stays.
+    pub fn end_of_oldest_segments(&self, bytes: u64) -> Option<LogIndex> {
         let state = self.0.state.lock();
-        let mut closed = state.segments.values().take(state.segments.len().saturating_sub(1));
-        closed.find_map(|segment| segment.max_index)
+        let mut freed = 0;
+        let mut end = None;
+        for segment in state.segments.values().take(state.segments.len().saturating_sub(1)) {
+            freed += segment.bytes;
+            end = end.max(segment.max_index);
+            if freed >= bytes && end.is_some() {
+                break;
+            }
+        }
+        end
     }
 
     /// The size of all segments on disk, in bytes, including the spare.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::health::Health;
 use bellwether_base::env::{Disk, Workers};
+use bellwether_base::types::LogIndex;
 use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
 use bellwether_store::Store;
@@ -69,14 +70,24 @@ impl DiskSpace {
             let log_bytes = self.log.disk_bytes();
             if log_bytes > max_bytes {
                 self.consensus.trim_log().await;
-            } else if let Some(end) = self.log.end_of_oldest_segment()
-                && (log_bytes > SPARE_LOG_BYTES && self.consensus.is_applied_everywhere(end)
-                    || log_bytes > self.config.min_free_bytes && self.is_tight())
+            } else if let Some(end) = self.end_of_spare_log(log_bytes).max(self.end_of_costly_log(log_bytes))
             {
-                // The newest entries stay, because a member on an equally tight disk has no room for a snapshot.
                 self.consensus.trim_log_upto(end).await;
             }
         }
+    }
+
+    /// The last of the entries that no member needs in a large log.
+    fn end_of_spare_log(&self, log_bytes: u64) -> Option<LogIndex> {
+        let end = self.log.end_of_oldest_segments(log_bytes.checked_sub(SPARE_LOG_BYTES)?)?;
+        self.consensus.applied_everywhere(end)
+    }
+
+    /// The last of the entries for which a tight disk has no room. That is one segment at a time, and the newest entries
+    /// stay, because a member on an equally tight disk has no room for a snapshot.
+    fn end_of_costly_log(&self, log_bytes: u64) -> Option<LogIndex> {
+        let is_costly = log_bytes > self.config.min_free_bytes && self.is_tight();
+        self.log.end_of_oldest_segments(0).filter(|_| is_costly)
     }
 
     fn is_tight(&self) -> bool {
