@@ -425,11 +425,15 @@ impl KeyIndex {
         self.histories.prefetch(keys);
     }
 
-    /// Like [`KeyIndex::prefetch`], for the first keys of `range` that exist now. Their histories are far apart in
-    /// memory if the keys were not written in order.
+    /// Like [`KeyIndex::prefetch`], for the first keys of `range` that exist now. Their bytes and their histories
+    /// are far apart in memory if the keys were not written in order.
     pub fn prefetch_range(&self, range: &KeyRange, keys: usize) {
         let live = self.order.live_from(range.bounds().0).take(keys);
-        std::hint::black_box(live.fold(0, |all, key| all ^ self.histories[key.slot].latest.version));
+        let touched =
+            live.map(|key| (key.as_slice().last().copied(), self.histories[key.slot].latest.version));
+        std::hint::black_box(
+            touched.fold(0, |all, (byte, version)| all ^ u64::from(byte.unwrap_or(0)) ^ version),
+        );
     }
 
     /// The keys in `range` with their histories, in order, including deleted keys. A single key is
