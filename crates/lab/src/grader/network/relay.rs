@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Shutdown};
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -80,6 +81,7 @@ impl Link {
             target,
             rule: watch::Sender::default(),
             last_sent: watch::Sender::default(),
+            cut_callers: Arc::default(),
             timeline,
         };
         Self { from, to, port, relay, connections: Arc::default() }
@@ -91,6 +93,15 @@ impl Link {
 
     pub fn change(&self, change: impl FnOnce(&mut Rule)) {
         self.relay.rule.send_modify(change);
+
+        // The connections of a cut end with it, and not only when their tasks run. A node that went on in between would
+        // lose its next request on one that it has kept alive.
+        if !self.relay.rule.borrow().is_cut {
+            for caller in self.relay.cut_callers.lock().drain(..).filter_map(|caller| caller.upgrade()) {
+                // An error means that the caller has closed it already.
+                let _ = caller.shutdown(Shutdown::Both);
+            }
+        }
     }
 
     /// Holds the bytes of this span, and releases all others.
@@ -138,6 +149,8 @@ struct Relay {
     target: u16,
     rule: watch::Sender<Rule>,
     last_sent: watch::Sender<[Duration; 2]>,
+    /// A second handle of each connection that the present cut has broken.
+    cut_callers: Arc<Mutex<Vec<Weak<std::net::TcpStream>>>>,
     timeline: Timeline,
 }
 
@@ -163,6 +176,7 @@ impl Relay {
         }
 
         // The connection has lost bytes, so it ends with the cut instead of going on with a gap.
+        let _handle = self.note_cut(&caller)?;
         let swallowing_replies = async {
             match &mut called {
                 Some(called) => swallow(Direction::Reply, called, &transcript).await,
@@ -175,6 +189,15 @@ impl Relay {
             () = self.until_rule(|rule| !rule.is_cut) => Ok(()),
             (sent, _) = swallowing => sent,
         }
+    }
+
+    /// Lets [`Link::change`] close the connection, until the result is dropped.
+    fn note_cut(&self, caller: &TcpStream) -> io::Result<Arc<std::net::TcpStream>> {
+        let handle = Arc::new(std::net::TcpStream::from(caller.as_fd().try_clone_to_owned()?));
+        let mut callers = self.cut_callers.lock();
+        callers.retain(|caller| caller.strong_count() > 0);
+        callers.push(Arc::downgrade(&handle));
+        Ok(handle)
     }
 
     async fn pass(
@@ -304,4 +327,30 @@ async fn swallow(direction: Direction, input: &mut TcpStream, transcript: &Trans
 async fn next_chunk(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Vec<u8>>> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
     Ok((input.read_buf(&mut chunk).await? > 0).then_some(chunk))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_connections_of_a_cut_have_ended_as_soon_as_the_cut_has() {
+        let timeline = Timeline::new();
+        let (port, _reservation) = crate::cluster::reserve_block().expect("free ports");
+        let link = Link::new(0, 1, port, port + 1, timeline.clone());
+        let _open = link.open().await.expect("its port is reserved");
+        link.change(|rule| rule.is_cut = true);
+        let mut caller = std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("it listens");
+        caller.write_all(b"lost").expect("written");
+        while timeline.read(|events| events.exchanges.is_empty()) {
+            tokio::task::yield_now().await;
+        }
+
+        // No task of the link runs from here on, because the test keeps their only thread.
+        link.change(|rule| rule.is_cut = false);
+        caller.set_read_timeout(Some(Duration::from_secs(10))).expect("a valid time");
+        assert_eq!(caller.read(&mut [0]).expect("the end, not a timeout"), 0);
+    }
 }

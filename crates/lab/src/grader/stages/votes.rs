@@ -20,10 +20,6 @@ const TWO_VOTES: &str = "A node gave two votes in one term. It must remember who
 const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote.";
 const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
 
-/// The time in which the relays close the connections of a cut that has ended. A node that goes on sooner would lose its
-/// first request on one that it has kept alive.
-const CLOSING_TIME: Duration = Duration::from_millis(10);
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
     /// Both candidates begin at once. With pre-votes, only this gets them into the same term.
@@ -64,7 +60,6 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     trial
         .timeline()
         .note_fault(format!("only {} reach each other, and their timers have run out", names(pair)));
-    sleep(CLOSING_TIME).await;
     pair.into_iter().for_each(|node| trial.thaw(node));
 
     // Only the requests for votes pass, because a heartbeat would depose a second leader before anybody sees it.
@@ -206,7 +201,6 @@ async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Gra
         names(candidates),
         name(voter)
     ));
-    sleep(CLOSING_TIME).await;
     Ok(())
 }
 
