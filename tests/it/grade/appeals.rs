@@ -84,7 +84,7 @@ async fn a_grading_that_is_stopped_leaves_its_results() {
     for signal in [Signal::INT, Signal::KILL] {
         let dir = tempfile::tempdir().expect("a directory");
         fs::write(dir.path().join("node.py"), read("examples/node/node.py")).expect("written");
-        let flags = ["--stage", "1,2", "--junit", "grade.xml", "--json", "grade.json", "--output", "json"];
+        let flags = ["--stage", "1,2", "--junit", "grade.xml", "--report", "grade.json", "--json"];
         let mut grader = grader(dir.path(), &flags, &["sh", "-c", script]);
         let grader = grader.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
 

@@ -123,13 +123,14 @@ impl<'a> Cluster<'a> {
 
     /// The output of each node from this time of the timeline on.
     pub fn logs_since(&self, since: Duration) -> Vec<Log> {
-        let log = |node: usize| {
-            let (mut log, mirror) =
-                (self.nodes[node].output.log(self.timeline.origin(), since), self.mirror(node));
-            log.lines.iter_mut().for_each(|(_, line)| *line = line.replace(&mirror, "."));
-            log
-        };
-        self.all().into_iter().map(log).collect()
+        self.all().into_iter().map(|node| self.log_since(node, since)).collect()
+    }
+
+    pub fn log_since(&self, node: usize, since: Duration) -> Log {
+        let mut log = self.nodes[node].output.log(self.timeline.origin(), since);
+        let mirror = self.mirror(node);
+        log.lines.iter_mut().for_each(|(_, line)| *line = line.replace(&mirror, "."));
+        log
     }
 
     /// The path that output should not show, because the student knows the files by those in the original directory.

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 /// The time between two turns on the leader. It is less than a sixth of the shortest TTL, so a renewal that waits for
 /// its turn takes no longer than one that waits for the slowest supported fsync.
 const LEADER_INTERVAL: Duration = Duration::from_millis(300);
-/// The same on a follower. Each of its batches then waits on the leader, and only a limited number may be under way.
+/// The time between two turns on a follower. It is shorter, because each of its batches then waits on the leader, and
+/// only a limited number may be under way.
 const FOLLOWER_INTERVAL: Duration = Duration::from_millis(30);
 /// The number of batches that may go at once after a quiet time.
 const BURST: u32 = 10;

@@ -60,9 +60,13 @@ pub struct Grade {
     #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Format::Text)]
     output: Format,
 
+    /// The older spelling of --output json, as in other commands
+    #[arg(long, conflicts_with = "output", hide = true)]
+    json: bool,
+
     /// Also save the result as JSON
     #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    report: Option<PathBuf>,
 
     /// Also save the result as JUnit XML
     #[arg(long, value_name = "FILE")]
@@ -98,7 +102,8 @@ impl Grade {
              All waits assume that your shortest election timeout is {:?} (--timeout).",
             options.program.timeout
         ));
-        let progress = Progress::new(self.output);
+        let format = if self.json { Format::Json } else { self.output };
+        let progress = Progress::new(format);
         let mut grading = Grading::new(&options, &assignment.rules);
         let graded = endpoints::run(Call::Read, async {
             let save = |report: &Report| files.iter().for_each(|file| file.update(report));
@@ -110,7 +115,7 @@ impl Grade {
         // A grading that was stopped still has the results of its stages so far.
         let report = grading.into_report();
         let saved = files.into_iter().try_for_each(|file| file.finish(&report));
-        let printed = saved.and(progress.printed.into_inner()).and_then(|()| match self.output {
+        let printed = saved.and(progress.printed.into_inner()).and_then(|()| match format {
             Format::Text => self.conclude(&report),
             // A reader that goes away must not turn a failed grading into exit code 0, as `output::data` would.
             Format::Json => output::bytes(json(&report).as_bytes()),
@@ -138,7 +143,7 @@ impl Grade {
             (&self.record, Report::page),
             (&self.junit, Report::junit),
             (&self.gradescope, Report::gradescope),
-            (&self.json, json),
+            (&self.report, json),
         ];
         forms.into_iter().filter_map(|(path, form)| Some(ResultFile::open(path.as_deref()?, form))).collect()
     }

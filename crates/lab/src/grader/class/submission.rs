@@ -17,6 +17,7 @@ use super::super::assignment::{self, Assignment};
 use super::super::cluster::OUTPUT_DELAY;
 use super::super::output::Output;
 use super::super::process::Process;
+use super::super::report::Outcome;
 use super::{is_clutter, naming};
 
 pub const DIAGRAM_FILE: &str = "grade.html";
@@ -30,7 +31,7 @@ const MAX_BYTES: u64 = 1 << 30;
 /// After an interruption, the guards of the nodes have done their work within this time.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
-/// The part of `lab grade --json` that the class needs.
+/// The part of `lab grade --report` that the class needs.
 #[derive(Deserialize)]
 pub struct Grade {
     complete: bool,
@@ -40,7 +41,7 @@ pub struct Grade {
 #[derive(Deserialize)]
 pub struct StageGrade {
     pub name: String,
-    pub outcome: String,
+    pub outcome: Outcome,
     pub untested: bool,
     started: bool,
     pub finding: Option<Finding>,
@@ -116,7 +117,7 @@ impl Submission {
 
         let mut command = vec![std::env::current_exe()?.into_os_string()];
         command.extend(["lab", "grade", "--output", "json", "--seed", &seed.to_string()].map(OsString::from));
-        for (flag, path) in [("--assignment", &rules), ("--json", &report), ("--record", &diagram)] {
+        for (flag, path) in [("--assignment", &rules), ("--report", &report), ("--record", &diagram)] {
             command.extend([flag.into(), path.into()]);
         }
         let output = Output::default();

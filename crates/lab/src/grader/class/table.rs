@@ -7,7 +7,7 @@ use bellwether_base::text::cell;
 
 use super::super::assignment::Assignment;
 use super::super::output::is_error;
-use super::super::report::Points;
+use super::super::report::{Outcome, Points};
 use super::submission::{Grade, Submission};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,12 +113,14 @@ fn score(grade: &Grade, assignment: &Assignment) -> Vec<Cell> {
     let mut cells = Vec::new();
     for stage in assignment.counting_stages() {
         let result = grade.stages.iter().find(|result| result.name == stage.name);
-        let (mark, points) = match result.map(|result| (result.outcome.as_str(), result.untested)) {
-            Some(("passed", false)) => (Mark::Passed, assignment.rules.weight(stage.name)),
-            Some(("passed", true)) => (Mark::Untested, assignment.rules.weight(stage.name)),
-            Some(("failed", _)) => (Mark::Failed, 0.0),
-            _ => (Mark::Skipped, 0.0),
+        let mark = match result.map(|result| (result.outcome, result.untested)) {
+            Some((Outcome::Passed, false)) => Mark::Passed,
+            Some((Outcome::Passed, true)) => Mark::Untested,
+            Some((Outcome::Failed, _)) => Mark::Failed,
+            Some((Outcome::Skipped, _)) | None => Mark::Skipped,
         };
+        // The saved result may have other weights.
+        let points = if mark.is_pass() { assignment.rules.weight(stage.name) } else { 0.0 };
         cells.push(Cell { stage: stage.name, mark, points });
     }
     cells
@@ -129,7 +131,7 @@ fn first_failure(grade: &Grade, assignment: &Assignment) -> String {
     let counting = assignment.counting_stages();
     let mut results =
         grade.stages.iter().filter(|result| counting.iter().any(|stage| stage.name == result.name));
-    let Some(result) = results.find(|result| result.outcome != "passed") else { return String::new() };
+    let Some(result) = results.find(|result| result.outcome != Outcome::Passed) else { return String::new() };
     let Some(finding) = &result.finding else {
         return format!("{}: the grading ended before it", result.name);
     };

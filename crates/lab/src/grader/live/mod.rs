@@ -131,7 +131,7 @@ impl Live<'_> {
         let cluster = self.cluster;
         match action {
             Action::Kill { node } => cluster.kill(self.node(node)?),
-            Action::Restart { node } => self.restart(self.node(node)?).await?,
+            Action::Restart { node } => self.restart(&[self.node(node)?]).await?,
             Action::Pause { node } => cluster.freeze(self.node(node)?),
             Action::Resume { node } => cluster.thaw(self.node(node)?),
             Action::Isolate { node } => {
@@ -165,7 +165,7 @@ impl Live<'_> {
         if node < self.cluster.size() { Ok(node) } else { Err(format!("there is no node number {node}")) }
     }
 
-    async fn restart(&self, node: usize) -> Result<(), String> {
+    async fn restart(&self, nodes: &[usize]) -> Result<(), String> {
         let _starting = self.starting.lock().await;
         if let Some(command) = self.build
             && let Err(finding) = build::run(command, None).await.map_err(|error| error.to_string())?
@@ -173,24 +173,25 @@ impl Live<'_> {
             return Err(format!("the build did not succeed: {}\n{}", finding.happened, finding.details()));
         }
 
-        if self.cluster.runs(node) {
-            self.cluster.kill(node);
+        for node in nodes.iter().copied() {
+            if self.cluster.runs(node) {
+                self.cluster.kill(node);
+            }
+            let refreshed = self.cluster.refresh_files(self.workspace, node);
+            refreshed.map_err(|error| format!("cannot copy your files: {error}"))?;
+            self.cluster.spawn(node).await.map_err(|flaw: Box<Flaw>| flaw.happened)?;
         }
-        let refreshed = self.cluster.refresh_files(self.workspace, node);
-        refreshed.map_err(|error| format!("cannot copy your files: {error}"))?;
-        self.cluster.spawn(node).await.map_err(|flaw: Box<Flaw>| flaw.happened)
+        Ok(())
     }
 
     async fn heal(&self) -> Result<(), String> {
         let cluster = self.cluster;
         cluster.network.heal();
-        for node in cluster.all() {
-            cluster.thaw(node);
-            if !cluster.runs(node) || cluster.exit_status(node).is_some() {
-                self.restart(node).await?;
-            }
-        }
-        Ok(())
+        cluster.all().into_iter().for_each(|node| cluster.thaw(node));
+
+        let mut dead = cluster.all();
+        dead.retain(|node| !cluster.runs(*node) || cluster.exit_status(*node).is_some());
+        if dead.is_empty() { Ok(()) } else { self.restart(&dead).await }
     }
 }
 

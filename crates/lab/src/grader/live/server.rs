@@ -89,7 +89,7 @@ fn output(live: &Live<'_>, node_name: &str) -> Response<Full<Bytes>> {
         Some(node) => reply(
             StatusCode::OK,
             "text/plain; charset=utf-8",
-            live.cluster.logs_since(Duration::ZERO)[node].text(),
+            live.cluster.log_since(node, Duration::ZERO).text(),
         ),
         None => error(StatusCode::NOT_FOUND, "no such node"),
     }
