@@ -1,9 +1,11 @@
+# Every step of .ci/full, in jobs that each stay far below the limit of six hours. A release runs them, too.
 name: nightly
 
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -15,18 +17,36 @@ jobs:
       image: rust:1.95.0-bookworm
       # The tests create namespaces, mounts and control groups. Their Docker engine cannot keep its data on overlayfs.
       options: --privileged --init --cgroupns=host --volume /var/tmp
-    timeout-minutes: 360
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        # The steps of a job share their builds.
+        include:
+          - {name: source, steps: warnings documentation licences platforms protobuf semver}
+          - {name: simulation, steps: simulation}
+          - {name: processes, steps: long tours queue}
+          - {name: grader, steps: grader}
+          - {name: load, steps: benches overload soak health}
+          - {name: etcd, steps: etcd etcd-long robustness}
+          - {name: etcd-suites, steps: end-to-end storage kubeadm}
+          - {name: network, steps: network}
+          - {name: clients, steps: clients recipes python schema conformance browser}
+          - {name: containers, steps: containers kubelet}
+          - {name: upgrade, steps: upgrade}
+          - {name: packages, steps: package archive chart wheel}
+    name: ${{ matrix.name }}
     steps:
       - uses: actions/checkout@v5
         with:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
       - uses: ./.github/actions/tools
-      - run: .ci/full --keep-going
+      - run: .ci/full --keep-going ${{ matrix.steps }}
       - uses: actions/upload-artifact@v4
         if: always()
         with:
-          name: logs
+          name: logs-${{ matrix.name }}
           path: |
             target/ci
             target/browser/*.png

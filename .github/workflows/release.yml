@@ -1,4 +1,4 @@
-# Builds the files of a release, and attaches them to the run. Nothing is published.
+# Runs every check, builds the files of a release, and attaches them to the run. Nothing is published.
 name: release
 
 on:
@@ -15,8 +15,16 @@ jobs:
       - uses: actions/checkout@v5
       - run: packaging/check-version "$GITHUB_REF_NAME"
 
-  files:
+  ci:
     needs: version
+    uses: ./.github/workflows/ci.yml
+
+  nightly:
+    needs: version
+    uses: ./.github/workflows/nightly.yml
+
+  files:
+    needs: [ci, nightly]
     runs-on: ubuntu-24.04
     # A program does not run with an older C library than the one with which it was built.
     container:
@@ -40,7 +48,7 @@ jobs:
           if-no-files-found: error
 
   program:
-    needs: version
+    needs: [ci, nightly]
     runs-on: ${{ matrix.runner }}
     # Linux builds in a container for the same reason as above.
     container: ${{ matrix.container && fromJSON('{"image":"rust:1.95.0-bookworm","options":"--init"}') || null }}
@@ -75,7 +83,7 @@ jobs:
           if-no-files-found: error
 
   image:
-    needs: version
+    needs: [ci, nightly]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:

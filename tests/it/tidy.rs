@@ -218,3 +218,18 @@ fn the_image_has_the_same_compiler() {
         assert!(read(&workflow).contains(&container), "{} lacks {container}", workflow.display());
     }
 }
+
+/// The nightly workflow divides the steps among its jobs, so it does not get a new one by itself.
+#[test]
+fn each_step_of_the_full_run_is_in_one_nightly_job() {
+    let script = read(".ci/full");
+    let (_, list) = script.split_once("\nSTEPS=(").expect("the list of steps");
+    let mut steps: Vec<&str> = list.split_once(')').expect("its end").0.split_whitespace().collect();
+    steps.sort_unstable();
+
+    let workflow = read(".github/workflows/nightly.yml");
+    let jobs = workflow.lines().filter_map(|line| line.split_once(", steps: ")?.1.strip_suffix('}'));
+    let mut in_jobs: Vec<&str> = jobs.flat_map(str::split_whitespace).collect();
+    in_jobs.sort_unstable();
+    assert_eq!(in_jobs, steps);
+}
