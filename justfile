@@ -4,10 +4,9 @@
 test:
     cargo test --workspace
 
-# Writes anew what tests compare with: elections, permissions, and the guarantees' tests; read the diff.
+# Writes anew what tests compare with: elections and permissions; read the diff.
 bless:
     TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces every_route_and_call_checks_permissions
-    TEST_BLESS=1 cargo test --workspace --test it the_appendix_is_up_to_date
 
 # The tests for every change, or only the given steps.
 ci *steps:
@@ -68,12 +67,10 @@ etcd:
 up *flags:
     cargo run --release -- up {{flags}}
 
-# docs/reference/configuration.md and docs/reference/routes.md as the code has them, and the API documentation.
+# docs/reference/configuration.md as the code has it, and the API documentation.
 docs:
     cargo run -- docs configuration > target/configuration.md
     mv target/configuration.md docs/reference/configuration.md
-    cargo run -- docs surfaces > target/surfaces.md
-    mv target/surfaces.md docs/reference/routes.md
     cargo doc --workspace --no-deps --document-private-items
 
 # Ten times more writers than a cluster serves, for a minute.

@@ -154,7 +154,7 @@ enum Command {
     Completions(man::Completions),
     /// Write the manual pages
     Man(man::Man),
-    /// Print a page of docs/ that is generated from the code
+    /// Print a part of the manual that is generated from the code
     #[command(hide = true)]
     Docs(docs::Docs),
 }

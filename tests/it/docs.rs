@@ -233,7 +233,7 @@ fn patterns() {
 }
 
 /// The name that a heading has in links: `## What's new` is `#whats-new`.
-pub fn anchor(heading: &str) -> String {
+fn anchor(heading: &str) -> String {
     let kept = |letter: &char| letter.is_alphanumeric() || matches!(letter, ' ' | '-' | '_');
     heading
         .trim_start_matches('#')

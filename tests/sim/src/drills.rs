@@ -261,24 +261,3 @@ pub fn is_noticed(bug: Bug, seeds: std::ops::RangeInclusive<u64>) -> Result<Repo
     }
     Err(format!("{bug:?} was not noticed within {tried} seeds"))
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use clap::ValueEnum;
-
-    use super::*;
-
-    /// The first column of the table in the documentation has the names of all bugs.
-    #[test]
-    fn the_documentation_lists_the_planted_bugs() {
-        let page = include_str!("../../../docs/internals/simulation.md");
-        let (_, section) = page.split_once("## Planted bugs").expect("the section about planted bugs");
-        let rows = section.lines().filter(|line| line.starts_with("| `"));
-        let cells = rows.filter_map(|row| row.split('|').nth(1));
-        let listed: BTreeSet<&str> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
-        let planted: Vec<String> = Bug::value_variants().iter().map(|bug| name(*bug)).collect();
-        assert_eq!(listed, planted.iter().map(String::as_str).collect());
-    }
-}

@@ -1,5 +1,4 @@
-//! All flags of etcd 3.7, and what each of them does here. The table in `docs/reference/etcd-compatibility.md` is
-//! generated from this one.
+//! All flags of etcd 3.7, and what each of them does here. `bellwether etcd --help` is generated from this table.
 //!
 //! - A flag in [`SETS`] sets a setting of Bellwether, and one in [`WORKS`] does it together with others.
 //! - A flag in [`IGNORED`] has no effect, and the log says why.
@@ -88,10 +87,14 @@ static WORKS: &[(&str, &str, &str)] = &[
     (
         "listen-peer-urls",
         "http://localhost:2380",
-        "sets `LISTEN` and `PORT`, and `LISTEN_PEER_URLS` for more URLs",
+        "sets `LISTEN` and `PORT`, and `BELLWETHER_LISTEN_PEER_URLS` for more URLs",
     ),
-    ("listen-client-urls", "http://localhost:2379", "sets `LISTEN_CLIENT_URLS`"),
-    ("listen-client-http-urls", "", "adds to `LISTEN_CLIENT_URLS`. All of them serve HTTP and gRPC"),
+    ("listen-client-urls", "http://localhost:2379", "sets `BELLWETHER_LISTEN_CLIENT_URLS`"),
+    (
+        "listen-client-http-urls",
+        "",
+        "adds to `BELLWETHER_LISTEN_CLIENT_URLS`. All of them serve HTTP and gRPC",
+    ),
     ("initial-advertise-peer-urls", "http://localhost:2380", "the first URL sets `ADVERTISE_URL`"),
     (
         "initial-cluster",
@@ -101,25 +104,25 @@ static WORKS: &[(&str, &str, &str)] = &[
     (
         "initial-cluster-state",
         "new",
-        "`existing` sets `JOIN` instead of `PEERS`. A node with data ignores both",
+        "`existing` sets `BELLWETHER_JOIN` instead of `PEERS`. A node with data ignores both",
     ),
     (
         "quota-backend-bytes",
         "0",
-        "sets `QUOTA_BACKEND_BYTES`. 0, the default, means 2 GiB, and a negative number no quota",
+        "sets `BELLWETHER_QUOTA_BACKEND_BYTES`. 0, the default, means 2 GiB, and a negative number no quota",
     ),
     (
         "auto-compaction-mode",
         "periodic",
-        "the retention sets `HISTORY_AGE_MS`, or `HISTORY_REVISIONS` with `revision`",
+        "the retention sets `BELLWETHER_HISTORY_AGE_MS`, or `BELLWETHER_HISTORY_REVISIONS` with `revision`",
     ),
     (
         "auto-compaction-retention",
         "0",
         "0 turns compaction off. Without the flag, Bellwether's defaults apply",
     ),
-    ("auto-tls", "false", "sets `AUTO_TLS`, unless there is a certificate"),
-    ("peer-auto-tls", "false", "sets `AUTO_TLS`, unless there is a certificate"),
+    ("auto-tls", "false", "sets `BELLWETHER_AUTO_TLS`, unless there is a certificate"),
+    ("peer-auto-tls", "false", "sets `BELLWETHER_AUTO_TLS`, unless there is a certificate"),
     (
         "config-file",
         "",
@@ -322,7 +325,7 @@ pub fn find(name: &str) -> Option<Flag> {
 /// Describes an effect, in Markdown.
 fn about(effect: Effect) -> String {
     match effect {
-        Effect::Sets(setting, _) => format!("sets `{}`", setting.replace('-', "_").to_uppercase()),
+        Effect::Sets(setting, _) => format!("sets `BELLWETHER_{}`", setting.replace('-', "_").to_uppercase()),
         Effect::Works(text) => text.to_owned(),
         Effect::Ignored(why) => format!("no effect: {why}"),
         Effect::Refused(why) => format!("refused: {why}"),
