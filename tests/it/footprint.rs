@@ -102,7 +102,7 @@ async fn the_renewals_of_many_sessions_share_entries() {
             renew(lease).await;
         }
     };
-    // The first renewal on a stream never waits.
+    // The leases are fresh in the first round, so nothing waits.
     let after_first_round = async {
         sleep_until(began + INTERVAL).await;
         appended_entries(&cluster, leader).await
@@ -131,6 +131,43 @@ async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
             renew(*lease).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn a_loop_over_one_stream_of_the_go_client_keeps_its_leases() {
+    let cluster = Cluster::started(1, &[]).await;
+    cluster.wait_leader().await;
+    let etcd = Etcd::at(&cluster, 0);
+    let leases = join_all((0..100).map(|_| async { etcd.grant(10).await.expect("granted") })).await;
+    let mut renew = renewer(&etcd, true).await;
+
+    // If each renewal waited for its turn, the last ones would come shortly before their deadlines, and again after them.
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for lease in &leases {
+            renew(*lease).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_renewals_of_one_stream_share_a_slow_commit() {
+    const RENEWALS: usize = 1000;
+    let cluster = Cluster::started(1, &[("LAB", "true")]).await;
+    cluster.wait_leader().await;
+    let etcd = Etcd::at(&cluster, 0);
+    let id = etcd.grant(600).await.expect("granted");
+    cluster.put(0, "/v1/lab/disk", r#"{"fail":"slow","delayMs":300}"#).await.expect(200);
+
+    let before = metric(&cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await;
+    let requests = futures::stream::iter([LeaseKeepAliveRequest { id }; RENEWALS]);
+    let mut replies = etcd.lease().lease_keep_alive(requests).await.expect("a stream").into_inner();
+    for _ in 0..RENEWALS {
+        assert_eq!(replies.message().await.expect("no error").expect("a reply").ttl, 600);
+    }
+    let fsyncs = metric(&cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await - before;
+    assert!(fsyncs < 10, "{fsyncs} fsyncs, and 16 would mean that only 64 renewals share one");
 }
 
 #[tokio::test(flavor = "multi_thread")]

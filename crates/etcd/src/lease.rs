@@ -1,13 +1,13 @@
 //! The Lease service: grants, renews, revokes and lists leases.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
+use super::pipeline::{MAX_SLOTS, Pipeline};
 use super::{Api, Refused, Result, RpcResult, timeout_of};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
@@ -21,20 +21,9 @@ use bellwether_etcd_api::etcdserverpb::{
 use bellwether_node::session::LeaseState;
 use bellwether_node::session::ops::Granted;
 
-/// Limit of concurrent keep-alives on one stream. The next one is read when one of them has been answered.
-const MAX_PIPELINED: usize = 64;
-
-/// Only etcd's Go client sends this header.
+/// Only etcd's Go client sends this header. Its `KeepAlive` has one stream and sends by the clock, so its renewals may
+/// wait for others. Any other client may be a loop over many streams, whose waits would add up.
 const GO_CLIENT_HEADER: &str = "client-api-version";
-
-/// Whether a renewal may wait for others, by its `number` on its stream and the number of responses so far.
-///
-/// That is harmless only if no later renewal waits for it, and nothing in a request shows that. It holds for the Go
-/// client's `KeepAlive`, which has one stream and sends by the clock. Its `KeepAliveOnce` has a stream for each renewal.
-fn may_wait(is_go_client: bool, number: usize, answered: usize) -> bool {
-    // After the renewal that fills the pipeline, this node reads no further one.
-    is_go_client && number > 0 && number - answered + 1 < MAX_PIPELINED
-}
 
 pub struct Lease(pub Api);
 
@@ -56,24 +45,30 @@ impl Service for Lease {
         let (api, head) = (self.0.clone(), Arc::new(OwnedHead::of(&request)));
         let deadline = timeout_of(request.metadata().as_ref());
         let is_go_client = request.metadata().contains_key(GO_CLIENT_HEADER);
+        let pipeline = Arc::new(Pipeline::new(self.0.common.spare_slots.clone()));
+
         let renewals = move |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
-            let answered = Arc::new(AtomicUsize::new(0));
-            let counter = answered.clone();
-            let renew = move |(number, request): (usize, Result<LeaseKeepAliveRequest, Status>)| {
+            let [entering, leaving] = [pipeline.clone(), pipeline];
+            let entered = requests.then(move |request| {
+                let pipeline = entering.clone();
+                async move { (request, pipeline.slot().await, pipeline.idle_for()) }
+            });
+            let renewing = entered.map(move |(request, slot, idle)| {
                 let (api, head) = (api.clone(), head.clone());
-                let may_wait = may_wait(is_go_client, number, answered.load(Ordering::Relaxed));
-                let sharing_timeout =
-                    if may_wait { deadline.unwrap_or(api.timeout()) } else { Duration::ZERO };
-                async move {
+                let idle = if is_go_client { idle } else { Duration::ZERO };
+                let timeout = deadline.unwrap_or(api.timeout());
+                let renewed = async move {
                     let id = request?.id;
                     // The stream may outlive its client's token.
                     let renewed =
-                        async { api.reidentify(&head).await?.lease_keep_alive(id, sharing_timeout).await };
+                        async { api.reidentify(&head).await?.lease_keep_alive(id, timeout, idle).await };
                     Ok(renewed.await.map_err(Refused::in_stream)?)
-                }
-            };
-            requests.enumerate().map(renew).buffered(MAX_PIPELINED).inspect(move |_| {
-                counter.fetch_add(1, Ordering::Relaxed);
+                };
+                renewed.map(|response: Result<_, Status>| (response, slot))
+            });
+            renewing.buffered(MAX_SLOTS).map(move |(response, slot)| {
+                leaving.note_response(slot);
+                response
             })
         };
         self.0.stream(request, renewals).await
@@ -111,9 +106,14 @@ impl Api {
 
     /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
     /// lease may conclude that the lease was alive at revision n.
-    async fn lease_keep_alive(&self, id: i64, sharing_timeout: Duration) -> Result<LeaseKeepAliveResponse> {
+    async fn lease_keep_alive(
+        &self,
+        id: i64,
+        timeout: Duration,
+        idle: Duration,
+    ) -> Result<LeaseKeepAliveResponse> {
         let header = self.header_now();
-        let session = self.session.sharing_renewals(sharing_timeout);
+        let session = self.session.sharing_renewals(timeout, idle);
         let ttl = match session.keep_lease_alive(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,
@@ -139,18 +139,5 @@ impl Api {
         let (revision, ids) = self.session.leases(&*self.common.long_reads, self.read_options(false)).await?;
         let leases = ids.into_iter().map(|id| LeaseStatus { id }).collect();
         Ok(LeaseLeasesResponse { header: self.header(revision), leases })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_renewal_waits_while_a_later_one_may_wait_for_it() {
-        assert!(may_wait(true, 1, 1) && may_wait(true, 100 + MAX_PIPELINED - 2, 100));
-        assert!(!may_wait(false, 1, 1), "another client");
-        assert!(!may_wait(true, 0, 0), "KeepAliveOnce");
-        assert!(!may_wait(true, 100 + MAX_PIPELINED - 1, 100), "a full pipeline");
     }
 }

@@ -36,6 +36,7 @@ mod lock;
 mod long_calls;
 mod maintenance;
 pub mod metrics;
+mod pipeline;
 mod range;
 mod reflection;
 pub mod takeover;
@@ -53,6 +54,7 @@ use tokio::time::Instant;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
+use self::pipeline::SpareSlots;
 use bellwether_api::admission::{Admission, LongCalls, Permit};
 use bellwether_api::credentials::{self, Head, OwnedHead};
 use bellwether_api::long_reads::LongReadQueue;
@@ -106,6 +108,7 @@ struct Common {
     admission: Arc<Admission>,
     long_calls: LongCalls,
     long_reads: Arc<LongReadQueue>,
+    spare_slots: SpareSlots,
     /// Whether these services answer the JSON gateway.
     over_json: bool,
     /// The metrics of each call, in the order of [`CALLS`].
@@ -123,10 +126,12 @@ pub fn services(
 ) -> (Direct, axum::Router) {
     metrics::register(&session, registry);
 
+    let spare_slots = SpareSlots::new();
     let api = |over_json| {
+        let spare_slots = spare_slots.clone();
         let (admission, long_calls, long_reads) = (admission.clone(), long_calls.clone(), long_reads.clone());
         let call_metrics = CallTable::new(CALLS.len());
-        let common = Common { admission, long_calls, long_reads, over_json, call_metrics };
+        let common = Common { admission, long_calls, long_reads, spare_slots, over_json, call_metrics };
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);

@@ -16,30 +16,31 @@ use super::Session;
 /// A renewal waits for at most one part in this many of its lease's age, of the time left, and of its own timeout.
 const DIVISOR: u32 = 10;
 
-fn patience(lease: Lease, clock_ms: u64, timeout: Duration) -> Duration {
+fn patience(lease: Lease, clock_ms: u64) -> Duration {
     let left = Duration::from_millis(lease.deadline_ms.saturating_sub(clock_ms));
     let age = Duration::from_secs(lease.ttl_s.unsigned_abs()).saturating_sub(left);
-    age.min(left).min(timeout) / DIVISOR
+    age.min(left) / DIVISOR
 }
 
 impl Session {
-    /// Returns a session whose renewals may wait for others, for a client that gives up after `timeout`. The client must
-    /// not wait for one renewal before it sends the next, because the waits would add up.
+    /// Returns a session whose renewals may wait for others, for a client that gives up after `timeout`.
+    ///
+    /// They wait no longer than the client has been `idle` since its last response. So a client that sends each renewal
+    /// after the response to the one before is slowed down by no more than its own pauses.
     #[doc(hidden)]
     #[must_use]
-    pub fn sharing_renewals(&self, timeout: Duration) -> Self {
+    pub fn sharing_renewals(&self, timeout: Duration, idle: Duration) -> Self {
         let mut session = self.clone();
-        session.sharing_timeout_ms = timeout.as_millis().try_into().unwrap_or(u32::MAX);
+        session.max_patience_ms = idle.min(timeout / DIVISOR).as_millis().try_into().unwrap_or(u32::MAX);
         session
     }
 
     /// Zero for any command but a renewal.
     pub(super) fn patience_of(&self, command: &Command) -> Duration {
         let Some(Op::LeaseRenew(renewal)) = &command.op else { return Duration::ZERO };
-        let (store, timeout) = (self.store(), Duration::from_millis(self.sharing_timeout_ms.into()));
-        store
-            .lease(renewal.id)
-            .map_or(Duration::ZERO, |lease| patience(lease, store.lease_clock_ms(), timeout))
+        let store = self.store();
+        let Some(lease) = store.lease(renewal.id) else { return Duration::ZERO };
+        patience(lease, store.lease_clock_ms()).min(Duration::from_millis(self.max_patience_ms.into()))
     }
 }
 
@@ -50,15 +51,13 @@ mod tests {
     #[test]
     fn only_a_leisurely_renewal_far_from_its_deadline_is_patient() {
         let (lease, ms) = (Lease { ttl_s: 10, deadline_ms: 10_000 }, Duration::from_millis);
-        for (age_ms, timeout_ms, expected_ms, case) in [
-            (3_000, 5_000, 300, "a session"),
-            (10, 5_000, 1, "a fresh lease"),
-            (9_500, 5_000, 50, "a late renewal"),
-            (10_200, 5_000, 0, "a renewal in the grace period"),
-            (3_000, 200, 20, "a short timeout"),
-            (3_000, 0, 0, "a session that does not share"),
+        for (age_ms, expected_ms, case) in [
+            (3_000, 300, "a session"),
+            (10, 1, "a fresh lease"),
+            (9_500, 50, "a late renewal"),
+            (10_200, 0, "a renewal in the grace period"),
         ] {
-            assert_eq!(patience(lease, age_ms, ms(timeout_ms)), ms(expected_ms), "{case}");
+            assert_eq!(patience(lease, age_ms), ms(expected_ms), "{case}");
         }
     }
 }

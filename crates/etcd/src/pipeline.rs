@@ -1,0 +1,79 @@
+//! The renewals that are under way on one `LeaseKeepAlive` stream.
+//!
+//! A stream may carry thousands of leases, and each renewal takes a commit. So on a slow disk, they must all be under way
+//! at once. Each takes a slot until it is answered: one of its stream's own, or else one of the node's spare ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+/// No other client can take these.
+const OWN_SLOTS: usize = 64;
+/// They bound the memory of all streams together, and leave half of the queue of writes to other requests.
+const SPARE_SLOTS: usize = 8192;
+pub const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS;
+
+/// The slots that all streams of a node share.
+#[derive(Clone)]
+pub struct SpareSlots(Arc<Semaphore>);
+
+impl SpareSlots {
+    pub fn new() -> Self {
+        Self(Arc::new(Semaphore::new(SPARE_SLOTS)))
+    }
+}
+
+pub struct Pipeline {
+    own: Arc<Semaphore>,
+    spare: SpareSlots,
+    /// The time of the last response, or else that of the stream's beginning.
+    answered_at: Mutex<Instant>,
+}
+
+impl Pipeline {
+    pub fn new(spare: SpareSlots) -> Self {
+        Self { own: Arc::new(Semaphore::new(OWN_SLOTS)), spare, answered_at: Mutex::new(Instant::now()) }
+    }
+
+    pub async fn slot(&self) -> OwnedSemaphorePermit {
+        let slot = tokio::select! { biased;
+            slot = self.own.clone().acquire_owned() => slot,
+            slot = self.spare.0.clone().acquire_owned() => slot,
+        };
+        slot.expect("nobody closes the semaphores")
+    }
+
+    pub fn note_response(&self, slot: OwnedSemaphorePermit) {
+        *self.answered_at.lock() = Instant::now();
+        drop(slot);
+    }
+
+    /// The time for which the client has not been waiting for this node.
+    pub fn idle_for(&self) -> Duration {
+        self.answered_at.lock().elapsed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_that_has_all_spare_slots_leaves_the_others_their_own() {
+        let spare = SpareSlots::new();
+        let [greedy, other] = [spare.clone(), spare].map(Pipeline::new);
+        let take_all = |pipeline: &Pipeline| -> Vec<_> {
+            std::iter::from_fn(|| tokio::task::unconstrained(pipeline.slot()).now_or_never()).collect()
+        };
+
+        let slots = take_all(&greedy);
+        assert_eq!((slots.len(), take_all(&other).len()), (MAX_SLOTS, OWN_SLOTS));
+        drop(slots);
+        assert_eq!(take_all(&other).len(), MAX_SLOTS);
+    }
+}
