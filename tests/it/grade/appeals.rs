@@ -28,11 +28,14 @@ fn the_files_of_a_manual_run_fail_no_correct_node() {
     // The entries are those of an earlier version of the program.
     let old = r#"{"term": 1, "log": [{"key": "a", "value": 1}]}"#;
     fs::write(dir.path().join("node-1.json"), old).expect("written");
+    fs::create_dir(dir.path().join("__pycache__")).expect("made");
+    fs::write(dir.path().join("__pycache__/a.pyc"), "stale").expect("written");
 
-    let output = grader_with("0.5", dir.path(), &["--stage", "routes"], &["python3", "node.py"]).output();
+    let command = ["sh", "-c", "echo >__pycache__/a.pyc; exec python3 node.py"];
+    let output = grader_with("0.5", dir.path(), &["--stage", "routes"], &command).output();
     let output = output.expect("it runs");
     let printed = output_text(&output);
-    assert!(output.status.success() && printed.contains("passed without them: node-1.json"), "{printed}");
+    assert!(output.status.success() && printed.contains("passed without them: node-1.json. "), "{printed}");
     assert_eq!(fs::read_to_string(dir.path().join("node-1.json")).expect("it stays"), old);
 }
 

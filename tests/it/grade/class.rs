@@ -47,6 +47,9 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
     submit(dir, "=1+1 <b> #?", "touch built", &example);
     submit(dir, "packed/hw3/store", "", &example);
     fs::write(dir.join("in/packed/report.pdf"), "").expect("written");
+    submit(dir, "with-starter/starter", "", "raise SystemExit('untouched')");
+    submit(dir, "with-starter", "", &example);
+    fs::remove_file(dir.join("in/with-starter/assignment.toml")).expect("removed");
     submit(dir, "floods", "", "while True: print('<script>' * 100)");
     submit(dir, "hangs", "sleep 600", &example);
     submit(dir, "wrong", "echo 'error: no semicolon'; false", &example);
@@ -55,7 +58,7 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
 
     let output = grade_class(dir).output().expect("it runs");
     let printed = output_text(&output);
-    assert!(output.status.code() == Some(1) && printed.contains("2 of 6 submissions passed"), "{printed}");
+    assert!(output.status.code() == Some(1) && printed.contains("3 of 7 submissions passed"), "{printed}");
     assert!(printed.contains("your permissions") && printed.contains("late.zip"), "{printed}");
     let rows = [
         "\u{feff}submission,points,max_points,status,first_failure,untested,routes",
@@ -64,6 +67,7 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
         r#""hangs",0,2.5,did not start,routes,,0"#,
         r#""kills",,2.5,not graded,,,"#,
         r#""packed",2.5,2.5,passed,,,2.5"#,
+        r#""with-starter",2.5,2.5,passed,,,2.5"#,
         r#""wrong",0,2.5,did not start,routes,,0"#,
     ];
     assert_eq!(text_of(dir, "grades/grades.csv").lines().collect::<Vec<_>>(), rows);
@@ -126,4 +130,9 @@ async fn a_later_run_grades_only_what_is_missing_or_has_changed() {
     assert!(output_text(&late).contains("it has the results of in/"), "{late:?}");
     let foreign = grade_class(dir).args(["--results", "in/a"]).output().expect("it runs");
     assert!(output_text(&foreign).contains("other files than results"), "{foreign:?}");
+    let inside = grade_class(dir).args(["--results", "in/a/out"]).output().expect("it runs");
+    assert!(
+        output_text(&inside).contains("inside a submission") && !dir.join("in/a/out").exists(),
+        "{inside:?}"
+    );
 }

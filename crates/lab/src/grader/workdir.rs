@@ -163,6 +163,8 @@ impl Directories {
             let own = stamps.iter().filter(|(path, stamp)| !is_unchanged(&work.join(path), **stamp));
             changed.extend(own.map(|(path, _)| path.clone()));
         }
+        // Python renews its cache after any copy. That is no state of a node, and must not earn another attempt.
+        changed.retain(|path| !path.iter().any(|part| part == "__pycache__"));
         changed
     }
 

@@ -51,12 +51,16 @@ impl<'a> Class<'a> {
             let why = "it has no submissions. Each is a directory of its own, so unpack any archives";
             return Err(naming(folder)(io::Error::other(why)));
         }
+        if is_in_submission(results, folder)? {
+            let why = "it is inside a submission; choose another directory with --results";
+            return Err(naming(results)(io::Error::other(why)));
+        }
         let lock = lock(results, folder).map_err(naming(results))?;
         let results = fs::canonicalize(results)?;
 
         let terms = format!("{} {seed} {}", env!("CARGO_PKG_VERSION"), assignment.essence);
-        let is_submission =
-            |directory: &&PathBuf| !fs::canonicalize(directory).is_ok_and(|it| results.starts_with(it));
+        // The directory for the results may have been there, and empty.
+        let is_submission = |directory: &&PathBuf| !directory.join(LOCK_FILE).exists();
         let submission = |directory: &PathBuf| Submission::new(directory, &results.join(RESULTS_DIR), &terms);
         let submissions: Vec<_> = directories.iter().filter(is_submission).map(submission).collect();
         let rows = submissions.iter().map(|it| Row::new(it, assignment, it.saved_grade().map(Ok))).collect();
@@ -150,6 +154,17 @@ fn list(folder: &Path) -> io::Result<(Vec<PathBuf>, Vec<String>)> {
     let (directories, files): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.is_dir());
     let names = files.iter().filter_map(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
     Ok((directories, names.collect()))
+}
+
+/// Whether `path`, which need not exist yet, is two or more levels below `folder`.
+fn is_in_submission(path: &Path, folder: &Path) -> io::Result<bool> {
+    let path = std::path::absolute(path)?;
+    let resolved = path.ancestors().find_map(|known| {
+        let rest = path.strip_prefix(known).expect("an ancestor");
+        Some(fs::canonicalize(known).ok()?.join(rest))
+    });
+    let resolved = resolved.expect("the root exists");
+    Ok(resolved.strip_prefix(fs::canonicalize(folder)?).is_ok_and(|below| below.components().count() > 1))
 }
 
 fn lock(results: &Path, folder: &Path) -> io::Result<File> {

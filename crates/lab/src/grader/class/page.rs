@@ -47,7 +47,7 @@ pub fn page(class: &Class<'_>) -> String {
     let max_points = Points(assignment.max_points());
     let body = format!(
         r#"<header><h1>{title}</h1><p>with seed {seed}. Also as <a href="{TABLE_FILE}">{TABLE_FILE}</a></p></header>{notes}{LEGEND}
-<table class="class"><thead><tr><th>Submission<th class="points">Points of {max_points}{heads}<th>First failure</thead>
+<table class="class"><thead><tr><th>Submission<th class="points">Points of {max_points}{heads}<th>First failure or remark</thead>
 <tbody>{lines}</tbody><tfoot><tr><th>Passed by<td>{passes}<td></tfoot></table>"#
     );
     document(&title, &body)

@@ -44,6 +44,7 @@ pub struct StageGrade {
     pub outcome: Outcome,
     pub untested: bool,
     started: bool,
+    pub remarks: Vec<String>,
     pub finding: Option<Finding>,
 }
 
@@ -160,14 +161,14 @@ impl Submission {
     }
 }
 
-/// Students often pack the starter's directory, or one above it, instead of its files. Its assignment file marks it. If
-/// several are equally near, none is chosen.
+/// Students often pack the starter's directory, or one above it, instead of its files. Its assignment file marks it. None
+/// is chosen if several are equally near, or if the submission has its own version of that directory's program.
 fn project_in(directory: &Path) -> PathBuf {
     let mut level = vec![directory.to_owned()];
     for _ in 0..=MAX_NESTING {
         match &level.iter().filter(|it| it.join(assignment::FILE_NAME).is_file()).collect::<Vec<_>>()[..] {
             [] => {}
-            [only] => return (*only).clone(),
+            [only] if !shares_program(directory, only) => return (*only).clone(),
             _ => break,
         }
         let entries = level.iter().flat_map(fs::read_dir).flatten().flatten().take(MAX_ENTRIES);
@@ -175,6 +176,16 @@ fn project_in(directory: &Path) -> PathBuf {
         level = directories.map(|entry| entry.path()).filter(|path| !is_clutter(path)).collect();
     }
     directory.to_owned()
+}
+
+/// Whether both directories have an entry of the same name, apart from texts and from the way to the inner one.
+fn shares_program(outer: &Path, inner: &Path) -> bool {
+    let entries = fs::read_dir(inner).into_iter().flatten().flatten();
+    let mut twins = entries.map(|entry| outer.join(entry.file_name()));
+    twins.any(|twin| {
+        let is_text = twin.extension().is_some_and(|it| it == "md" || it == "txt" || it == "pdf");
+        twin.exists() && !is_clutter(&twin) && !is_text && !inner.starts_with(&twin)
+    })
 }
 
 /// All directories, files and links below `root`, in order. The history of git is left out, and so are pipes, which

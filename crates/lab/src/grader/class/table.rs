@@ -38,7 +38,7 @@ pub struct Row {
     pub(super) cells: Vec<Cell>,
     max_points: f64,
     has_started: bool,
-    /// The first failure, or the reason why there is no grade.
+    /// The first failure or remark, or the reason why there is no grade.
     pub(super) note: String,
 }
 
@@ -53,7 +53,7 @@ impl Row {
         let (cells, note) = match graded {
             None => Default::default(),
             Some(Err(error)) => (Vec::new(), error.to_string()),
-            Some(Ok(grade)) => (score(&grade, assignment), first_failure(&grade, assignment)),
+            Some(Ok(grade)) => (score(&grade, assignment), note(&grade, assignment)),
         };
         let Submission { name, file_name, .. } = submission.clone();
         Self { name, file_name, cells, max_points: assignment.max_points(), has_started, note }
@@ -126,12 +126,14 @@ fn score(grade: &Grade, assignment: &Assignment) -> Vec<Cell> {
     cells
 }
 
-/// Empty if the submission has passed.
-fn first_failure(grade: &Grade, assignment: &Assignment) -> String {
+/// The first failure, or else the first remark on a pass.
+fn note(grade: &Grade, assignment: &Assignment) -> String {
     let counting = assignment.counting_stages();
-    let mut results =
-        grade.stages.iter().filter(|result| counting.iter().any(|stage| stage.name == result.name));
-    let Some(result) = results.find(|result| result.outcome != Outcome::Passed) else { return String::new() };
+    let results = grade.stages.iter().filter(|result| counting.iter().any(|stage| stage.name == result.name));
+    let Some(result) = results.clone().find(|result| result.outcome != Outcome::Passed) else {
+        let mut remarks = results.filter_map(|it| Some(format!("{}: {}", it.name, it.remarks.first()?)));
+        return remarks.next().unwrap_or_default();
+    };
     let Some(finding) = &result.finding else {
         return format!("{}: the grading ended before it", result.name);
     };

@@ -131,7 +131,10 @@ impl Live<'_> {
         let cluster = self.cluster;
         match action {
             Action::Kill { node } => cluster.kill(self.node(node)?),
-            Action::Restart { node } => self.restart(&[self.node(node)?]).await?,
+            Action::Restart { node } => {
+                let node = self.node(node)?;
+                self.restart(|other| other == node).await?;
+            }
             Action::Pause { node } => cluster.freeze(self.node(node)?),
             Action::Resume { node } => cluster.thaw(self.node(node)?),
             Action::Isolate { node } => {
@@ -165,15 +168,21 @@ impl Live<'_> {
         if node < self.cluster.size() { Ok(node) } else { Err(format!("there is no node number {node}")) }
     }
 
-    async fn restart(&self, nodes: &[usize]) -> Result<(), String> {
+    async fn restart(&self, is_chosen: impl Fn(usize) -> bool) -> Result<(), String> {
         let _starting = self.starting.lock().await;
+        // Only now, because an earlier click may have started them.
+        let nodes: Vec<usize> = self.cluster.all().into_iter().filter(|node| is_chosen(*node)).collect();
+        if nodes.is_empty() {
+            return Ok(());
+        }
+
         if let Some(command) = self.build
             && let Err(finding) = build::run(command, None).await.map_err(|error| error.to_string())?
         {
             return Err(format!("the build did not succeed: {}\n{}", finding.happened, finding.details()));
         }
 
-        for node in nodes.iter().copied() {
+        for node in nodes {
             if self.cluster.runs(node) {
                 self.cluster.kill(node);
             }
@@ -188,10 +197,7 @@ impl Live<'_> {
         let cluster = self.cluster;
         cluster.network.heal();
         cluster.all().into_iter().for_each(|node| cluster.thaw(node));
-
-        let mut dead = cluster.all();
-        dead.retain(|node| !cluster.runs(*node) || cluster.exit_status(*node).is_some());
-        if dead.is_empty() { Ok(()) } else { self.restart(&dead).await }
+        self.restart(|node| !cluster.runs(node) || cluster.exit_status(node).is_some()).await
     }
 }
 
