@@ -125,7 +125,7 @@ fn table(versions: &[KeyVersion], limit: usize) -> String {
 fn change(version: &KeyVersion, before: Option<&KeyVersion>) -> String {
     let Some(value) = &version.value else { return "deleted".to_owned() };
     let fields = before.and_then(|before| changed_fields(before.value.as_ref()?, value));
-    fields.unwrap_or_else(|| output::value_excerpt(value))
+    fields.unwrap_or_else(|| output::listed_value(value))
 }
 
 /// Returns `None` if one of the values is no object, or if all fields are the same.

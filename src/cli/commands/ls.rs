@@ -4,8 +4,6 @@
 //! with the number of its keys. Once a page ends below a prefix, the next page begins after this prefix. So a list
 //! costs one request for each 1000 keys that it shows, and one for each long prefix.
 
-use std::io::IsTerminal;
-
 use bellwether_client::{KeyValue, Page, Pages};
 use serde_json::json;
 
@@ -136,11 +134,7 @@ impl Item {
                 output::cell(&entry.key.to_string()).as_bytes().to_vec()
             }
             (Format::Table, Item::Key(entry)) => {
-                // Scripts read plain text as a JSON string, as from `get`.
-                let value = match std::io::stdout().is_terminal() {
-                    true => output::value_excerpt(&entry.value),
-                    false => output::excerpt(&output::value_cell(&entry.value)).into_owned(),
-                };
+                let value = output::listed_value(&entry.value);
                 format!("{}  {value}", output::cell(&entry.key.to_string())).into_bytes()
             }
             (Format::Json | Format::Jsonl, Item::Key(entry)) if keys_only => {

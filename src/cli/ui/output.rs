@@ -196,6 +196,11 @@ pub fn value_excerpt(value: &Value) -> String {
     }
 }
 
+/// The beginning of a value in a listing on standard output. Scripts read every value as JSON, as from `get`.
+pub fn listed_value(value: &Value) -> String {
+    if io::stdout().is_terminal() { value_excerpt(value) } else { excerpt(&value_cell(value)).into_owned() }
+}
+
 /// Excerpts of two different values, which differ, too.
 pub fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
     let usual = [one, other].map(value_excerpt);

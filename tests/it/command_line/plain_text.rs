@@ -60,7 +60,10 @@ async fn every_way_in_offers_plain_text() {
 
     let registered =
         user.run_ok("bellwether register web/a --raw 10.0.0.1 -- bellwether history web/a").await;
-    assert!(registered.out.contains("10.0.0.1 (plain text)"), "{registered:?}");
+    assert!(registered.out.ends_with("  \"10.0.0.1\"\n"), "scripts read JSON: {registered:?}");
+    let mut terminal = user.terminal("bellwether history db/user");
+    terminal.until("bob (plain text)").await;
+    assert_eq!(terminal.exit_code().await, Some(0));
     let mut terminal = user.terminal("bellwether elect boss --value me --raw -- bellwether ls -r elections/");
     terminal.until("me (plain text)").await;
     assert_eq!(terminal.exit_code().await, Some(0));
