@@ -279,6 +279,8 @@ mod tests {
         let others = ["troubleshooting.md", "surprises.md", "internals/elections.md", "internals/format.md"];
         let pages = guides.chain(references).chain(others.map(|page| docs.join(page)));
         let mut texts = vec![surfaces(), bellwether_etcd::flags::table::help()];
+        // The grader sets variables for a student's node.
+        let pages = pages.filter(|page| !page.ends_with("grader.md"));
         texts.extend(pages.map(|page| std::fs::read_to_string(page).expect("a page")));
         for text in texts {
             let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
