@@ -32,6 +32,8 @@ pub(super) struct Flusher {
     pub provisional: Option<Provisional>,
     pub spare: SpareSlot,
     pub spare_maker: Worker<MakeSpare>,
+    /// Closes the files of removed segments.
+    pub closer: Worker<Segment>,
     pub segment_bytes: u64,
 }
 
@@ -75,7 +77,7 @@ impl Flusher {
         for waiter in batch.waiters {
             waiter(Ok(()));
         }
-        self.remove(&obsolete)
+        self.remove(obsolete)
     }
 
     fn fail(&self, error: &io::Error, waiters: Vec<super::Flushed>) {
@@ -155,10 +157,13 @@ impl Flusher {
 
     /// Removes the oldest segment first and syncs each removal, so that a crash leaves no gap
     /// between segments.
-    fn remove(&self, obsolete: &[u64]) -> io::Result<()> {
-        for number in obsolete {
-            self.disk.remove(&segment::segment_path(*number))?;
+    fn remove(&self, obsolete: Vec<(u64, Segment)>) -> io::Result<()> {
+        for (number, segment) in obsolete {
+            self.disk.remove(&segment::segment_path(number))?;
             self.disk.sync_dir(segment::DIRECTORY)?;
+            // The file is still open, so only its name is gone. Its blocks are freed when it is closed, which can
+            // take tens of milliseconds, and no append should wait for that.
+            self.closer.send(segment);
         }
         Ok(())
     }

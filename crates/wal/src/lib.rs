@@ -159,6 +159,7 @@ impl Log {
             provisional: None,
             spare: spare.clone(),
             spare_maker,
+            closer: workers.spawn("log-close", Vec::clear),
             segment_bytes,
         };
         let worker = workers.spawn("log-flush", move |wakes: &mut Vec<Wake>| {

@@ -344,8 +344,8 @@ impl LogState {
     }
 
     /// Notes that a batch is durable, and adds the callbacks that wait for its frame to its waiters. Returns the
-    /// numbers of the segments that can be removed.
-    pub fn finish(&mut self, batch: &mut LogBatch, location: Option<FrameLocation>) -> Vec<u64> {
+    /// segments that can be removed, by their numbers.
+    pub fn finish(&mut self, batch: &mut LogBatch, location: Option<FrameLocation>) -> Vec<(u64, Segment)> {
         self.busy_since = Some(Instant::now());
         if batch.buffer.capacity() <= MAX_RECYCLED_BYTES {
             self.recycled = std::mem::take(&mut batch.buffer);
@@ -365,15 +365,14 @@ impl LogState {
         self.take_obsolete(location.segment, batch.after.purged)
     }
 
-    /// Forgets the segments before `active` that hold nothing after `purged`, and returns their numbers.
-    fn take_obsolete(&mut self, active: u64, purged: Option<LogId>) -> Vec<u64> {
+    /// Forgets the segments before `active` that hold nothing after `purged`, and returns them.
+    fn take_obsolete(&mut self, active: u64, purged: Option<LogId>) -> Vec<(u64, Segment)> {
         let mut gone = Vec::new();
         while let Some((&number, segment)) = self.segments.first_key_value() {
             if number == active || segment.max_index > purged.map(|id| id.index) {
                 break;
             }
-            gone.push(number);
-            self.segments.remove(&number);
+            gone.extend(self.segments.remove_entry(&number));
         }
         gone
     }

@@ -196,6 +196,29 @@ fn appends_change_no_file_size_and_purge_gives_segments_back() {
 }
 
 #[test]
+fn the_flush_worker_leaves_freeing_a_purged_segment_to_another() {
+    const DELAY: Duration = Duration::from_millis(10);
+    simulate(async {
+        let disk = FakeDisk::new();
+        let workers = Workers::Tasks { delay: || DELAY };
+        let log = Log::open(Arc::new(disk.clone()), &workers, OPTIONS, Arc::default()).expect("open");
+        for index in 0..50 {
+            append(&log, vec![entry(id(1, index), 100)]).await.expect("append");
+        }
+        let oldest = segments(&disk).remove(0);
+        let file = Arc::downgrade(&log.0.state.lock().segments.values().next().expect("a segment").file);
+
+        log.purge(id(1, 48)).await.expect("purge");
+        log.flush().await.expect("flush");
+        assert!(!segments(&disk).contains(&oldest));
+        assert!(file.upgrade().is_some(), "appends have waited for the file to be closed");
+
+        tokio::time::sleep(DELAY * 2).await;
+        assert!(file.upgrade().is_none(), "the file still takes space");
+    });
+}
+
+#[test]
 fn a_committed_mark_alone_costs_no_sync_and_survives_the_process() {
     simulate(async {
         let disk = FakeDisk::new();
