@@ -142,9 +142,9 @@ async fn a_loop_over_one_stream_of_the_go_client_keeps_its_leases() {
     let leases = join_all((0..100).map(|_| async { etcd.grant(10).await.expect("granted") })).await;
     let mut renew = renewer(&etcd, true).await;
 
-    // If each renewal waited for its turn, the last ones would come shortly before their deadlines, and again after them.
-    for _ in 0..3 {
-        tokio::time::sleep(Duration::from_secs(3)).await;
+    // If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive a longer pause.
+    for pause_s in [3, 6] {
+        tokio::time::sleep(Duration::from_secs(pause_s)).await;
         for lease in &leases {
             renew(*lease).await;
         }

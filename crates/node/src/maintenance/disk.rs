@@ -87,7 +87,7 @@ impl DiskSpace {
     /// stay, because a member on an equally tight disk has no room for a snapshot.
     fn end_of_costly_log(&self, log_bytes: u64) -> Option<LogIndex> {
         let is_costly = log_bytes > self.config.min_free_bytes && self.is_tight();
-        self.log.end_of_oldest_segments(0).filter(|_| is_costly)
+        if is_costly { self.log.end_of_oldest_segments(0) } else { None }
     }
 
     fn is_tight(&self) -> bool {

@@ -22,6 +22,10 @@ fn patience(lease: Lease, clock_ms: u64) -> Duration {
     age.min(left) / DIVISOR
 }
 
+fn max_patience_ms(timeout: Duration, idle: Duration) -> u32 {
+    idle.min(timeout / DIVISOR).as_millis().try_into().unwrap_or(u32::MAX)
+}
+
 impl Session {
     /// Returns a session whose renewals may wait for others, for a client that gives up after `timeout`.
     ///
@@ -31,7 +35,7 @@ impl Session {
     #[must_use]
     pub fn sharing_renewals(&self, timeout: Duration, idle: Duration) -> Self {
         let mut session = self.clone();
-        session.max_patience_ms = idle.min(timeout / DIVISOR).as_millis().try_into().unwrap_or(u32::MAX);
+        session.max_patience_ms = max_patience_ms(timeout, idle);
         session
     }
 
@@ -58,6 +62,19 @@ mod tests {
             (10_200, 0, "a renewal in the grace period"),
         ] {
             assert_eq!(patience(lease, age_ms), ms(expected_ms), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_client_in_a_hurry_has_little_patience() {
+        let ms = Duration::from_millis;
+        for (timeout_ms, idle_ms, expected_ms, case) in [
+            (5_000, 3_000, 500, "a session"),
+            (200, 3_000, 20, "a short timeout"),
+            (5_000, 1, 1, "a loop"),
+            (5_000, 0, 0, "a client that does not share"),
+        ] {
+            assert_eq!(max_patience_ms(ms(timeout_ms), ms(idle_ms)), expected_ms, "{case}");
         }
     }
 }
