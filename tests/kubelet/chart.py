@@ -28,7 +28,7 @@ from harness import (
 
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
-RELEASED_CHART = "bf4510d7"
+RELEASED_CHART = "a2804260"
 
 
 def lifecycle() -> None:

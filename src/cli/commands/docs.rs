@@ -279,15 +279,13 @@ mod tests {
         let others = ["troubleshooting.md", "surprises.md", "internals/elections.md", "internals/format.md"];
         let pages = guides.chain(references).chain(others.map(|page| docs.join(page)));
         let mut texts = vec![surfaces(), bellwether_etcd::flags::table::help()];
-        // The grader sets variables for a student's node.
-        let pages = pages.filter(|page| !page.ends_with("grader.md"));
+        // The grader sets variables for a student's node, and the page on the settings shows one such mistake.
+        let pages = pages.filter(|page| !page.ends_with("grader.md") && !page.ends_with("configuration.md"));
         texts.extend(pages.map(|page| std::fs::read_to_string(page).expect("a page")));
         for text in texts {
             let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let title = text.lines().next().unwrap_or_default();
-            // The page on the settings shows one such mistake.
-            let wrong =
-                words.find(|word| names.iter().any(|name| name == word) && title != "# Configuration");
+            let wrong = words.find(|word| names.iter().any(|name| name == word));
             assert_eq!(wrong, None, "{title}");
         }
     }

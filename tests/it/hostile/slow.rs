@@ -151,7 +151,9 @@ async fn many_long_pages_at_once_are_bounded() {
     let memory = Peak::watch(cluster.pid(0));
     let pages = (0..LONG_PAGES).map(|_| {
         eventually(WAIT_TIMEOUT, || async {
-            let reply = cluster.get(0, "/v1/keys?prefix=large/").await;
+            // The last page waits for all others, which are 800 MB.
+            let request = Request::get("/v1/keys?prefix=large/").timeout(WAIT_TIMEOUT);
+            let reply = cluster.ask(0, request).await;
             if reply.status == 429 {
                 return Err(reply.text());
             }
