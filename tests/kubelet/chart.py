@@ -143,12 +143,17 @@ def openshift() -> None:
     assert run("kubectl exec deployment/kv-backup -- ls /tls").split() == ["tls.crt"]
 
 
+def image_tag() -> str:
+    """The tag of the only image that is there: that of this version."""
+    return run(f"sed -n 's/^appVersion: //p' {CHART}/Chart.yaml").strip().strip('"')
+
+
 def released_chart() -> None:
     """An upgrade from the released chart, which also sets clusterSecret to the generated Secret."""
     old = SCRATCH / "released"
     run(f"mkdir -p {old} && git archive {RELEASED_CHART} {CHART} | tar -x -C {old}")
     create_claim("backups")
-    run(f"helm install kv {old}/{CHART} --set backup.claim=backups --wait")
+    run(f"helm install kv {old}/{CHART} --set backup.claim=backups,image.tag={image_tag()} --wait")
     cluster = Cluster("kv")
     cluster.settle(3)
 
@@ -162,9 +167,7 @@ def released_chart() -> None:
 def manifest() -> None:
     """The generated manifest replaces the released one."""
     run("kubectl create secret generic bellwether --from-literal=cluster=0123456789abcdef")
-    # Only the image of this version is there.
-    version = run(f"sed -n 's/^appVersion: //p' {CHART}/Chart.yaml").strip().strip('"')
-    released = f"git show {RELEASE}:packaging/kubernetes/bellwether.yaml | sed s/:0.3.0/:{version}/"
+    released = f"git show {RELEASE}:packaging/kubernetes/bellwether.yaml | sed s/:0.3.0/:{image_tag()}/"
     run(f"{released} | kubectl apply -f -")
     run("kubectl rollout status statefulset/bellwether")
     cluster = Cluster("bellwether")
