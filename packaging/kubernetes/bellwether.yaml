@@ -175,10 +175,10 @@ spec:
               value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
             # For `kubectl exec POD -- bellwether get KEY`.
             - {name: BELLWETHER_ENDPOINT, value: "http://127.0.0.1:4000"}
+            - {name: TMPDIR, value: /data}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
-            - {name: bellwether-tmp, mountPath: /tmp}
           # A node answers /livez within a second of its start, also while it reads a large store.
           startupProbe:
             httpGet: {path: /livez, port: health}
@@ -198,8 +198,6 @@ spec:
           lifecycle:
             preStop: {exec: {command: [sleep, "3"]}}
       volumes:
-        # The root file system is read-only, and commands such as `import -` need temporary files.
-        - {name: bellwether-tmp, emptyDir: {}}
         - name: secret
           secret: {secretName: bellwether}
   volumeClaimTemplates:

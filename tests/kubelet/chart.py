@@ -38,6 +38,9 @@ def lifecycle() -> None:
     generated = run(secret)
     assert "No findings" in run("helm test kv --logs")
     assert "kv-test" not in run("kubectl get pods")
+    # An import from a pipe needs a temporary file, and a drain refuses a pod with an emptyDir.
+    run("""echo '{"piped": 1}' | kubectl exec --stdin kv-0 -- bellwether import -""")
+    run("kubectl drain $(kubectl get nodes --output name) --pod-selector app=kv --dry-run=client")
 
     with cluster.step("rolling update"):
         upgrade("kv", "settings.LOG_TIME=true")

@@ -34,14 +34,19 @@
 {{- include "bellwether.clientEnv" . }}
 {{- end }}
 
+{{/*
+The root file system is read-only, and commands such as `import -` need temporary files. These have no names, so they
+can share the data volume. With an emptyDir, `kubectl drain` would refuse the pod.
+*/}}
+{{- define "bellwether.temporaryEnv" -}}
+{{- $dir := "/data" }}
+{{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $dir = "/tmp" }}{{ end }}{{ end -}}
+- {name: TMPDIR, value: {{ $dir }}}
+{{- end }}
+
 {{- define "bellwether.nodeMounts" -}}
 - {name: data, mountPath: /data}
 - {name: secret, mountPath: /secret, readOnly: true}
-{{- $hasTmp := false }}
-{{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $hasTmp = true }}{{ end }}{{ end }}
-{{- if not $hasTmp }}
-- {name: bellwether-tmp, mountPath: /tmp}
-{{- end }}
 {{- include "bellwether.clientMounts" . }}
 {{- range .Values.extraVolumeMounts }}
 - {{ toJson . }}

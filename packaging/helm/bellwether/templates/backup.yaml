@@ -33,13 +33,12 @@ spec:
               exec bellwether snapshot save {{ if .Values.backup.follow }}--follow {{ end }}--every {{ .Values.backup.every }} --keep {{ int .Values.backup.keep }} /backups
           env:
             - {name: BELLWETHER_ENDPOINT, value: {{ include "bellwether.url" . | quote }}}
+            - {name: TMPDIR, value: /backups}
             {{- include "bellwether.clientEnv" . | indent 12 }}
           volumeMounts:
             - {name: backups, mountPath: /backups}
-            - {name: tmp, mountPath: /tmp}
             {{- include "bellwether.clientMounts" . | indent 12 }}
       volumes:
-        - {name: tmp, emptyDir: {}}
         - {name: backups, persistentVolumeClaim: {claimName: {{ quote .Values.backup.claim }}}}
         {{- include "bellwether.clientVolumes" . | indent 8 }}
 {{- end }}

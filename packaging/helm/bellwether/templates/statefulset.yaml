@@ -63,6 +63,7 @@ spec:
           ports: [{name: client, containerPort: 4000}, {name: health, containerPort: 4001}]
           env:
             {{- include "bellwether.nodeEnv" . | nindent 12 }}
+            {{- include "bellwether.temporaryEnv" . | nindent 12 }}
           volumeMounts:
             {{- include "bellwether.nodeMounts" . | nindent 12 }}
           {{- if .Values.rootPasswordSecret }}
@@ -100,8 +101,6 @@ spec:
           lifecycle:
             preStop: {exec: {command: [sleep, "3"]}}
       volumes:
-        # The root file system is read-only, and commands such as `import -` need temporary files.
-        - {name: bellwether-tmp, emptyDir: {}}
         - name: secret
           secret: {secretName: {{ .Values.clusterSecret | default $name }}}
         {{- with .Values.tlsSecret }}
