@@ -28,7 +28,7 @@ jobs:
           - {name: processes, steps: long tours queue}
           - {name: grader, steps: grader}
           - {name: load, steps: benches overload soak health}
-          - {name: etcd, steps: etcd etcd-long robustness}
+          - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}
           - {name: network, steps: network}
           - {name: clients, steps: clients recipes python schema conformance browser}

@@ -64,7 +64,10 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - if: matrix.container
-        run: apt-get update && apt-get install --yes python3-pip
+        run: |
+          apt-get update && apt-get install --yes python3-pip
+          # The checkout belongs to the user of the host, and the build asks Git for its commit.
+          git config --global --add safe.directory "$PWD"
       - if: ${{ !matrix.container }}
         uses: actions/setup-python@v6
         with:
