@@ -36,8 +36,7 @@ sim-run *arguments:
 sim-bugs seeds="20":
     just sim-run --histories {{seeds}} bugs
 
-# One kind of fault on real processes with clients, with new seeds for this time. docs/internals/testing.md lists all
-# faults.
+# One kind of fault on real processes with clients, with new seeds for this time. tests/it/campaigns.rs has all faults.
 campaign fault="when_nodes_are_killed" seconds="1800":
     TEST_CAMPAIGN_SECONDS={{seconds}} cargo test --release --test it {{fault}} -- --ignored --nocapture
 
