@@ -4,8 +4,9 @@
 //! a session does not care whether its renewal is answered now or in a moment. That moment is the renewal's *patience*,
 //! which the queue of writes uses only while renewals are frequent (docs/adr/0075).
 //!
-//! For example, a lease of 10 s that is renewed after 3 s has a patience of 300 ms, and after 9.5 s one of 50 ms.
+//! For example, a lease of 10 s that is renewed after 3 s has a patience of 300 ms, and after 5 s none.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use bellwether_base::proto::log::{Command, command::Op};
@@ -13,13 +14,19 @@ use bellwether_store::Lease;
 
 use super::Session;
 
-/// A renewal waits for at most one part in this many of its lease's age, of the time left, and of its own timeout.
+/// A renewal waits for at most one part in this many of its lease's age, and of its own timeout.
 const DIVISOR: u32 = 10;
+/// The age at which a session renews its lease, in percent of the TTL. No other renewal waits.
+///
+/// A client that renews many leases in turn looks like many sessions, and its waits add up. But each wait makes the
+/// remaining leases older, so all of them together last hardly longer than this range.
+const SESSION_AGE_PERCENT: Range<u32> = 25..45;
 
 fn patience(lease: Lease, clock_ms: u64) -> Duration {
-    let left = Duration::from_millis(lease.deadline_ms.saturating_sub(clock_ms));
-    let age = Duration::from_secs(lease.ttl_s.unsigned_abs()).saturating_sub(left);
-    age.min(left) / DIVISOR
+    let ttl = Duration::from_secs(lease.ttl_s.unsigned_abs());
+    let age = ttl.saturating_sub(Duration::from_millis(lease.deadline_ms.saturating_sub(clock_ms)));
+    let usual = ttl / 100 * SESSION_AGE_PERCENT.start..ttl / 100 * SESSION_AGE_PERCENT.end;
+    if usual.contains(&age) { age / DIVISOR } else { Duration::ZERO }
 }
 
 fn max_patience_ms(timeout: Duration, idle: Duration) -> u32 {
@@ -53,12 +60,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_leisurely_renewal_far_from_its_deadline_is_patient() {
+    fn only_a_renewal_at_the_usual_time_of_a_session_is_patient() {
         let (lease, ms) = (Lease { ttl_s: 10, deadline_ms: 10_000 }, Duration::from_millis);
         for (age_ms, expected_ms, case) in [
             (3_000, 300, "a session"),
-            (10, 1, "a fresh lease"),
-            (9_500, 50, "a late renewal"),
+            (2_000, 0, "a fresh lease"),
+            (4_500, 0, "a late renewal"),
             (10_200, 0, "a renewal in the grace period"),
         ] {
             assert_eq!(patience(lease, age_ms), ms(expected_ms), "{case}");
