@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 /// No other client can take these.
 const OWN_SLOTS: usize = 64;
-/// They bound the memory of all streams together, and leave half of the queue of writes to other requests.
+/// They bound the memory of all streams together.
 const SPARE_SLOTS: usize = 8192;
-pub const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS;
+/// The most that one stream may have. A stream whose responses are not read keeps its slots, so it must leave some.
+pub const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS / 2;
 
 /// The slots that all streams of a node share.
 #[derive(Clone)]
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_that_has_all_spare_slots_leaves_the_others_their_own() {
+    async fn a_stream_keeps_its_own_slots_when_all_spare_ones_are_taken() {
         let spare = SpareSlots::new();
         let [greedy, other] = [spare.clone(), spare].map(Pipeline::new);
         let take_all = |pipeline: &Pipeline| -> Vec<_> {
@@ -72,8 +73,8 @@ mod tests {
         };
 
         let slots = take_all(&greedy);
-        assert_eq!((slots.len(), take_all(&other).len()), (MAX_SLOTS, OWN_SLOTS));
+        assert_eq!((slots.len(), take_all(&other).len()), (OWN_SLOTS + SPARE_SLOTS, OWN_SLOTS));
         drop(slots);
-        assert_eq!(take_all(&other).len(), MAX_SLOTS);
+        assert_eq!(take_all(&other).len(), OWN_SLOTS + SPARE_SLOTS);
     }
 }

@@ -150,6 +150,9 @@ pub struct WriteQueue {
     /// One permit for each batch that may be written at the same time.
     batches: Arc<Semaphore>,
     load: Arc<Load>,
+    /// Renewals of leases are counted apart. On a slow disk there are thousands, and neither they nor the other
+    /// writes must crowd the others out.
+    renewals: Arc<Load>,
 }
 
 impl WriteQueue {
@@ -166,8 +169,8 @@ impl WriteQueue {
             turns: Turns::new(Instant::now()),
         };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
-        let load = Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, waiting, batches, load }, batcher)
+        let load = || Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
+        (Self { queue, waiting, batches, load: load(), renewals: load() }, batcher)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -180,7 +183,8 @@ impl WriteQueue {
     pub fn submit(&self, request: WriteRequest) -> Result<oneshot::Receiver<Result<WritesDone>>> {
         let overloaded =
             || Error::Overloaded { why: "too many writes are waiting".to_owned(), retry_after: RETRY_AFTER };
-        let admission = Admission::try_new(&self.load, request.commands.len(), request.bytes());
+        let load = if request.only_renews() { &self.renewals } else { &self.load };
+        let admission = Admission::try_new(load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
         let due = (!request.patience.is_zero()).then(|| Instant::now() + request.patience);
         let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)?, due };
@@ -192,7 +196,7 @@ impl WriteQueue {
 
     /// The number of writes that are not answered yet.
     pub fn unanswered(&self) -> usize {
-        self.load.writes.load(Ordering::Relaxed)
+        self.load.writes.load(Ordering::Relaxed) + self.renewals.writes.load(Ordering::Relaxed)
     }
 }
 
@@ -343,7 +347,7 @@ impl Batcher {
 
 #[cfg(test)]
 mod tests {
-    use bellwether_base::proto::log::{Put, command::Op};
+    use bellwether_base::proto::log::{LeaseRenew, Put, command::Op};
     use tokio::time::sleep;
 
     use super::*;
@@ -357,6 +361,20 @@ mod tests {
         let options = WriteOptions::committed(Duration::from_secs(1));
         let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options, patience };
         queue.submit(request).expect("the queue has room");
+    }
+
+    #[test]
+    fn renewals_and_other_writes_do_not_crowd_each_other_out() {
+        let (put, renewal) = (Op::Put(Put::default()), Op::LeaseRenew(LeaseRenew::default()));
+        for (many, other) in [(&put, &renewal), (&renewal, &put)] {
+            let (queue, _batcher) = WriteQueue::new(usize::MAX);
+            let options = WriteOptions::committed(Duration::from_secs(1));
+            let is_admitted =
+                |op: &Op| queue.submit(WriteRequest::new(vec![op.clone().into()], options)).is_ok();
+
+            assert!((0..MAX_QUEUED_WRITES).all(|_| is_admitted(many)));
+            assert!(!is_admitted(many) && is_admitted(other));
+        }
     }
 
     /// A patient write arrives when the leader has just used up its turns, and one with this patience 50 ms later.

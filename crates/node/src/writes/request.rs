@@ -98,6 +98,7 @@ pub struct WritesDone {
 pub struct WriteKind {
     ack: Ack,
     grows: bool,
+    only_renews: bool,
     answered_early: bool,
     /// An older leader refuses a message if it cannot read one of the commands.
     format: u32,
@@ -124,6 +125,10 @@ impl WriteRequest {
         self.commands.iter().any(grows)
     }
 
+    pub(super) fn only_renews(&self) -> bool {
+        self.commands.iter().all(|command| matches!(command.op, Some(command::Op::LeaseRenew(_))))
+    }
+
     /// Whether the leader may answer before the commit. This holds only for unconditional puts
     /// without an idempotency key: other replies contain results of apply.
     pub fn may_be_answered_early(&self) -> bool {
@@ -139,6 +144,7 @@ impl WriteRequest {
         WriteKind {
             ack: self.options.ack,
             grows: self.grows(),
+            only_renews: self.only_renews(),
             answered_early: self.may_be_answered_early(),
             format: format_of(&self.commands),
         }
