@@ -134,7 +134,12 @@ async fn a_value_with_a_time_to_live_goes_unless_it_is_written_again() {
     let before = leases().await;
     let refused = Request::put("/key/long?ttl=1000s", "2").header("if-none-match", "*");
     cluster.ask(leader, refused).await.expect(412);
-    assert_eq!(leases().await, before);
+    // The first lease of `kept` may expire meanwhile.
+    let after = leases().await;
+    assert!(
+        after.contains(&long) && after.iter().all(|lease| before.contains(lease)),
+        "{before:?} {after:?}"
+    );
     put("/key/absent?ttl=keep").await.expect_json(404, json!({"outcome": "not_applied"}));
     for bad in ["1s", "0", "never", "-5s", "9000000001s"] {
         put(&format!("/key/bad?ttl={bad}")).await.expect(400);
