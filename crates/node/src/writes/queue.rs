@@ -363,8 +363,8 @@ mod tests {
         queue.submit(request).expect("the queue has room");
     }
 
-    #[test]
-    fn renewals_and_other_writes_do_not_crowd_each_other_out() {
+    #[tokio::test]
+    async fn renewals_and_other_writes_do_not_crowd_each_other_out() {
         let (put, renewal) = (Op::Put(Put::default()), Op::LeaseRenew(LeaseRenew::default()));
         for (many, other) in [(&put, &renewal), (&renewal, &put)] {
             let (queue, _batcher) = WriteQueue::new(usize::MAX);
