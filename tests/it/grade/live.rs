@@ -52,9 +52,10 @@ async fn a_students_cluster_is_shown_and_broken() {
     let edited = read("examples/raft/node.py").replace("Store Node", "Edited Node");
     std::fs::write(dir.path().join("node.py"), edited).expect("written");
     assert_eq!(act(page, json!({"action": "heal"})).await.0, 200);
-    let state =
-        wait_nodes(page, |nodes| nodes[old]["process"] == "running" && nodes[old]["leaderId"].is_string())
-            .await;
+    // Until the new process answers, the page has the last status of the old one, and so its term.
+    let old_term = state["nodes"][old]["term"].as_u64();
+    let is_back = |node: &Value| node["term"].as_u64() > old_term && node["leaderId"].is_string();
+    let state = wait_nodes(page, |nodes| nodes[old]["process"] == "running" && is_back(&nodes[old])).await;
     let is_granted = |it: &Value| {
         it["kind"] == "vote" && it["reply"].as_str().is_some_and(|it| it.contains("granted=true"))
     };
