@@ -48,14 +48,16 @@ async fn a_students_cluster_is_shown_and_broken() {
     assert!(written.contains("acknowledged"), "{written}");
 
     assert_eq!(act(page, json!({"action": "kill", "node": old})).await.0, 200);
-    wait_nodes(page, |nodes| nodes[old]["process"] == "killed" && leader_among(nodes).is_some()).await;
+    let killed =
+        wait_nodes(page, |nodes| nodes[old]["process"] == "killed" && leader_among(nodes).is_some()).await;
     let edited = read("examples/raft/node.py").replace("Store Node", "Edited Node");
     std::fs::write(dir.path().join("node.py"), edited).expect("written");
     assert_eq!(act(page, json!({"action": "heal"})).await.0, 200);
-    // Until the new process answers, the page has the last status of the old one, and so its term.
-    let old_term = state["nodes"][old]["term"].as_u64();
-    let is_back = |node: &Value| node["term"].as_u64() > old_term && node["leaderId"].is_string();
-    let state = wait_nodes(page, |nodes| nodes[old]["process"] == "running" && is_back(&nodes[old])).await;
+    let state =
+        wait_nodes(page, |nodes| nodes[old]["process"] == "running" && nodes[old]["leaderId"].is_string())
+            .await;
+    let term = |state: &Value| state["nodes"][old]["term"].as_u64();
+    assert!(term(&state) > term(&killed), "the page shows the status from before the restart: {state}");
     let is_granted = |it: &Value| {
         it["kind"] == "vote" && it["reply"].as_str().is_some_and(|it| it.contains("granted=true"))
     };

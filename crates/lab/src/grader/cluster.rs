@@ -38,6 +38,7 @@ pub const LINE_CHARS: usize = 200;
 #[derive(Default)]
 struct Node {
     process: RefCell<Option<Process>>,
+    started_at: Cell<Duration>,
     port: u16,
     /// The open ports of the links that lead to this node.
     relays: RefCell<Vec<AbortOnDropHandle<()>>>,
@@ -159,6 +160,11 @@ impl<'a> Cluster<'a> {
         self.nodes[node].process.borrow().is_some()
     }
 
+    /// The time on the timeline at which the node's latest process was started.
+    pub fn started_at(&self, node: usize) -> Duration {
+        self.nodes[node].started_at.get()
+    }
+
     pub fn is_frozen(&self, node: usize) -> bool {
         self.nodes[node].is_frozen.get()
     }
@@ -218,6 +224,7 @@ impl<'a> Cluster<'a> {
             )
         })?;
         this.process.replace(Some(process));
+        this.started_at.set(self.timeline.now());
         Ok(())
     }
 
