@@ -135,6 +135,24 @@ async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn a_loop_over_one_stream_of_the_go_client_keeps_its_leases() {
+    let cluster = Cluster::started(1, &[]).await;
+    cluster.wait_leader().await;
+    let etcd = Etcd::at(&cluster, 0);
+    let leases = join_all((0..100).map(|_| async { etcd.grant(10).await.expect("granted") })).await;
+    let mut renew = renewer(&etcd, true).await;
+
+    // If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive a longer pause.
+    for pause_s in [3, 6] {
+        tokio::time::sleep(Duration::from_secs(pause_s)).await;
+        for lease in &leases {
+            renew(*lease).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
 async fn a_loop_over_streams_of_the_go_client_keeps_its_leases() {
     let cluster = Cluster::started(1, &[]).await;
     cluster.wait_leader().await;
@@ -153,20 +171,45 @@ async fn a_loop_over_streams_of_the_go_client_keeps_its_leases() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_renewals_of_one_stream_share_a_slow_commit() {
-    const RENEWALS: usize = 1000;
+    let cluster = Cluster::started(1, &[("LAB", "true")]).await;
+    cluster.wait_leader().await;
+    expect_shared_commits(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn a_stream_whose_responses_are_not_read_does_not_slow_down_another() {
     let cluster = Cluster::started(1, &[("LAB", "true")]).await;
     cluster.wait_leader().await;
     let etcd = Etcd::at(&cluster, 0);
     let id = etcd.grant(600).await.expect("granted");
+    let endless = futures::stream::repeat(LeaseKeepAliveRequest { id });
+    let _unread = etcd.lease().lease_keep_alive(endless).await.expect("a stream");
+
+    eventually(4 * WAIT_TIMEOUT, || async {
+        let before = appended_entries(&cluster, 0).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let has_stalled = appended_entries(&cluster, 0).await == before;
+        if has_stalled { Ok(()) } else { Err("the unread stream is still served".to_owned()) }
+    })
+    .await;
+    expect_shared_commits(&cluster).await;
+}
+
+/// Slows the disk down, and sends many renewals at once on a new connection.
+async fn expect_shared_commits(cluster: &Cluster) {
+    const RENEWALS: usize = 1000;
+    let etcd = Etcd::at(cluster, 0);
+    let id = etcd.grant(600).await.expect("granted");
     cluster.put(0, "/v1/lab/disk", r#"{"fail":"slow","delayMs":300}"#).await.expect(200);
 
-    let before = metric(&cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await;
+    let before = metric(cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await;
     let requests = futures::stream::iter([LeaseKeepAliveRequest { id }; RENEWALS]);
     let mut replies = etcd.lease().lease_keep_alive(requests).await.expect("a stream").into_inner();
     for _ in 0..RENEWALS {
         assert_eq!(replies.message().await.expect("no error").expect("a reply").ttl, 600);
     }
-    let fsyncs = metric(&cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await - before;
+    let fsyncs = metric(cluster, 0, "bellwether_log_fsync_duration_seconds_count", "").await - before;
     assert!(fsyncs < 10, "{fsyncs} fsyncs, and 16 would mean that only 64 renewals share one");
 }
 
