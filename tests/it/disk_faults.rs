@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Cluster, LONGER_ELECTION_TIMEOUT, Lab, Observer, Request, SHORT_LOGS, Settings, SmallDisk, WAIT_TIMEOUT,
-    Workload, cut, eventually, others, skip, wait_disk_fault_hit,
+    Workload, cut, eventually, exclusive, others, skip, wait_disk_fault_hit,
 };
 
 /// The size has room for the database, a few segments of the log, and the reserve.
@@ -314,6 +314,28 @@ async fn slow_disks_elect_a_leader_again() {
         cluster.kill9(leader);
         let next = cluster.wait_leader_among(&others(leader)).await;
         wait_written(next).await;
+    }
+}
+
+/// The third node's election timeout ends while it saves its vote for the new leader.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for slow disks: .ci/run slow"]
+async fn a_transfer_on_slow_disks_takes_one_term() {
+    let _alone = exclusive().await;
+    let lab = Lab::started().await;
+    let cluster = &lab.cluster;
+    let mut leader = cluster.wait_leader().await;
+    for i in 0..cluster.len() {
+        lab.slow_disk(i, ".seg", 300).await;
+    }
+
+    for _ in 0..6 {
+        let (term, [next, _]) = (lab.term(leader).await, others(leader));
+        let transfer = Request::post(format!("/v1/leader?to={}", cluster.name(next)), "");
+        cluster.ask_until(leader, transfer, 200).await;
+        cluster.ask_until(next, Request::put("/key/a?forward=true", "1"), 200).await;
+        assert_eq!(lab.term(next).await, term + 1);
+        leader = next;
     }
 }
 

@@ -19,7 +19,7 @@ const DIVISOR: u32 = 10;
 /// The age at which a session renews its lease, in percent of the TTL. No other renewal waits.
 ///
 /// A client that renews many leases in turn looks like many sessions, and its waits add up. But each wait makes the
-/// remaining leases older, so the waits cannot stretch a round beyond half of the TTL.
+/// remaining leases older, so the waits of one round add up to at most a quarter of the TTL.
 const SESSION_AGE_PERCENT: Range<u32> = 25..45;
 
 fn patience(lease: Lease, clock_ms: u64) -> Duration {

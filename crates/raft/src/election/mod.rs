@@ -149,6 +149,8 @@ struct Election {
     /// The random part of that wait, from 0 to 1.
     jitter: f64,
     campaigned: Option<Instant>,
+    /// The term for which that campaign was meant.
+    campaign_term: Term,
     /// With priority 0: the time since which this node knows that another voter could win as well.
     defers_since: Option<Instant>,
     /// The voter whose turn was logged last.
@@ -183,6 +185,7 @@ impl Election {
             quiet_since: now,
             jitter: 0.0,
             campaigned: None,
+            campaign_term: 0,
             defers_since: None,
             announced: None,
             leader_state: None,
@@ -293,7 +296,7 @@ impl Election {
             return None;
         }
 
-        (self.campaigned, self.jitter) = (Some(now), random);
+        (self.campaigned, self.campaign_term, self.jitter) = (Some(now), cluster.engine.term + 1, random);
         Some(Action::Campaign)
     }
 
@@ -422,6 +425,12 @@ impl Election {
 
     /// Returns whether the engine may count a pre-vote that was granted.
     fn on_grant(&mut self, now: Instant, grant: Grant, timing: Timing) -> bool {
+        // The engine was saving a vote when this node decided to campaign, and has then asked for the term after it.
+        // That campaign would depose the node that has the vote.
+        if grant.term != self.campaign_term {
+            return false;
+        }
+
         // A voter with a higher priority could win as well, but may only just have started, and needs its time.
         let defers =
             self.policy.uses_placement() && self.priority == 0 && self.pings.priority(now, grant.voter) > 0;

@@ -209,10 +209,24 @@ fn a_closed_port_ends_the_lease_until_the_leader_speaks_again() {
 }
 
 #[test]
+fn a_campaign_counts_only_for_the_term_for_which_it_was_meant() {
+    for policy in POLICIES {
+        let mut node = Node::new(2, policy).led_by(1);
+        node.campaigns_after();
+        assert!(node.counts(3, 2, true) && !node.counts(3, 3, true), "{policy:?}");
+
+        (node.cluster.engine.term, node.cluster.engine.vote) =
+            (2, Vote { term: 2, voted_for: 3, committed: false });
+        node.campaigns_after();
+        assert!(node.counts(3, 3, true), "{policy:?}: node-3 has not won");
+    }
+}
+
+#[test]
 fn a_node_yields_and_objects_once_in_a_term() {
     let mut node = Node::new(2, LowestId);
     for (term, is_first) in [(4, true), (4, false), (5, true)] {
-        node.now += TICK;
+        (node.now, node.election.campaign_term) = (node.now + TICK, term);
         assert!(node.counts(3, term, true), "no pre-vote has crossed this one");
         assert_eq!(node.pre_vote(1, term), PreVoteDecision::Grant);
         assert_eq!(node.counts(3, term, true), !is_first);

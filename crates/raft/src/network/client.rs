@@ -232,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let has_same_log = reply.last_log_id == request.last_log_id;
         let grant = Grant { voter: self.peer.id(), term: asked.term, asked: began, has_same_log };
         if reply.vote_granted && !self.peer.election().counts(grant, self.peer.timing()) {
-            return Err(unreachable("an earlier rank goes first"));
+            return Err(unreachable("another node goes first"));
         }
         Ok(reply)
     }
