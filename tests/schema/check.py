@@ -42,6 +42,8 @@ LEFT_OUT = {
     "LabPlay",
     "LabStall",
 }
+# Even a valid request gets 400, because they need a follower, a conflict or authentication.
+REFUSED = {"LabElection", "Resolve", "RotateTokenKey"}
 
 
 class Fault(Exception):
@@ -164,7 +166,7 @@ def send_extremes(cluster: Cluster, operation: schemathesis.APIOperation) -> Ite
 
     texts = [json.dumps(body) for body in bodies] or [None]
     for text in texts:
-        if send(text) == 400:
+        if send(text) == 400 and name not in REFUSED:
             raise Fault(f"the request that should be valid gets 400; correct it in extremes.py: {text!s:.200}")
     for parameter in parameters:
         for value in extremes.bounds(parameter["schema"]) + extremes.TEXTS:
@@ -197,7 +199,7 @@ def main(chosen: set[str]) -> int:
     with new_cluster() as cluster:
         schema = schemathesis.openapi.from_dict(cluster.call("GET", f"{cluster.url}/openapi.json"))
     operations = {each.ok().definition.raw["operationId"]: each.ok() for each in schema.get_all_operations()}
-    if unknown := (chosen | LEFT_OUT) - operations.keys():
+    if unknown := (chosen | LEFT_OUT | REFUSED) - operations.keys():
         sys.exit(f"no such operations: {unknown}")
     # A new route with an address must not get generated ones either.
     for name, operation in operations.items():

@@ -51,6 +51,7 @@ PATH = {
     "file": "x",
     "member": "x",
     "node": FOLLOWER,
+    "step": "2-leader-fails/2",
 }
 # Without these parameters, a request would be refused before its extreme value is used.
 QUERIES: dict[str, dict[str, str]] = {
@@ -59,8 +60,10 @@ QUERIES: dict[str, dict[str, str]] = {
     "DeleteKeys": {"prefix": KEY},
     "GrantLease": {"ttl": "60000"},
     "PreviewRevert": {"prefix": KEY, "revision": "2"},
+    "Resolve": {"keep": "node-1"},
     "Revert": {"prefix": KEY, "revision": "1", "since": "2"},
     "Revision": {"at": "now"},
+    "SnapshotStored": {"receipt": "full-1769860800000"},
     **{name: {"lease": LEASE} for name in ("Resign", "Proclaim", "ReleaseLock", "RenewLock")},
 }
 CONDITIONS = [{"exists": True}, {"revision": 1, "is": ">"}, {"createRevision": 1}, {"version": 1}, {"lease": LEASE}]
