@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bellwether_etcd_api::etcdserverpb::LeaseKeepAliveRequest;
 use futures::future::join_all;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use crate::support::metrics::metric;
@@ -41,6 +41,14 @@ async fn large_values_are_compressed_and_survive_a_crash_and_a_snapshot_install(
         let (size, in_use) = (bytes(&status["dbSize"]), bytes(&status["dbSizeInUse"]));
         assert!(file < in_use / 4 && in_use < size, "the file has {file} bytes: {status}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_database_has_a_size_in_use() {
+    let cluster = Cluster::started(1, &[]).await;
+    cluster.wait_leader().await;
+    let status = cluster.post(0, "/v3/maintenance/status", "{}").await;
+    status.expect_json(200, json!({"dbSizeInUse": "4096"}));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,6 +18,9 @@ use bellwether_etcd_api::etcdserverpb::{
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::session::ops::{AlarmKind, BACKUP_VERSION, RaisedAlarm};
 
+/// An empty database still uses a page. etcd never reports 0, for which its JSON would have no field.
+const MIN_BYTES_IN_USE: u64 = 4096;
+
 pub struct Maintenance(pub Api);
 
 impl Api {
@@ -40,7 +43,7 @@ impl Api {
             header: self.header(if has_data { status.revision } else { 0 }),
             version: ETCD_VERSION.to_owned(),
             db_size: bytes,
-            db_size_in_use: i64::try_from(stats.row_bytes).unwrap_or(i64::MAX),
+            db_size_in_use: i64::try_from(stats.row_bytes.max(MIN_BYTES_IN_USE)).unwrap_or(i64::MAX),
             leader: status.members.iter().find(leads).map_or(0, |member| member.id.0),
             raft_index: status.committed.unwrap_or(0),
             raft_term: status.term,
