@@ -87,7 +87,12 @@ def test_the_picture_agrees_with_the_lessons(page, cluster):
     expect(page.locator(".round-trip.slow")).to_have_text(["1000 ms delay"] * 3)
     expect(page.locator(".links .slow")).to_have_count(6)
 
+    # After the test above, the indexes have five digits.
+    overflows = "cells => cells.filter((cell) => cell.scrollWidth > cell.clientWidth).length"
+    assert page.locator("#screen-lab .log-head > span").evaluate_all(overflows) == 0
+
     # In every frame, a new leader's crown waits until the votes for it have arrived.
+    expect(page.locator(".ring .node.leader")).to_have_count(1)
     page.evaluate(CROWN_WATCH)
     take("2-leader-fails", 2)
     expect(page.locator(".ring .node.leader")).to_have_count(1)

@@ -65,7 +65,8 @@ def put_ahead(file, name, ms):
     with events_of(file) as events:
         url = next(one["url"] for one in events if one["event"] == "node" and one["data"]["nodeId"] == name)
         for event in events:
-            if event["url"] == url and event["event"] in ("asked", "vote", "told"):
+            # The line of `tell_at_the_beginning` has no time.
+            if event["url"] == url and event["event"] in ("asked", "vote", "told") and "ms" in event["data"]:
                 event["data"]["ms"] += ms
 
 
@@ -76,7 +77,7 @@ def tell_at_the_beginning(file, line):
         events.insert(place + 1, {**events[place], "event": "told", "data": {"line": line}})
 
 
-@pytest.mark.expects("net::ERR_")
+@pytest.mark.expects("net::ERR_", "status of 502")
 def test_causes_come_before_effects_and_one_can_go_back(page, cluster, tmp_path):
     old = cluster.leader()
     page.goto(cluster.url)

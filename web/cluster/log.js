@@ -8,8 +8,9 @@ import { bytes, el, number, reconcile, setAttribute, setText } from "../shared/d
 import { now } from "../shared/time.js";
 
 const MAX_COLUMNS = 24;
-/** The narrowest column that has room for an index of five digits. */
-const COLUMN_PX = 36;
+const MIN_COLUMN_PX = 36;
+/** A column is one digit wider than its index, which keeps the indexes apart. */
+const DIGIT_PX = 8;
 const NAME_PX = 80;
 /** Long enough to read the question of a lesson, and to answer it. */
 const CUT_STAYS_MS = 60_000;
@@ -71,7 +72,9 @@ export function makeLog() {
         .filter(isCounted)
         .map(({ says }) => says.lastLogIndex),
     );
-    const fitting = Math.max(4, Math.floor((element.clientWidth - NAME_PX) / COLUMN_PX));
+    const columnPx = Math.max(MIN_COLUMN_PX, (String(newest).length + 1) * DIGIT_PX);
+    element.style.setProperty("--column", `${columnPx}px`);
+    const fitting = Math.max(4, Math.floor((element.clientWidth - NAME_PX) / columnPx));
     const columns = Math.min(MAX_COLUMNS, fitting, newest);
     // Without this, new entries would hide the lost ones within a second.
     const struck = all.filter(({ name }) => struckOut(name).length > 0);
