@@ -15,6 +15,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -43,6 +44,9 @@ var (
 	longest time.Duration
 )
 
+// The revision of the last write that the watcher has seen.
+var watched atomic.Int64
+
 func main() {
 	log.SetFlags(log.Lshortfile)
 	ctx := context.Background()
@@ -68,6 +72,7 @@ func main() {
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		paused := pauseOfWrites()
 		now := others(ctx, root)
+		awaitWatcher(must(root.Get(ctx, prefix)).Header.Revision)
 		if now != before {
 			log.Fatalln("the data has changed:", before, now)
 		}
@@ -141,6 +146,16 @@ func pauseOfWrites() time.Duration {
 	}
 }
 
+// awaitWatcher returns once the watcher has reached the revision. It reconnects and logs in later than the first
+// writer, and could otherwise miss the whole time of one set of members.
+func awaitWatcher(revision int64) {
+	for began := time.Now(); watched.Load() < revision; time.Sleep(pause) {
+		if time.Since(began) > lockSeconds*time.Second/2 {
+			log.Fatalln("the watcher stays at revision", watched.Load(), "of", revision)
+		}
+	}
+}
+
 // watch reports the revisions of all writes after the given one. The versions of a key have no gap, and none comes
 // twice. A watch ends if its token is one of the replaced members. The next one goes on at the same place.
 func watch(ctx context.Context, revision int64, seen chan int64) {
@@ -179,6 +194,7 @@ func watch(ctx context.Context, revision int64, seen chan int64) {
 				}
 				revision = event.Kv.ModRevision
 				revisions = append(revisions, revision)
+				watched.Store(revision)
 			}
 		}
 	}
