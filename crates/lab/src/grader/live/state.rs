@@ -75,7 +75,7 @@ impl State {
 
 impl Node {
     fn of(cluster: &Cluster<'_>, node: usize) -> Self {
-        // What an earlier process has reported says nothing about this one.
+        // The status of an earlier process says nothing about this one.
         let status = cluster.timeline().last_status(node).filter(|it| it.began >= cluster.started_at(node));
         let answers =
             status.as_ref().is_some_and(|status| cluster.timeline().now() < status.ended + STATUS_AGE);
