@@ -6,6 +6,9 @@ use bellwether_check::{
 };
 use proptest::prelude::*;
 
+/// Each write without a response multiplies the orders to try. With a dozen, the search can run out of steps.
+const MAX_LOST: usize = 6;
+
 /// The request of a client, before its outcome is known.
 #[derive(Clone, Copy, Debug)]
 enum Request {
@@ -31,7 +34,11 @@ fn requests() -> impl Strategy<Value = Vec<(Request, Timing)>> {
         1 => Just(Request::Delete),
     ];
     let timing = (0u64..100, 0u64..100, prop::bool::weighted(0.1));
-    prop::collection::vec((request, timing), 1..80)
+    prop::collection::vec((request, timing), 1..80).prop_map(|mut requests| {
+        let lost = requests.iter_mut().map(|(_, (_, _, is_lost))| is_lost).filter(|is_lost| **is_lost);
+        lost.skip(MAX_LOST).for_each(|is_lost| *is_lost = false);
+        requests
+    })
 }
 
 /// Runs the calls one after another on a register, 20 time units apart, and then extends each call around its
