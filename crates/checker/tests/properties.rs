@@ -6,7 +6,7 @@ use bellwether_check::{
 };
 use proptest::prelude::*;
 
-/// Each write without a response multiplies the orders to try. With a dozen, the search can run out of steps.
+/// Each write without a response multiplies the orders to refute. With a dozen, the search can run out of steps.
 const MAX_LOST: usize = 6;
 
 /// The request of a client, before its outcome is known.
@@ -24,7 +24,7 @@ enum Request {
 /// lost.
 type Timing = (u64, u64, bool);
 
-fn requests() -> impl Strategy<Value = Vec<(Request, Timing)>> {
+fn requests(max_lost: usize) -> impl Strategy<Value = Vec<(Request, Timing)>> {
     let request = prop_oneof![
         4 => Just(Request::Get),
         3 => Just(Request::Put),
@@ -34,9 +34,9 @@ fn requests() -> impl Strategy<Value = Vec<(Request, Timing)>> {
         1 => Just(Request::Delete),
     ];
     let timing = (0u64..100, 0u64..100, prop::bool::weighted(0.1));
-    prop::collection::vec((request, timing), 1..80).prop_map(|mut requests| {
+    prop::collection::vec((request, timing), 1..80).prop_map(move |mut requests| {
         let lost = requests.iter_mut().map(|(_, (_, _, is_lost))| is_lost).filter(|is_lost| **is_lost);
-        lost.skip(MAX_LOST).for_each(|is_lost| *is_lost = false);
+        lost.skip(max_lost).for_each(|is_lost| *is_lost = false);
         requests
     })
 }
@@ -97,14 +97,14 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn an_execution_passes_however_its_calls_overlap(requests in requests()) {
+    fn an_execution_passes_however_its_calls_overlap(requests in requests(usize::MAX)) {
         let history = execute(&requests);
         let verdict = check(&history, DEFAULT_STEPS);
         prop_assert!(verdict.is_ok(), "{verdict}");
     }
 
     #[test]
-    fn an_impossible_value_fails(requests in requests(), pick in any::<prop::sample::Index>()) {
+    fn an_impossible_value_fails(requests in requests(MAX_LOST), pick in any::<prop::sample::Index>()) {
         let mut history = execute(&requests);
         let reads: Vec<_> = (0..history.len())
             .filter(|i| matches!(history[*i].outcome, Outcome::Read(_)))
