@@ -141,40 +141,34 @@ async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for the renewals of sessions: .ci/run slow"]
-async fn a_loop_over_one_stream_of_the_go_client_keeps_its_leases() {
+/// Renews 100 leases of `ttl_s` in turn, over streams of the Go client, in one round after each of the pauses.
+async fn loop_with_the_go_client(streams: usize, ttl_s: i64, pauses_s: &[u64]) {
     let cluster = Cluster::started(1, &[]).await;
     cluster.wait_leader().await;
     let etcd = Etcd::at(&cluster, 0);
-    let leases = join_all((0..100).map(|_| async { etcd.grant(10).await.expect("granted") })).await;
-    let mut renew = renewer(&etcd, true).await;
+    let mut renewers = join_all((0..streams).map(|_| renewer(&etcd, true))).await;
+    let leases = join_all((0..100).map(|_| async { etcd.grant(ttl_s).await.expect("granted") })).await;
 
-    // If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive a longer pause.
-    for pause_s in [3, 6] {
-        tokio::time::sleep(Duration::from_secs(pause_s)).await;
-        for lease in &leases {
-            renew(*lease).await;
+    for pause_s in pauses_s {
+        tokio::time::sleep(Duration::from_secs(*pause_s)).await;
+        for (i, lease) in leases.iter().enumerate() {
+            renewers[i % streams](*lease).await;
         }
     }
 }
 
+/// If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive the last pause.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the renewals of sessions: .ci/run slow"]
 async fn a_loop_over_streams_of_the_go_client_keeps_its_leases() {
-    let cluster = Cluster::started(1, &[]).await;
-    cluster.wait_leader().await;
-    let etcd = Etcd::at(&cluster, 0);
-    let leases = join_all((0..100).map(|_| async { etcd.grant(10).await.expect("granted") })).await;
-    let mut streams = join_all(leases.iter().map(|_| renewer(&etcd, true))).await;
+    tokio::join!(loop_with_the_go_client(1, 10, &[0, 3, 6]), loop_with_the_go_client(100, 10, &[0, 3, 5]));
+}
 
-    // If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive a longer pause.
-    for pause_s in [3, 5] {
-        tokio::time::sleep(Duration::from_secs(pause_s)).await;
-        for (lease, renew) in leases.iter().zip(&mut streams) {
-            renew(*lease).await;
-        }
-    }
+/// Waits would stretch the first round by 4 s, which the last pause does not leave.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for the renewals of sessions: .ci/run slow"]
+async fn the_first_renewal_of_a_lease_does_not_wait() {
+    loop_with_the_go_client(100, 20, &[5, 17]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

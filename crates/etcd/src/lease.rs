@@ -51,11 +51,17 @@ impl Service for Lease {
             let [entering, leaving] = [pipeline.clone(), pipeline];
             let entered = requests.then(move |request| {
                 let pipeline = entering.clone();
-                async move { (request, pipeline.slot().await, pipeline.idle_for()) }
+                async move {
+                    let slot = pipeline.slot().await;
+                    let idle = match &request {
+                        Ok(request) if is_go_client => pipeline.note_request(request.id),
+                        _ => Duration::ZERO,
+                    };
+                    (request, slot, idle)
+                }
             });
             let renewing = entered.map(move |(request, slot, idle)| {
                 let (api, head) = (api.clone(), head.clone());
-                let idle = if is_go_client { idle } else { Duration::ZERO };
                 let timeout = deadline.unwrap_or(api.timeout());
                 let renewed = async move {
                     let id = request?.id;
