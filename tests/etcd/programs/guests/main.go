@@ -21,6 +21,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 )
 
 const (
@@ -30,7 +32,7 @@ const (
 	pause   = 10 * time.Millisecond
 	// A call without a reply is repeated after this time.
 	waitTime = 5 * time.Second
-	// No restart may take longer.
+	// A restart must take less than two thirds of this, because a session renews its lease after one third.
 	lockSeconds = 120
 	pageKeys    = 10_000
 )
@@ -51,7 +53,13 @@ func main() {
 	log.SetFlags(log.Lshortfile)
 	ctx := context.Background()
 	root := connect("root")
-	session := must(concurrency.NewSession(connect("guest"), concurrency.WithTTL(lockSeconds)))
+	// By default, gRPC waits so long after a long outage that the holder could miss the whole time of one set of
+	// members. Two restarts would then count as one.
+	holder := connect("guest", grpc.WithConnectParams(grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: time.Second, Multiplier: 1, MaxDelay: time.Second},
+		MinConnectTimeout: waitTime,
+	}))
+	session := must(concurrency.NewSession(holder, concurrency.WithTTL(lockSeconds)))
 	lock := concurrency.NewMutex(session, prefix+"lock")
 	if err := lock.Lock(ctx); err != nil {
 		log.Fatalln(err)
@@ -73,6 +81,9 @@ func main() {
 		paused := pauseOfWrites()
 		now := others(ctx, root)
 		awaitWatcher(must(root.Get(ctx, prefix)).Header.Revision)
+		if session.Ctx().Err() != nil {
+			log.Fatalln("the holder has given its lease up. No write succeeded for", paused)
+		}
 		if now != before {
 			log.Fatalln("the data has changed:", before, now)
 		}
@@ -100,11 +111,12 @@ func main() {
 	}
 }
 
-func connect(user string) *clientv3.Client {
+func connect(user string, options ...grpc.DialOption) *clientv3.Client {
 	return must(clientv3.New(clientv3.Config{
-		Endpoints: strings.Split(os.Getenv("ENDPOINTS"), ","),
-		Username:  user,
-		Password:  user,
+		Endpoints:   strings.Split(os.Getenv("ENDPOINTS"), ","),
+		Username:    user,
+		Password:    user,
+		DialOptions: options,
 		// The client logs each failed attempt, and there are many.
 		Logger: zap.NewNop(),
 	}))
