@@ -264,9 +264,6 @@ async fn a_login_goes_to_no_address_that_only_a_node_has_named() {
 async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_count() {
     let cluster = Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await;
     cluster.wait_leader().await;
-    let Ok(mut other) = Raw::connect_from([127, 0, 0, 2].into(), cluster.port(0)).await else {
-        return skip("this system has no address 127.0.0.2");
-    };
 
     let mut stream =
         Etcd::connect(cluster.port(0)).await.expect("connected").watch().await.expect("a stream");
@@ -277,6 +274,11 @@ async fn a_client_with_huge_watch_keys_leaves_room_for_others_and_its_refusals_c
             break;
         }
     }
+
+    // Only now, because a node closes a connection that sends nothing.
+    let Ok(mut other) = Raw::connect_from([127, 0, 0, 2].into(), cluster.port(0)).await else {
+        return skip("this system has no address 127.0.0.2");
+    };
     other.send(b"GET /v1/watch?prefix=a HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!(other.read_head().await.status(), Some(200));
     assert!(cluster.get(0, "/metrics").await.text().contains("bellwether_responses_total{status=\"429\"} 1"));

@@ -110,9 +110,15 @@ impl Raw {
         let requests = request.repeat(times);
         let (mut read, mut write) = self.0.split();
         let (mut received, mut answers) = (Vec::new(), 0);
-        let sending = async { drop(write.write_all(requests.as_bytes()).await) };
+        let sending = async {
+            drop(write.write_all(requests.as_bytes()).await);
+            std::future::pending().await
+        };
         let receiving = async {
-            while answers < times && read.read_buf(&mut received).await.is_ok_and(|bytes| bytes > 0) {
+            // The limit is for a server that stalls, not for one that is slow.
+            while answers < times
+                && matches!(timeout(WAIT_TIMEOUT, read.read_buf(&mut received)).await, Ok(Ok(1..)))
+            {
                 while let Some(at) =
                     received.windows(answer.len()).position(|found| found == answer.as_bytes())
                 {
@@ -121,7 +127,7 @@ impl Raw {
                 }
             }
         };
-        let _ = timeout(WAIT_TIMEOUT, async { tokio::join!(sending, receiving) }).await;
+        tokio::select! { () = sending => {}, () = receiving => {} }
         answers
     }
 
