@@ -14,7 +14,7 @@ from support import BELLWETHER, Cluster
 from testkit import DEADLINE_SECONDS, eventually
 
 # Members come and go.
-pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 503")
+pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 502", "status of 503")
 # The page plays the steps of the other file by itself.
 FILES = sorted(pathlib.Path("lessons").glob("[!_]*.toml"))
 LESSONS = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
@@ -114,7 +114,12 @@ def test_a_lesson_that_is_left_halfway_does_not_harm_the_next_one(page, cluster)
         begin(page, lesson)
         play(page, lesson, len(lesson["step"]) // 2 + 1)
         page.get_by_role("button", name="All lessons").click()
-    expect(page.get_by_text("Repaired: ")).to_be_visible()
+
+    # Half of the last lesson leaves nothing to repair, but this leaves a dead node.
+    begin(page, LESSONS["split-vote"])
+    play(page, LESSONS["split-vote"], 1)
+    page.get_by_role("button", name="All lessons").click()
+    expect(page.get_by_text(re.compile(r"Repaired: node-\d was started")).last).to_be_visible()
     assert set(cluster.lab_nodes().values()) == {"running"}
     cluster.wait_until_whole()
 
