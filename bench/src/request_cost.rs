@@ -35,7 +35,8 @@ const SETTINGS: [(&str, &str); 2] = [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEA
 const WRAPPER: &str = r#"#!/bin/sh
 export PATH
 exec strace -D -f --seccomp-bpf -o /dev/null -e trace=prctl -e inject=prctl:error=EINVAL \
-    valgrind --quiet --tool=callgrind --fair-sched=yes --callgrind-out-file="${0%/*}/%p" "${0%/*}/bellwether" "$@"
+    valgrind --quiet --tool=callgrind --fair-sched=yes --callgrind-out-file="${0%/*}/%p" \
+    --vgdb-prefix="${0%/*}/vgdb" "${0%/*}/bellwether" "$@"
 "#;
 
 /// Compares the instructions per request of two programs
@@ -169,11 +170,15 @@ impl Callgrind {
     /// The instructions of all nodes since the last call.
     fn take_count(&mut self) -> Result<u64> {
         self.dumps += 1;
+        // By default, the pipes are in `TMPDIR`, which the nodes do not inherit.
+        let pipes = format!("--vgdb-prefix={}", self.profiles.join("vgdb").display());
+
         let mut instructions = 0;
         for pid in &self.pids {
             // vgdb must not interrupt the node with ptrace, which strace uses. A node's timers wake it anyway.
-            let vgdb =
-                Command::new("vgdb").args([&format!("--pid={pid}"), "--max-invoke-ms=0", "dump"]).output();
+            let vgdb = Command::new("vgdb")
+                .args([&pipes, &format!("--pid={pid}"), "--max-invoke-ms=0", "dump"])
+                .output();
             let vgdb = vgdb.context("starting vgdb, which comes with valgrind")?;
             ensure!(vgdb.status.success(), "vgdb: {}", String::from_utf8_lossy(&vgdb.stderr));
 
