@@ -35,7 +35,7 @@ pub struct Pipeline {
     spare: SpareSlots,
     /// The time of the last response, or else that of the stream's beginning.
     answered_at: Mutex<Instant>,
-    /// The leases that this stream has renewed.
+    /// The leases that this stream has asked to renew.
     known: Mutex<BTreeSet<i64>>,
 }
 

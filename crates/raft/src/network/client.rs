@@ -224,7 +224,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let asked = self.note_request(&request, true);
         let reply = unary(&self.peer, self.peer.timing().response_timeout(), message, ask).await?;
         if self.log.vote() != before {
-            // The engine would count the response, and campaign against the node for which it has voted.
+            // The engine has dropped that round, but would count the response in a later one for the same term.
             return Err(unreachable("this node has voted since it asked"));
         }
         let reply = vote_reply_from_pb(reply)?;
