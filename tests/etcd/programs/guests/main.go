@@ -54,7 +54,7 @@ func main() {
 	ctx := context.Background()
 	root := connect("root")
 	// By default, gRPC waits so long after a long outage that the holder could miss the whole time of one set of
-	// members. Two restarts would then count as one.
+	// members. Two restarts would then count as one, and end its session, on etcd too.
 	holder := connect("guest", grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: time.Second, Multiplier: 1, MaxDelay: time.Second},
 		MinConnectTimeout: waitTime,
@@ -100,10 +100,8 @@ func main() {
 			log.Fatalln("the watcher missed", len(written), "writes")
 		}
 	}
-	select {
-	case <-session.Done():
-		log.Fatalln("the lease has ended")
-	default:
+	if session.Ctx().Err() != nil {
+		log.Fatalln("the holder has given its lease up")
 	}
 	held := must(root.Get(ctx, lock.Key()))
 	if held.Count != 1 {
