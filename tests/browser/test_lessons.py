@@ -13,8 +13,8 @@ from playwright.sync_api import expect
 from support import BELLWETHER, Cluster
 from testkit import DEADLINE_SECONDS, eventually
 
-# Members come and go.
-pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 503")
+# Members come and go. A request that is relayed to a dead one gets status 502.
+pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 502", "status of 503")
 # The page plays the steps of the other file by itself.
 FILES = sorted(pathlib.Path("lessons").glob("[!_]*.toml"))
 LESSONS = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
@@ -108,7 +108,6 @@ def test_the_picture_agrees_with_the_lessons(page, cluster):
     expect(page.locator("#screen-lab .story")).to_contain_text("Disk failure!")
 
 
-@pytest.mark.expects("status of 502")
 def test_a_lesson_that_is_left_halfway_does_not_harm_the_next_one(page, cluster):
     page.goto(f"{cluster.url}/#lab")
     for lesson in LESSONS.values():
