@@ -195,6 +195,30 @@ def test_both_sides_of_a_partition_are_seen_through_one_port(page, cluster, forw
     expect(page.get_by_role("heading", level=1)).to_have_text(re.compile(f"^(?!{old}).* leads, but not all"))
 
 
+@pytest.mark.expects("net::ERR_", "status of 502", "status of 503")
+def test_the_others_are_heard_directly_although_the_origin_once_knew_no_members(page, cluster, requests):
+    def node(action, name):
+        cluster.run("node", action, name, "--data-dir", str(cluster.log.parent / "data"))
+
+    node("kill", "node-2")
+    node("kill", "node-3")
+    node("wipe", "node-1")
+    eventually(lambda: cluster.ask("GET", "/status")[1].get("members") == [])
+    with page.expect_request(re.compile("/v1/events")):
+        page.goto(cluster.url)
+    node("start", "node-2")
+    node("start", "node-3")
+    cluster.wait_until_whole()
+
+    def listens_to_the_others():
+        page.wait_for_timeout(500)
+        return {f"http://127.0.0.1:{cluster.port + n}/v1/events" for n in (1, 2)} <= {one.url for one in requests}
+
+    eventually(listens_to_the_others)
+    node("kill", "node-1")
+    expect(page.get_by_role("img", name=re.compile("node-1 is unreachable.*: leader"))).to_be_visible()
+
+
 @pytest.mark.expects("status of 401")
 def test_a_login_goes_to_no_other_port_of_this_machine(page, secured, requests):
     # The page cannot tell this from `ssh -L` with the same port on both ends.
@@ -203,6 +227,8 @@ def test_a_login_goes_to_no_other_port_of_this_machine(page, secured, requests):
     see_three_ready_members(page)
     page.wait_for_timeout(2500)
     assert [request.url for request in requests if not request.url.startswith(f"{secured.url}/")] == []
+    # Without a login, the origin lists no members, however often it is asked.
+    assert sum(request.url.endswith("/status?limit=1") for request in requests) <= 3
 
 
 def test_a_stranger_at_an_advertised_address_is_not_taken_for_the_member(page, plain, requests):

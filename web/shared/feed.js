@@ -55,12 +55,17 @@ export async function listen(onStranger) {
   for (;;) {
     await untilActive();
     relay = new AbortController();
-    const identity = await ask(null, "/status?limit=1", IDENTIFY);
-    if (identity.json?.nodeId) home = identity.json;
+    let mayAskAgain = true;
     const status =
-      identity.status &&
+      (await identifyHome()) &&
       (await readStream(`${location.origin}/v1/events?members=all`, relay, (_, { nodeId, event, data }) => {
         relayStatus = 200;
+        // A member that starts or joins does not list itself yet. It is asked again when it does, but only once,
+        // because a member with authentication never tells.
+        if (event === "node" && mayAskAgain && !seesRealAddresses() && isAtOrigin(data)) {
+          mayAskAgain = false;
+          identifyHome().then((status) => (mayAskAgain = status === 0));
+        }
         if (followers.has(nodeId)) return followers.get(nodeId).hearRelayed(event, data);
         backlogs.set(nodeId, [...(backlogs.get(nodeId) ?? []), [event, data]].slice(-MAX_BACKLOG));
         if (event === "node") onStranger(data);
@@ -73,6 +78,13 @@ export async function listen(onStranger) {
     for (const follower of followers.values()) follower.hearRelayed("gone", {});
     if (relayStatus !== null) await (status === 401 ? untilLogin() : sleep(RETRY_MS));
   }
+}
+
+/** Asks which member answers at the page's origin. Returns the status of the reply, which is 0 without one. */
+async function identifyHome() {
+  const { status, json } = await ask(null, "/status?limit=1", IDENTIFY);
+  if (json?.nodeId) home = json;
+  return status;
 }
 
 /** Each refused request is a line in the audit log, so the page does not try again without a new login. */
@@ -164,8 +176,12 @@ class Follower {
 
 /** Whether the page's origin is the advertised URL of the member that answers there, and of no other. */
 export function seesRealAddresses() {
-  const here = home?.members?.filter(({ url }) => isOwnOrigin(url)) ?? [];
-  return here.length === 1 && here[0].memberId === home.memberId;
+  return home !== null && isAtOrigin(home);
+}
+
+function isAtOrigin({ memberId, members = [] }) {
+  const here = members.filter(({ url }) => isOwnOrigin(url));
+  return here.length === 1 && here[0].memberId === memberId;
 }
 
 function isRecent(time) {
