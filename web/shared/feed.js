@@ -64,7 +64,7 @@ export async function listen(onStranger) {
         // because a member with authentication never tells.
         if (event === "node" && mayAskAgain && !seesRealAddresses() && isAtOrigin(data)) {
           mayAskAgain = false;
-          identifyHome().then((status) => (mayAskAgain = status === 0));
+          identifyHome().then((answered) => (mayAskAgain = !answered));
         }
         if (followers.has(nodeId)) return followers.get(nodeId).hearRelayed(event, data);
         backlogs.set(nodeId, [...(backlogs.get(nodeId) ?? []), [event, data]].slice(-MAX_BACKLOG));
