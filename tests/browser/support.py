@@ -89,6 +89,10 @@ class Cluster:
             [BELLWETHER, *words], input=text, env=environment, check=True, capture_output=True, text=True
         ).stdout
 
+    def node(self, action, name):
+        """Acts on the process of a node, such as with `kill`."""
+        self.run("node", action, name, "--data-dir", str(self.log.parent / "data"))
+
     def states(self):
         """The status of all nodes that answer, by name."""
         said = [self.ask("GET", "/status?limit=1", node=node)[1] for node in range(1, self.nodes + 1)]
@@ -121,7 +125,7 @@ class Cluster:
         for name, state in nodes.items():
             action = {"paused": "resume", "ended": "start"}.get(state)
             if action:
-                self.run("node", action, name, "--data-dir", str(self.log.parent / "data"))
+                self.node(action, name)
         for node in range(1, self.nodes + 1):
             eventually(lambda node=node: self.ask("DELETE", "/v1/lab/network", node=node)[0] == 200)
         self.wait_until_whole()

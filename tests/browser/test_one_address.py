@@ -197,17 +197,14 @@ def test_both_sides_of_a_partition_are_seen_through_one_port(page, cluster, forw
 
 @pytest.mark.expects("net::ERR_", "status of 502", "status of 503")
 def test_the_others_are_heard_directly_although_the_origin_once_knew_no_members(page, cluster, requests):
-    def node(action, name):
-        cluster.run("node", action, name, "--data-dir", str(cluster.log.parent / "data"))
-
-    node("kill", "node-2")
-    node("kill", "node-3")
-    node("wipe", "node-1")
+    cluster.node("kill", "node-2")
+    cluster.node("kill", "node-3")
+    cluster.node("wipe", "node-1")
     eventually(lambda: cluster.ask("GET", "/status")[1].get("members") == [])
     with page.expect_request(re.compile("/v1/events")):
         page.goto(cluster.url)
-    node("start", "node-2")
-    node("start", "node-3")
+    cluster.node("start", "node-2")
+    cluster.node("start", "node-3")
     cluster.wait_until_whole()
 
     def listens_to_the_others():
@@ -215,7 +212,7 @@ def test_the_others_are_heard_directly_although_the_origin_once_knew_no_members(
         return {f"http://127.0.0.1:{cluster.port + n}/v1/events" for n in (1, 2)} <= {one.url for one in requests}
 
     eventually(listens_to_the_others)
-    node("kill", "node-1")
+    cluster.node("kill", "node-1")
     expect(page.get_by_role("img", name=re.compile("node-1 is unreachable.*: leader"))).to_be_visible()
 
 

@@ -53,7 +53,7 @@ def test_a_dead_member_is_not_offered_the_leadership(page, cluster):
     dead = next(name for name in ["node-2", "node-3"] if name != cluster.leader())
     row = page.get_by_role("row", name=dead)
     expect(row.get_by_role("button", name="Make leader")).to_be_visible()
-    cluster.run("node", "kill", dead, "--data-dir", str(cluster.log.parent / "data"))
+    cluster.node("kill", dead)
     expect(row).to_contain_text("unreachable")
     expect(row.get_by_role("button", name="Make leader")).to_have_count(0)
 

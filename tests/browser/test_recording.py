@@ -82,7 +82,7 @@ def test_causes_come_before_effects_and_one_can_go_back(page, cluster, tmp_path)
     old = cluster.leader()
     page.goto(cluster.url)
     expect(heading(page)).to_have_text(f"{old} leads")
-    cluster.run("node", "pause", old, "--data-dir", str(cluster.log.parent / "data"))
+    cluster.node("pause", old)
     expect(heading(page)).to_have_text(re.compile(f"^(?!{old}).* leads$"))
     new = heading(page).inner_text().split()[0]
     voter = next(name for name in ["node-1", "node-2", "node-3"] if name not in (old, new))
@@ -129,7 +129,7 @@ def test_the_member_that_served_the_page_may_have_died(page, cluster):
         cluster.run("leader", "move", "node-1")
     page.goto(cluster.url)
     expect(heading(page)).to_have_text("node-1 leads")
-    cluster.run("node", "kill", "node-1", "--data-dir", str(cluster.log.parent / "data"))
+    cluster.node("kill", "node-1")
     expect(heading(page)).to_have_text(re.compile("node-[23] leads"))
     with page.expect_popup() as popup:
         page.get_by_role("button", name="Replay the last minute").click()
