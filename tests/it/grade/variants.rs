@@ -30,6 +30,8 @@ struct Variant {
     with: Vec<String>,
     /// The bug has no effect on the usual variant.
     needs_paper: bool,
+    /// In seconds, if it is not the usual one.
+    timeout: Option<String>,
     changes: Vec<(String, String)>,
 }
 
@@ -49,8 +51,9 @@ impl Variants {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("node.py"), self.apply(variant, read(EXAMPLE))).expect("written");
         let flags = [flags, &["--output", "json", "--record", "grade.html"]].concat();
+        let timeout = variant.timeout.as_deref().unwrap_or(TIMEOUT);
         let output =
-            grader_with(TIMEOUT, dir.path(), &flags, &["python3", "node.py"]).output().expect("it runs");
+            grader_with(timeout, dir.path(), &flags, &["python3", "node.py"]).output().expect("it runs");
 
         let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
         assert_eq!(output.status.success(), report["passed"] == true, "{report:#}");
@@ -129,16 +132,39 @@ fn every_variant_applies_to_the_example() {
     variants.correct.values().for_each(|variant| drop(variants.apply(variant, read(EXAMPLE))));
 }
 
-/// The grader's goal is 19 of 20 runs, so one miss in two would be no accident.
+/// The grader's goal is 19 of 20 runs, so a second miss would be no accident. A stage that calls itself untested is no
+/// miss, because it misleads nobody, and a machine that stalls spoils all gradings of that moment.
 #[test]
 #[ignore = "twenty gradings: .ci/run slow"]
 fn each_classic_bug_fails_its_stage_with_its_hint() {
     let variants = Variants::read();
     let mut jobs = bug_jobs(&variants, None);
     let failures = run_all(&jobs, 1, 4);
+    let is_miss = |stage: &&String| serde_json::from_str::<Value>(stage).expect("JSON")["untested"] == false;
+    assert!(failures.values().flatten().filter(is_miss).count() <= 1, "{failures:#?}");
+
     jobs.retain(|(name, _)| !failures[name].is_empty());
-    assert!(jobs.len() <= 1, "{failures:#?}");
     expect_at_most(0, 1, &run_all(&jobs, 1, 1));
+}
+
+/// The delays are those of a busy machine: longer than the grader's fixed waits, and shorter than the node's timeout.
+#[test]
+#[ignore = "long timeouts: .ci/full long"]
+fn a_slow_node_does_not_hide_its_bug() {
+    const HANDLER: &str = "    def answer(self) -> None:\n";
+    let variants = Variants::read();
+    let job = |(name, condition, seconds): (&str, &str, f64)| -> Job<'_> {
+        let mut bug = Variant { timeout: Some("3".to_owned()), ..variants.bug[name].clone() };
+        let delay = format!("{HANDLER}        time.sleep({seconds} if {condition} else 0)\n");
+        bug.changes.push((HANDLER.to_owned(), delay));
+        let variants = &variants;
+        (name.to_owned(), Box::new(move || variants.is_caught(&bug)))
+    };
+    let jobs = [
+        ("forgets-its-own-vote", "self.path == '/raft/vote'", 0.6),
+        ("match-index-from-the-log", "self.command != 'POST'", 0.2),
+    ];
+    expect_at_most(0, 1, &run_all(&jobs.map(job), 1, jobs.len()));
 }
 
 #[test]

@@ -128,6 +128,9 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.timeline().note_fault(format!("the replies of {} are held up on their way", name(follower)));
 
     let releasing = async {
+        // Nothing shows that the leader has appended the second entry, but a busy machine delays its status as much.
+        // The limit is for a node that answers nothing while a write waits.
+        trial.ask_until(sleep(trial.timeout() / 2), leader, Request::Status).await;
         sleep(HANDLING_TIME).await;
         let released_at = trial.timeline().now();
         network.hold(follower, leader, Default::default());
@@ -154,7 +157,10 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
         return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
             .with_evidence([&second]));
     }
-    Ok(Coverage::tested_if(has_reply && first.is_success()))
+
+    // A leader that miscounts acknowledges both writes at about the same time, so the second must have waited longer.
+    let has_outlasted = second.ended >= first.ended + HANDLING_TIME * 2;
+    Ok(Coverage::tested_if(has_reply && first.is_success() && has_outlasted))
 }
 
 /// A vote arrives when its candidate has begun the next term. If that makes it the leader, the others elect a second

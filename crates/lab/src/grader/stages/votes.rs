@@ -3,6 +3,7 @@
 //! The grader freezes both followers until their timers have run out, so each begins the next term as soon as it goes
 //! on. They reach only the third node, the *voter*. That is the old leader, which a restart has made a follower.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
-use super::super::timeline::Exchange;
+use super::super::timeline::{Exchange, Message};
 use super::steering::HANDLING_TIME;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
@@ -39,8 +40,9 @@ enum Between {
 pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Nothing).await).await?;
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Heartbeats).await).await?;
-    trial.rounds(async |_| crossed_requests(trial).await).await?;
-    Ok(together.max(in_turn))
+    let crossed = trial.rounds(async |_| crossed_requests(trial).await).await?;
+    // Either contest tests a vote for another node, but only crossed requests test the vote for oneself.
+    Ok(together.max(in_turn).min(crossed))
 }
 
 /// The two candidates ask each other instead of the voter.
@@ -68,12 +70,46 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     let is_campaigning = |status: &Call| status.term() > old_term;
     let statuses =
         join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, limit, is_campaigning))).await;
-    join_all(ways.map(|(from, to)| trial.pass_calls_until(from, to, HANDLING_TIME * 8, Call::leads))).await;
+    let term = statuses.iter().flatten().filter_map(Call::term).min();
+    let answered = join_all(ways.map(|(from, to)| ask_rival(trial, from, to, term))).await;
 
     expect_one_leader(trial, OWN_VOTE_FORGOTTEN)?;
-    let has_asked =
-        |status: &Option<Call>| status.as_ref().is_some_and(|it| it.parsed.role != Some(Role::Follower));
-    Ok(Coverage::tested_if(statuses.iter().all(has_asked)))
+    let is_candidate = |status: &Option<Call>| {
+        status.as_ref().is_some_and(|it| it.term() == term && it.parsed.role != Some(Role::Follower))
+    };
+    Ok(Coverage::tested_if(statuses.iter().chain(&answered).all(is_candidate)))
+}
+
+/// Passes the request of a candidate of this term, and gives it the time to count the answer. Returns its first status
+/// after that answer, or after the end of its candidacy.
+async fn ask_rival(trial: &Trial<'_>, candidate: usize, rival: usize, term: Option<u64>) -> Option<Call> {
+    // The rival may first save its vote, which a busy disk delays for much longer than any fixed wait.
+    let released_at = trial.timeline().now();
+    let is_over = |status: &Call| {
+        status.leads()
+            || status.term() > term
+            || has_answered(trial, rival, candidate, released_at..status.began)
+    };
+    let status = trial.pass_calls_until(candidate, rival, trial.longest_timeout(), is_over).await;
+
+    trial.pass_calls_until(candidate, rival, HANDLING_TIME * 8, Call::leads).await;
+    status
+}
+
+/// Whether a request of `caller` has reached `node` in this span, and something that `node` sent after that has come
+/// back in it. Some nodes send a reply as a call of their own.
+fn has_answered(trial: &Trial<'_>, node: usize, caller: usize, span: Range<Duration>) -> bool {
+    let arrival = |message: &Message| message.arrived.filter(|at| span.contains(at));
+    trial.timeline().read(|events| {
+        let calls = |from, to| events.exchanges.iter().filter(move |it| (it.from, it.to) == (from, to));
+        let Some(asked_at) = calls(caller, node).filter_map(|it| arrival(&it.request)).min() else {
+            return false;
+        };
+
+        let replies = calls(caller, node).filter_map(|it| it.reply.as_ref());
+        let mut messages = replies.chain(calls(node, caller).map(|it| &it.request));
+        messages.any(|message| message.sent >= asked_at && arrival(message).is_some())
+    })
 }
 
 pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
