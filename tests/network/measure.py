@@ -58,7 +58,9 @@ def failover(arguments, round_trip_ms):
             medians.append((statistics.median(times), max(times)))
     ours, theirs = medians
     text = "failover {:.2f} s (longest {:.2f}), etcd {:.2f} s ({:.2f})".format(*ours, *theirs)
-    report(round_trip_ms, text, ours[0] <= theirs[0])
+    # Only on the longest link does a needless round trip stand out from the random wait of the election.
+    is_direct = round_trip_ms < 300 or ours[0] <= 0.7 + 4.5 * round_trip_ms / 1000
+    report(round_trip_ms, text, ours[0] <= theirs[0] and is_direct)
 
 
 def load(cluster, nodes, operation, seconds, pause=0.0):

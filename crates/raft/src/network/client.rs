@@ -119,7 +119,7 @@ pub(super) fn append_from_pb(peer: &Peer, term: u64, sent: Instant, reply: pb::A
         }
         pb::append_reply::Result::Conflict(at) => {
             let at = log_id_from_pb(at);
-            if peer.has_lost_entry(term, from_raft_id(at)) {
+            if peer.has_acknowledged(term, from_raft_id(at)) {
                 tracing::error!(peer = %peer.url(), entry = %at, "the peer lost a log entry that it had acknowledged, so it gets no more entries. Stop that node. {}", bellwether_base::advice::MOVE_ASIDE);
                 return Err(unreachable("its log ends before an entry that it acknowledged"));
             }

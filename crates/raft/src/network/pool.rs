@@ -449,11 +449,10 @@ impl Peer {
         acknowledged.filter(|_| voted_in <= term && last < acknowledged)
     }
 
-    /// Whether the peer's disk has lost an entry: the peer denies an entry that it has acknowledged to this
-    /// node in the same term.
-    pub fn has_lost_entry(&self, term: Term, denied: LogId) -> bool {
+    /// Whether the peer has acknowledged this entry to this leader of `term`.
+    pub fn has_acknowledged(&self, term: Term, entry: LogId) -> bool {
         let acknowledged = self.acknowledged.lock();
-        acknowledged.0 == term && acknowledged.1.is_some_and(|last| denied.index <= last.index)
+        acknowledged.0 == term && acknowledged.1.is_some_and(|last| entry.index <= last.index)
     }
 }
 

@@ -90,16 +90,24 @@ where
     }
 }
 
-/// The response to a request with entries that the follower had when it voted for this leader.
+/// The response to a request that names entries which the follower had when it voted for this leader.
 ///
-/// A new leader finds the end of each follower's log by bisection, with one round trip for each step, and commits
-/// nothing until then. But the vote has named that end, and was on disk together with it. If the leader has the
+/// A new leader probes for the end of each follower's log, with one round trip for each step, and streams no writes
+/// until then. But the vote has named that end, and was on disk together with it. If the leader has the
 /// same entry, both logs are equal up to it (Raft, section 5.3). These entries are from earlier terms, so their
 /// acknowledgement commits nothing (section 5.4.2).
 fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
     let term = request.vote.leader_id.term;
     let end = peer.voted_with(term)?;
-    let matched = request.entries.iter().map(|entry| entry.log_id).rfind(|id| id.index <= end.index)?;
+
+    // The first probe carries only entries of this term, so at best the one before them is known.
+    let named = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+    let matched = named.filter(|id| id.index <= end.index).max()?;
+
+    // After a response without news, the engine would repeat its request for ever.
+    if peer.has_acknowledged(term, from_raft_id(matched)) {
+        return None;
+    }
     peer.note_acknowledged(term, Some(from_raft_id(matched)));
     Some(matched)
 }
@@ -217,6 +225,7 @@ mod tests {
     use hyper::body::{Frame, Incoming};
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
+    use openraft::EntryPayload;
     use prost::Message;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
@@ -224,9 +233,9 @@ mod tests {
     use super::super::ask::Answer;
     use super::super::pool::tests::pool;
     use super::*;
-    use crate::types::Member;
+    use crate::types::{Member, RaftEntry, RaftVote, to_raft_id};
     use bellwether_base::env::net::MEMBER_PREFACE;
-    use bellwether_base::types::MemberId;
+    use bellwether_base::types::{LogId, MemberId};
 
     /// Accepts every call, answers the first question, and reads nothing.
     async fn silent_peer(listener: TcpListener) {
@@ -256,6 +265,33 @@ mod tests {
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         tokio::spawn(silent_peer(listener));
         pool().0.peer(MemberId(2), &Member { url, ..Member::default() })
+    }
+
+    #[tokio::test]
+    async fn a_vote_answers_each_probe_for_the_end_of_the_voter_s_log_once() {
+        const TERM: u64 = 2;
+        // The log of the leader ends at 9, before its own first entry.
+        let id = |index| LogId { term: if index <= 9 { 1 } else { TERM }, index };
+        let entry = |index| RaftEntry { log_id: to_raft_id(id(index)), payload: EntryPayload::Blank };
+
+        for (voted_in, end, probes) in [
+            (TERM, 9, &[(9, Some(9)), (9, None), (10, None)][..]),
+            (TERM, 7, &[(9, None), (4, Some(7)), (7, None)]),
+            (TERM - 1, 9, &[(9, None)]),
+        ] {
+            let peer = peer_that_only_answers_one_ping().await;
+            peer.note_voted_with(voted_in, id(end));
+            for (prev, expected) in probes {
+                let request = AppendRequest {
+                    vote: RaftVote::new_committed(TERM, 1),
+                    prev_log_id: Some(to_raft_id(id(*prev))),
+                    entries: (prev + 1..=10).map(entry).collect(),
+                    leader_commit: None,
+                };
+                let matched = known_from_vote(&peer, &request).map(|id| id.index);
+                assert_eq!(matched, *expected, "after {prev}, for a log that ends at {end}");
+            }
+        }
     }
 
     #[tokio::test]

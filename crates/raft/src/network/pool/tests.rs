@@ -64,10 +64,10 @@ fn a_peer_that_denies_an_entry_acknowledged_in_this_term_has_lost_it() {
     let (pool, _peer_events) = pool();
     let peer = pool.peer(MemberId(2), &Member::default());
     peer.note_acknowledged(3, Some(LogId { term: 3, index: 9 }));
-    assert!(peer.has_lost_entry(3, LogId { term: 3, index: 9 }));
-    assert!(!peer.has_lost_entry(3, LogId { term: 3, index: 10 }));
+    assert!(peer.has_acknowledged(3, LogId { term: 3, index: 9 }));
+    assert!(!peer.has_acknowledged(3, LogId { term: 3, index: 10 }));
     // Another leader may have truncated the entry in between, so this does not prove a loss.
-    assert!(!peer.has_lost_entry(4, LogId { term: 3, index: 9 }));
+    assert!(!peer.has_acknowledged(4, LogId { term: 3, index: 9 }));
 }
 
 #[test]
