@@ -113,7 +113,7 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
 pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
     let coverage = trial.rounds(async |_| late_confirmation(trial).await).await?;
     // Most nodes have given up on a request by their next term, which is just as good.
-    trial.rounds(async |_| late_vote(trial).await.map(Coverage::from)).await?;
+    trial.rounds(async |_| late_vote(trial).await).await?;
     Ok(coverage)
 }
 
@@ -129,13 +129,13 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
 
     let releasing = async {
         // Nothing shows that the leader has appended the second entry, but a busy machine delays its status as much.
-        // The limit is for a node that answers nothing while a write waits.
-        trial.ask_until(sleep(trial.timeout() / 2), leader, Request::Status).await;
+        // A node that answers nothing while a write waits has not begun the second one either.
+        let status = trial.ask_until(sleep(trial.timeout() / 2), leader, Request::Status).await;
         sleep(HANDLING_TIME).await;
         let released_at = trial.timeline().now();
         network.hold(follower, leader, Default::default());
         sleep(HANDLING_TIME).await;
-        Ok(released_at)
+        Ok((status.is_success(), released_at))
     };
     let appending = async {
         let has_reply = trial.next_message(follower, leader).await;
@@ -145,7 +145,8 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
         Ok((has_reply, trial.while_pending(leader, second, releasing).await?))
     };
     let first = Request::put(&trial.key("first"), "yes");
-    let (first, (has_reply, (second, released_at))) = trial.while_pending(leader, first, appending).await?;
+    let (first, (has_reply, (second, (has_appended, released_at)))) =
+        trial.while_pending(leader, first, appending).await?;
 
     if second.is_success() {
         let happened = format!(
@@ -160,21 +161,24 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
 
     // A leader that miscounts acknowledges both writes at about the same time, so the second must have waited longer.
     let has_outlasted = second.ended >= first.ended + HANDLING_TIME * 2;
-    Ok(Coverage::tested_if(has_reply && first.is_success() && has_outlasted))
+    Ok(Coverage::tested_if(has_reply && has_appended && first.is_success() && has_outlasted))
 }
 
 /// A vote arrives when its candidate has begun the next term. If that makes it the leader, the others elect a second
 /// one.
-async fn late_vote(trial: &Trial<'_>) -> Graded {
+async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
+    // The node that was cut off before may have missed entries, or be about to begin an election.
+    trial.converge().await?;
+    sleep(trial.timeout() / 2).await;
     let agreement = trial.start_and_agree().await?;
     let (voter, old_term) = (agreement.leader, agreement.of_leader().term());
     let [candidate, other] = trial.shuffled_others(voter);
     let network = &trial.network;
     let limit = trial.longest_timeout();
 
-    sleep(trial.timeout() / 2).await;
     network.isolate(other);
     trial.freeze(other);
+    let held_from = trial.timeline().now();
     network.hold(voter, candidate, network.time_from_now());
     trial.timeline().note_fault(format!(
         "all that {} sends to {} is held up on its way",
@@ -185,7 +189,10 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     let has_voted = |statuses: &[Call]| statuses[0].term().filter(|term| Some(*term) > old_term);
     let Ok((term, _)) = trial.until_every(HANDLING_TIME, &[voter], &Request::Status, limit, has_voted).await
     else {
-        return Ok(());
+        // A node that asks without raising its term has pre-votes, and never gets a vote here. Any other was too slow.
+        let has_asked = trial.has_sent(candidate, held_from..trial.timeline().now());
+        let is_in_old_term = trial.ask(candidate, Request::Status).await.term() == old_term;
+        return Ok(Coverage::tested_if(has_asked && is_in_old_term));
     };
     network.hold(candidate, voter, network.time_from_now());
     trial.freeze(voter);
@@ -199,7 +206,7 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
         .await
         .is_err()
     {
-        return Ok(());
+        return Ok(Coverage::Tested);
     }
 
     // The voter must ask before the other node can begin a term of its own.
@@ -209,5 +216,7 @@ async fn late_vote(trial: &Trial<'_>) -> Graded {
     trial.thaw(voter);
     let any_leads = |statuses: &[Call]| statuses.iter().any(Call::leads).then_some(());
     drop(trial.until(&pair, &Request::Status, limit, any_leads).await);
-    expect_one_leader(trial, OLD_VOTE_COUNTED)
+    expect_one_leader(trial, OLD_VOTE_COUNTED)?;
+    // The candidate has won suspiciously, but the others have skipped its term.
+    Ok(Coverage::Untested)
 }

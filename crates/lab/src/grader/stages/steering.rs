@@ -125,7 +125,7 @@ impl Trial<'_> {
         result
     }
 
-    fn has_sent(&self, node: usize, span: Range<Duration>) -> bool {
+    pub fn has_sent(&self, node: usize, span: Range<Duration>) -> bool {
         let is_its = |exchange: &Exchange| exchange.from == node && span.contains(&exchange.request.sent);
         self.timeline().read(|events| events.exchanges.iter().any(is_its))
     }

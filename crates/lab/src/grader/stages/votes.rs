@@ -92,7 +92,9 @@ async fn ask_rival(trial: &Trial<'_>, candidate: usize, rival: usize, term: Opti
     };
     let status = trial.pass_calls_until(candidate, rival, trial.longest_timeout(), is_over).await;
 
-    trial.pass_calls_until(candidate, rival, HANDLING_TIME * 8, Call::leads).await;
+    // That answer may only have confirmed the request, if the vote follows as a call.
+    let limit = (trial.timeout() / 2).max(HANDLING_TIME * 8);
+    trial.pass_calls_until(candidate, rival, limit, Call::leads).await;
     status
 }
 
