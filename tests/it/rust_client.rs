@@ -112,7 +112,7 @@ async fn a_shared_view_and_a_stream_go_on_after_an_outage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the examples of the client: .ci/run queue"]
+#[ignore = "needs the examples of the client: .ci/full queue"]
 async fn the_example_service_follows_its_configuration_and_runs_one_job() {
     let cluster = Cluster::started(1, &[]).await;
     let ports = free_ports(2);

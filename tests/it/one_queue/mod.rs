@@ -35,7 +35,7 @@ async fn waiters_are_served_in_order(state: State) {
 }
 
 in_every_state!(
-    #[ignore = "needs Python and etcdctl: .ci/run queue"]
+    #[ignore = "needs Python and etcdctl: .ci/full queue"]
     waiters_are_served_in_order;
     #[ignore = "needs an earlier release: .ci/full upgrade, queue"]
 );
@@ -46,7 +46,7 @@ async fn three_nodes() -> Cluster {
 
 /// Each client has its own cluster, because only the first in a queue has no time to notice the fault in advance.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Python and etcdctl: .ci/run queue"]
+#[ignore = "needs Python and etcdctl: .ci/full queue"]
 async fn a_waiter_learns_of_its_turn_although_its_node_is_frozen() {
     for kind in OURS {
         let cluster = three_nodes().await;
@@ -60,7 +60,7 @@ async fn a_waiter_learns_of_its_turn_although_its_node_is_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Python and etcdctl: .ci/run queue"]
+#[ignore = "needs Python and etcdctl: .ci/full queue"]
 async fn waiters_keep_their_places_through_an_outage_that_is_longer_than_their_ttl() {
     let cluster = three_nodes().await;
     let mut group = Group::behind_gate(&cluster, "gate").await;
@@ -77,7 +77,7 @@ async fn waiters_keep_their_places_through_an_outage_that_is_longer_than_their_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Python and etcdctl: .ci/run queue"]
+#[ignore = "needs Python and etcdctl: .ci/full queue"]
 async fn a_waiter_that_has_lost_its_key_or_its_lease_lines_up_again() {
     let cluster = three_nodes().await;
     let client = client(&cluster);
@@ -98,7 +98,7 @@ async fn a_waiter_that_has_lost_its_key_or_its_lease_lines_up_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Python and etcdctl: .ci/run queue"]
+#[ignore = "needs Python and etcdctl: .ci/full queue"]
 async fn a_queue_moves_although_the_store_is_full() {
     let cluster = three_nodes().await;
     let mut group = Group::behind_gate(&cluster, "gate").await;
@@ -109,7 +109,7 @@ async fn a_queue_moves_although_the_store_is_full() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs Python and etcdctl: .ci/run queue"]
+#[ignore = "needs Python and etcdctl: .ci/full queue"]
 async fn holders_keep_their_locks_while_fsyncs_take_a_second() {
     join_all(OURS.map(async |kind| {
         let cluster = three_nodes().await;
