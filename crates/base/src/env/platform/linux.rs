@@ -10,7 +10,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{Advice, FallocateFlags, MemfdFlags, OFlags, fadvise, fallocate, memfd_create};
+use rustix::fs::{Advice, FallocateFlags, MemfdFlags, fadvise, fallocate, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::Signal;
 
@@ -23,8 +23,10 @@ const BACKGROUND_NICE: i32 = 10;
 
 /// Returns `None` if the file system does not support direct writes.
 pub fn open_direct(file: &File) -> Option<File> {
-    let flags = (OFlags::DIRECT | OFlags::DSYNC).bits();
-    OpenOptions::new().write(true).custom_flags(flags.cast_signed()).open(link_to(file)).ok()
+    // Not rustix's `OFlags::DSYNC`, which is `O_SYNC`. That also waits for the file's modification time, which costs
+    // a second flush on a file system with a journal.
+    let flags = libc::O_DIRECT | libc::O_DSYNC;
+    OpenOptions::new().write(true).custom_flags(flags).open(link_to(file)).ok()
 }
 
 pub fn current_path(file: &File) -> Option<PathBuf> {
@@ -196,6 +198,21 @@ pub fn tcp_segments() -> Option<Segments> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn direct_writes_sync_their_data_but_not_the_times_of_the_file() {
+        // The temporary directory may be in memory, where older kernels have no direct writes.
+        let program = std::env::current_exe().expect("a path");
+        let files = [tempfile::tempfile(), tempfile::tempfile_in(program.parent().expect("a directory"))];
+        let direct = files.iter().flatten().find_map(open_direct).expect("a disk with direct writes");
+
+        let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", direct.as_raw_fd())).expect("readable");
+        let flags = i32::from_str_radix(named(&info, "flags:").expect("flags"), 8).expect("octal");
+
+        // The kernel's own numbers, because a library's may be wrong. `O_SYNC` consists of both bits.
+        let (data, all_metadata) = (0o10000, 0o4000000);
+        assert_eq!(flags & (data | all_metadata | libc::O_DIRECT), data | libc::O_DIRECT, "{info}");
+    }
 
     #[test]
     fn the_lowest_limit_of_a_process_and_its_groups_counts() {
