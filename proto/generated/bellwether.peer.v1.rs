@@ -422,7 +422,7 @@ pub struct ForwardRequest {
     /// The format of a CommandBatch with these commands. An older leader refuses newer formats.
     #[prost(uint32, tag = "6")]
     pub format: u32,
-    /// How long the leader may defer these commands, so that they share an entry with others. Older leaders do not.
+    /// Ignored. Only 0.6.0 sets it, and its Rust API has the field.
     #[prost(uint32, tag = "7")]
     pub patience_ms: u32,
 }
@@ -467,7 +467,7 @@ pub struct Written {
     /// One reply for each command. Empty if the leader answered before it applied the commands.
     #[prost(message, repeated, tag = "14")]
     pub replies: ::prost::alloc::vec::Vec<Reply>,
-    /// How much of their patience the leader has used.
+    /// Ignored, like `patience_ms` of the request.
     #[prost(uint32, tag = "15")]
     pub deferred_ms: u32,
 }

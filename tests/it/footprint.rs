@@ -6,7 +6,6 @@ use std::time::Duration;
 use bellwether_etcd_api::etcdserverpb::LeaseKeepAliveRequest;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep_until};
 
 use crate::support::metrics::metric;
 use crate::support::{
@@ -77,48 +76,16 @@ async fn appended_entries(cluster: &Cluster, node: usize) -> u64 {
     metric(cluster, node, "bellwether_log_appended_entries_total", "").await
 }
 
-/// Opens a stream of renewals, and returns a function that renews a lease on it.
-async fn renewer(etcd: &Etcd, is_go_client: bool) -> impl AsyncFnMut(i64) {
+/// Opens a stream of renewals as etcd's Go client does, and returns a function that renews a lease on it.
+async fn renewer(etcd: &Etcd) -> impl AsyncFnMut(i64) {
     let (requests, stream) = futures::channel::mpsc::unbounded();
     let mut call = tonic::Request::new(stream);
-    if is_go_client {
-        call.metadata_mut().insert("client-api-version", "3.7".parse().expect("a value"));
-    }
+    call.metadata_mut().insert("client-api-version", "3.7".parse().expect("a value"));
     let mut replies = etcd.lease().lease_keep_alive(call).await.expect("a stream").into_inner();
     async move |id| {
         requests.unbounded_send(LeaseKeepAliveRequest { id }).expect("the stream is open");
         assert!(replies.message().await.expect("no error").expect("a reply").ttl > 0, "lease {id} has ended");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "waits for the renewals of sessions: .ci/run slow"]
-async fn the_renewals_of_many_sessions_share_entries() {
-    const SESSIONS: u32 = 150;
-    const INTERVAL: Duration = Duration::from_secs(3);
-    const RENEWALS: u32 = 3;
-    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
-    let leader = cluster.wait_leader().await;
-
-    // The sessions are spread over all nodes and evenly in time, so that no two renewals meet by chance.
-    let began = Instant::now();
-    let keep_alive = async |number: u32| {
-        let etcd = Etcd::at(&cluster, number as usize % 3);
-        let (lease, mut renew) = (etcd.grant(10).await.expect("granted"), renewer(&etcd, true).await);
-        for round in 0..=RENEWALS {
-            sleep_until(began + INTERVAL * round + INTERVAL * number / SESSIONS).await;
-            renew(lease).await;
-        }
-    };
-    // The leases are fresh in the first round, so nothing waits.
-    let after_first_round = async {
-        sleep_until(began + INTERVAL).await;
-        appended_entries(&cluster, leader).await
-    };
-    let (_, before) = tokio::join!(join_all((0..SESSIONS).map(keep_alive)), after_first_round);
-
-    let entries = appended_entries(&cluster, leader).await - before;
-    assert!(entries < u64::from(SESSIONS * RENEWALS / 4), "{entries} entries");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,10 +96,10 @@ async fn a_client_that_renews_its_leases_in_turn_keeps_them() {
     let etcd = Etcd::at(&cluster, 0);
     let mut sessions = Vec::new();
     for _ in 0..60 {
-        sessions.push((etcd.grant(10).await.expect("granted"), renewer(&etcd, false).await));
+        sessions.push((etcd.grant(10).await.expect("granted"), renewer(&etcd).await));
     }
 
-    // With a turn of 300 ms for each renewal, a round would take longer than the TTL.
+    // If each renewal waited 300 ms for others, a round would take longer than the TTL.
     for _ in 0..3 {
         tokio::time::sleep(Duration::from_secs(3)).await;
         for (lease, renew) in &mut sessions {
@@ -146,7 +113,7 @@ async fn loop_with_the_go_client(streams: usize, ttl_s: i64, pauses_s: &[u64]) {
     let cluster = Cluster::started(1, &[]).await;
     cluster.wait_leader().await;
     let etcd = Etcd::at(&cluster, 0);
-    let mut renewers = join_all((0..streams).map(|_| renewer(&etcd, true))).await;
+    let mut renewers = join_all((0..streams).map(|_| renewer(&etcd))).await;
     let leases = join_all((0..100).map(|_| async { etcd.grant(ttl_s).await.expect("granted") })).await;
 
     for pause_s in pauses_s {
@@ -157,7 +124,7 @@ async fn loop_with_the_go_client(streams: usize, ttl_s: i64, pauses_s: &[u64]) {
     }
 }
 
-/// If each renewal waited for its turn, a round would take 6 s, and the first leases would not survive the last pause.
+/// If each renewal waited for others, a round would take 6 s, and the first leases would not survive the last pause.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the renewals of sessions: .ci/run slow"]
 async fn a_loop_over_streams_of_the_go_client_keeps_its_leases() {

@@ -1,14 +1,13 @@
 //! The Lease service: grants, renews, revokes and lists leases.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
 use super::pipeline::{MAX_SLOTS, Pipeline};
-use super::{Api, Refused, Result, RpcResult, timeout_of};
+use super::{Api, Refused, Result, RpcResult};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 use bellwether_base::error::{Error, Refusal};
@@ -20,10 +19,6 @@ use bellwether_etcd_api::etcdserverpb::{
 };
 use bellwether_node::session::LeaseState;
 use bellwether_node::session::ops::Granted;
-
-/// Only etcd's Go client sends this header. Its `KeepAlive` has one stream and sends by the clock, so its renewals may
-/// wait for others. Any other client may be a loop over many streams, whose waits would add up.
-const GO_CLIENT_HEADER: &str = "client-api-version";
 
 pub struct Lease(pub Api);
 
@@ -43,39 +38,25 @@ impl Service for Lease {
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> RpcResult<Self::LeaseKeepAliveStream> {
         let (api, head) = (self.0.clone(), Arc::new(OwnedHead::of(&request)));
-        let deadline = timeout_of(request.metadata().as_ref());
-        let is_go_client = request.metadata().contains_key(GO_CLIENT_HEADER);
-        let pipeline = Arc::new(Pipeline::new(self.0.common.spare_slots.clone()));
+        let pipeline = Pipeline::new(self.0.common.spare_slots.clone());
 
         let renewals = move |_: Api, requests: Streaming<LeaseKeepAliveRequest>| {
-            let [entering, leaving] = [pipeline.clone(), pipeline];
             let entered = requests.then(move |request| {
-                let pipeline = entering.clone();
-                async move {
-                    let slot = pipeline.slot().await;
-                    let idle = match &request {
-                        Ok(request) if is_go_client => pipeline.note_request(request.id),
-                        _ => Duration::ZERO,
-                    };
-                    (request, slot, idle)
-                }
+                let pipeline = pipeline.clone();
+                async move { (request, pipeline.slot().await) }
             });
-            let renewing = entered.map(move |(request, slot, idle)| {
+            let renewing = entered.map(move |(request, slot)| {
                 let (api, head) = (api.clone(), head.clone());
-                let timeout = deadline.unwrap_or(api.timeout());
                 let renewed = async move {
                     let id = request?.id;
                     // The stream may outlive its client's token.
-                    let renewed =
-                        async { api.reidentify(&head).await?.lease_keep_alive(id, timeout, idle).await };
+                    let renewed = async { api.reidentify(&head).await?.lease_keep_alive(id).await };
                     Ok(renewed.await.map_err(Refused::in_stream)?)
                 };
                 renewed.map(|response: Result<_, Status>| (response, slot))
             });
-            renewing.buffered(MAX_SLOTS).map(move |(response, slot)| {
-                leaving.note_response(slot);
-                response
-            })
+            // A response keeps its slot while it waits behind earlier ones.
+            renewing.buffered(MAX_SLOTS).map(|(response, _slot)| response)
         };
         self.0.stream(request, renewals).await
     }
@@ -112,15 +93,9 @@ impl Api {
 
     /// Renews a lease. The header is made before the renewal: a client that hears of revision n and of a live
     /// lease may conclude that the lease was alive at revision n.
-    async fn lease_keep_alive(
-        &self,
-        id: i64,
-        timeout: Duration,
-        idle: Duration,
-    ) -> Result<LeaseKeepAliveResponse> {
+    async fn lease_keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
         let header = self.header_now();
-        let session = self.session.sharing_renewals(timeout, idle);
-        let ttl = match session.keep_lease_alive(id, self.timeout()).await {
+        let ttl = match self.session.keep_lease_alive(id, self.timeout()).await {
             Err(Error::Refused(Refusal::LeaseNotFound)) => 0,
             renewed => renewed?,
         };

@@ -3,13 +3,9 @@
 //! A stream may carry thousands of leases, and each renewal takes a commit. So on a slow disk, they must all be under way
 //! at once. Each takes a slot until it is answered: one of its stream's own, or else one of the node's spare ones.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 /// No other client can take these.
 const OWN_SLOTS: usize = 64;
@@ -17,8 +13,6 @@ const OWN_SLOTS: usize = 64;
 const SPARE_SLOTS: usize = 8192;
 /// The most that one stream may have. A stream whose responses are not read keeps its slots, so it must leave some.
 pub const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS / 2;
-/// A stream forgets all its leases at this number, because it does not learn of their ends.
-const MAX_KNOWN_LEASES: usize = 4096;
 
 /// The slots that all streams of a node share.
 #[derive(Clone)]
@@ -30,19 +24,15 @@ impl SpareSlots {
     }
 }
 
+#[derive(Clone)]
 pub struct Pipeline {
     own: Arc<Semaphore>,
     spare: SpareSlots,
-    /// The time of the last response, or else that of the stream's beginning.
-    answered_at: Mutex<Instant>,
-    /// The leases that this stream has asked to renew.
-    known: Mutex<BTreeSet<i64>>,
 }
 
 impl Pipeline {
     pub fn new(spare: SpareSlots) -> Self {
-        let own = Arc::new(Semaphore::new(OWN_SLOTS));
-        Self { own, spare, answered_at: Mutex::new(Instant::now()), known: Mutex::default() }
+        Self { own: Arc::new(Semaphore::new(OWN_SLOTS)), spare }
     }
 
     pub async fn slot(&self) -> OwnedSemaphorePermit {
@@ -51,28 +41,6 @@ impl Pipeline {
             slot = self.spare.0.clone().acquire_owned() => slot,
         };
         slot.expect("nobody closes the semaphores")
-    }
-
-    pub fn note_response(&self, slot: OwnedSemaphorePermit) {
-        *self.answered_at.lock() = Instant::now();
-        drop(slot);
-    }
-
-    /// Returns the time for which the client has not been waiting for this node, or zero if the lease is new here.
-    ///
-    /// Only the time between two renewals shows a client's rhythm. A loop over leases that were granted together finds
-    /// them at every age in its first round, and may have no time to spare.
-    pub fn note_request(&self, lease: i64) -> Duration {
-        let mut known = self.known.lock();
-        if known.contains(&lease) {
-            return self.answered_at.lock().elapsed();
-        }
-
-        if known.len() == MAX_KNOWN_LEASES {
-            known.clear();
-        }
-        known.insert(lease);
-        Duration::ZERO
     }
 }
 
@@ -94,16 +62,5 @@ mod tests {
         assert_eq!((slots.len(), take_all(&other).len()), (OWN_SLOTS + SPARE_SLOTS, OWN_SLOTS));
         drop(slots);
         assert_eq!(take_all(&other).len(), OWN_SLOTS + SPARE_SLOTS);
-    }
-
-    #[test]
-    fn a_stream_is_idle_only_for_a_bounded_number_of_leases_that_it_has_renewed() {
-        let pipeline = Pipeline::new(SpareSlots::new());
-        *pipeline.answered_at.lock() -= Duration::from_secs(1);
-        let is_idle = |lease| !pipeline.note_request(lease).is_zero();
-        assert_eq!([1, 2, 1, 2].map(is_idle), [false, false, true, true]);
-
-        assert!(!(3..).take(MAX_KNOWN_LEASES).any(is_idle));
-        assert_eq!([1, 1].map(is_idle), [false, true]);
     }
 }

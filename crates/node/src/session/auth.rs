@@ -89,8 +89,6 @@ pub struct Session {
     pub(super) remote: Option<Arc<Remote>>,
     /// The key of the caller's write, if it has one.
     pub(super) idempotency_key: Option<IdempotencyKey>,
-    /// The longest time for which a renewal may wait for others (`patience.rs`).
-    pub(super) max_patience_ms: u32,
     /// The reason for this session's first denial. The error cannot carry it, because it is part of the log's replies.
     missing_permission: OnceLock<Box<str>>,
 }
@@ -103,7 +101,6 @@ impl Node {
             admitted: Admitted::Anybody,
             remote: None,
             idempotency_key: None,
-            max_patience_ms: 0,
             missing_permission: OnceLock::new(),
         }
     }

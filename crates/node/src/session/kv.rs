@@ -78,20 +78,16 @@ impl Session {
             let mut tracked = self.track_command(&command, Kind::Write);
             // This check of the permissions only refuses early. Apply makes the one that counts.
             let writes = tracked.admit(&command, options.timeout).await?;
-            let patience = self.patience_of(&command);
-            let written =
-                writes.submit(before, command, options, patience).await.and_then(|(written, queued)| {
-                    // A wait by design says nothing about the cluster.
-                    tracked.request.began += queued.deferred;
-                    tracked.request.waited = queued.sent;
-                    match written.reply {
-                        Some(Reply::Refused { why }) => Err(Error::Refused(why)),
-                        Some(Reply::PreconditionFailed { current, .. }) => {
-                            Err(Error::ConditionFailed { current })
-                        }
-                        _ => Ok(written),
+            let written = writes.submit(before, command, options).await.and_then(|(written, sent)| {
+                tracked.request.waited = sent;
+                match written.reply {
+                    Some(Reply::Refused { why }) => Err(Error::Refused(why)),
+                    Some(Reply::PreconditionFailed { current, .. }) => {
+                        Err(Error::ConditionFailed { current })
                     }
-                });
+                    _ => Ok(written),
+                }
+            });
 
             tracked.finish(match &written {
                 Ok(Written { reply: None, .. }) => Outcome::Accepted,

@@ -3,7 +3,7 @@
 //! A [`Session`] is a node as one caller sees it. The caller's requests are methods of the session,
 //! and [`ops`] has the types of their arguments and replies:
 //!
-//! - `kv`, `watches`, `leases`: keys, watches and leases, and `patience` for renewals that can wait;
+//! - `kv`, `watches`, `leases`: keys, watches and leases;
 //! - `timeline`, `revert`: finding the revision at a point in time, and reverting keys to it;
 //! - `locks`: locks and elections;
 //! - `status`, `facts`: the state of the node, and its measurements;
@@ -33,7 +33,6 @@ mod login_throttle;
 mod maintenance;
 pub mod observe;
 pub mod ops;
-mod patience;
 mod relay;
 mod requests;
 mod revert;

@@ -25,7 +25,7 @@ use bellwether_raft::network::{refusal_kind, was_never_sent};
 use super::Writes;
 use super::formats::format_of;
 use super::queue::RETRY_AFTER;
-use super::request::{Queued, WriteOptions, WriteRequest, WritesDone};
+use super::request::{WriteOptions, WriteRequest, WritesDone};
 
 /// Extra time for the responses of a leader that steps down. That leader has answered all its writes,
 /// but its responses may arrive after the first message of the next leader.
@@ -138,12 +138,11 @@ impl Writes {
         }
         let timeout = Duration::from_millis(request.timeout_ms);
         let options = WriteOptions::as_leader(decode_ack(request.ack), timeout);
-        let patience = Duration::from_millis(request.patience_ms.into());
-        encode_result(self.replicate(WriteRequest { commands: request.commands, options, patience }).await)
+        encode_result(self.replicate(WriteRequest { commands: request.commands, options }).await)
     }
 }
 
-fn encode_request(WriteRequest { commands, options, patience }: WriteRequest) -> pb::ForwardRequest {
+fn encode_request(WriteRequest { commands, options }: WriteRequest) -> pb::ForwardRequest {
     let ack = match options.ack {
         Ack::Leader => 0,
         Ack::Quorum => 1,
@@ -151,7 +150,7 @@ fn encode_request(WriteRequest { commands, options, patience }: WriteRequest) ->
     };
     let timeout_ms = options.timeout.as_millis() as u64;
     let format = format_of(&commands);
-    pb::ForwardRequest { ack, timeout_ms, commands, format, patience_ms: patience.as_millis() as u32 }
+    pb::ForwardRequest { ack, timeout_ms, commands, format, ..Default::default() }
 }
 
 fn decode_ack(ack: u32) -> Ack {
@@ -183,7 +182,7 @@ fn encode_written(done: WritesDone) -> pb::Written {
         leader: done.leader.to_string(),
         acked: done.acked.iter().map(ToString::to_string).collect(),
         replies: done.replies.into_iter().map(pb::Reply::from).collect(),
-        deferred_ms: done.queued.deferred.as_millis() as u32,
+        ..Default::default()
     }
 }
 
@@ -196,6 +195,5 @@ fn decode_written(written: pb::Written) -> Result<WritesDone> {
     let at = LogId { term: written.term, index: written.index };
     let acked = written.acked.iter().filter_map(|name| MemberName::parse(name).ok()).collect();
     let replies = written.replies.into_iter().map(|reply| reply.try_into().ok()).collect::<Option<_>>();
-    let queued = Queued { sent: None, deferred: Duration::from_millis(written.deferred_ms.into()) };
-    Ok(WritesDone { at, replies: replies.ok_or_else(unknown_kind)?, leader, acked, queued })
+    Ok(WritesDone { at, replies: replies.ok_or_else(unknown_kind)?, leader, acked, sent: None })
 }

@@ -14,7 +14,6 @@ pub mod formats;
 mod forward;
 mod queue;
 mod request;
-mod turns;
 mod unused_leases;
 mod upgrade;
 
@@ -42,7 +41,7 @@ use bellwether_store::{Reply, Store};
 use self::batch::{Clocks, encode};
 use self::formats::{LogFormats, Versions};
 use self::queue::{QueuedWrite, RETRY_AFTER, Waiter, by_kind, split};
-use self::request::{Queued, WriteRequest, WritesDone};
+use self::request::{WriteRequest, WritesDone};
 
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
@@ -73,7 +72,7 @@ pub struct Writes {
 
 impl Writes {
     /// Replicates one command and returns its result. Unless `ack` is [`Ack::Leader`], this node has applied the
-    /// command by then. Also returns its times in the queue, which may defer it for `patience`.
+    /// command by then. Also returns when the command left the queue.
     ///
     /// The operation `before` is applied directly before the command, in the same entry and for the same caller. Its
     /// reply is dropped.
@@ -82,18 +81,17 @@ impl Writes {
         before: Option<Box<command::Op>>,
         mut command: Command,
         options: WriteOptions,
-        patience: Duration,
-    ) -> impl Future<Output = Result<(Written<Reply>, Queued)>> {
+    ) -> impl Future<Output = Result<(Written<Reply>, Option<Instant>)>> {
         // Outside the future, which would otherwise keep room for the command.
         planted::check_only_on_arrival(&mut command, self);
         let commands = match before {
             None => vec![command],
             Some(op) => vec![Command { caller: command.caller.clone(), ..(*op).into() }, command],
         };
-        self.submit_all(WriteRequest { commands, options, patience })
+        self.submit_all(WriteRequest { commands, options })
     }
 
-    async fn submit_all(&self, request: WriteRequest) -> Result<(Written<Reply>, Queued)> {
+    async fn submit_all(&self, request: WriteRequest) -> Result<(Written<Reply>, Option<Instant>)> {
         let options = request.options;
 
         // Checked before this write joins a batch, because the other writes of the batch may fit.
@@ -103,7 +101,7 @@ impl Writes {
 
         // A planned change of the leader must not fail a write that any node may take.
         let expects_leader = || options.awaits_leader || self.consensus.is_transferring();
-        let WritesDone { at, mut replies, leader, acked, queued } =
+        let WritesDone { at, mut replies, leader, acked, sent } =
             match options.awaits_leader || options.forward {
                 false => self.replicate(request).await?,
                 true => {
@@ -116,7 +114,7 @@ impl Writes {
             Some(Reply::Replayed(first)) => (Some(*first), true),
             reply => (reply, false),
         };
-        Ok((Written { reply, replayed, at, leader, acked }, queued))
+        Ok((Written { reply, replayed, at, leader, acked }, sent))
     }
 
     /// Queues the commands of a client, of this node or of a follower, and waits for their replies.
@@ -228,12 +226,11 @@ impl Writes {
     async fn forward(&self, leader: MemberId, batch: Vec<QueuedWrite>) {
         let ack = batch.first().map_or(Ack::Quorum, |first| first.request.options.ack);
         let timeout = batch.iter().map(|queued| queued.request.options.timeout).max().unwrap_or_default();
-        let patience = batch.iter().map(QueuedWrite::patience_left).min().unwrap_or_default();
         let (commands, waiters) = split(batch);
-        let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout), patience };
+        let request = WriteRequest { commands, options: WriteOptions::as_leader(ack, timeout) };
         let sent = Some(Instant::now());
         let done = forward::send(&self.consensus, leader, request).await;
-        send_replies(waiters, done.map(|done| WritesDone { queued: Queued { sent, ..done.queued }, ..done }));
+        send_replies(waiters, done.map(|done| WritesDone { sent, ..done }));
     }
 
     /// Appends the batch to the log as one entry, and replies when that is committed and applied.
@@ -246,7 +243,7 @@ impl Writes {
         let (slot, persisted) =
             waiters.iter().any(|waiter| waiter.replies_early).then(PersistedSlot::new).unzip();
 
-        let queued = Queued { sent: Some(Instant::now()), ..Queued::default() };
+        let sent = Some(Instant::now());
         let mut applied = pin!(self.consensus.propose(entry, slot));
         let outcome = match persisted {
             None => applied.await,
@@ -254,7 +251,7 @@ impl Writes {
             Some(persisted) => match select(&mut applied, persisted).await {
                 Either::Left((outcome, _)) => outcome,
                 Either::Right((persisted, _)) => {
-                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at, queued));
+                    persisted.into_iter().for_each(|at| self.reply_early(&mut waiters, at, sent));
                     applied.await
                 }
             },
@@ -271,7 +268,7 @@ impl Writes {
                     replies,
                     leader: self.name.clone(),
                     acked: self.consensus.holders(at.index),
-                    queued,
+                    sent,
                 })
             }
             Err(error) => Err(self.explain(error)),
@@ -289,9 +286,9 @@ impl Writes {
     }
 
     /// Answers the waiters that only need their writes in this node's own log.
-    fn reply_early(&self, waiters: &mut [Waiter], at: LogId, queued: Queued) {
+    fn reply_early(&self, waiters: &mut [Waiter], at: LogId, sent: Option<Instant>) {
         let leader = self.name.clone();
-        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader, queued };
+        let done = WritesDone { at, replies: Vec::new(), acked: Arc::from([leader.clone()]), leader, sent };
         for waiter in waiters.iter_mut().filter(|waiter| waiter.replies_early) {
             if let Some(asker) = waiter.asker.take() {
                 asker.answer(Ok(done.clone()));
@@ -328,8 +325,8 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
                 let replies = replies.by_ref().take(waiter.commands).collect();
                 let (leader, acked) = (done.leader.clone(), done.acked.clone());
                 if let Some(asker) = waiter.asker {
-                    let queued = Queued { deferred: done.queued.deferred + waiter.deferred, ..done.queued };
-                    answers.add(asker, Ok(WritesDone { at: done.at, replies, leader, acked, queued }));
+                    answers
+                        .add(asker, Ok(WritesDone { at: done.at, replies, leader, acked, sent: done.sent }));
                 }
             }
         }
@@ -347,7 +344,8 @@ impl Writes {
     pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<Option<Reply>> {
         let command = Command { caller: Some(self.own_caller()), ..op.into() };
         let options = WriteOptions::as_leader(Ack::Quorum, timeout);
-        self.replicate(WriteRequest::new(vec![command], options)).await.map(|mut done| done.replies.pop())
+        let request = WriteRequest { commands: vec![command], options };
+        self.replicate(request).await.map(|mut done| done.replies.pop())
     }
 
     pub fn formats(&self) -> LogFormats {

@@ -9,8 +9,6 @@
 //! 64 clients that write in a loop would otherwise split into two groups of 32 that always miss each other's batch.
 //! A single client gets a batch for each write, at once.
 //!
-//! A batch in which every write is *patient* may also be *deferred* until its turn (`turns`).
-//!
 //! On the leader a batch becomes one log entry. On another member the batch travels to the leader
 //! in one message (`forward`) and waits there in the leader's own queue.
 
@@ -19,17 +17,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
-use bellwether_base::types::Role;
 
 use super::Writes;
 use super::request::{WriteKind, WriteRequest, WritesDone};
-use super::turns::Turns;
 
 /// The largest batch: its commands, and its bytes of keys and values. The limits keep a follower's
 /// fsync and a heartbeat from waiting long behind one batch.
@@ -92,14 +88,6 @@ pub struct QueuedWrite {
     pub request: WriteRequest,
     asker: AnswerSender<Result<WritesDone>>,
     admission: Admission,
-    /// The time at which the write's patience ends. `None` if it has none.
-    due: Option<Instant>,
-}
-
-impl QueuedWrite {
-    pub fn patience_left(&self) -> Duration {
-        self.due.map_or(Duration::ZERO, |due| due.saturating_duration_since(Instant::now()))
-    }
 }
 
 /// A client or member that waits for its part of a batch.
@@ -109,8 +97,6 @@ pub struct Waiter {
     /// How many of the batch's commands belong to this waiter.
     pub commands: usize,
     pub replies_early: bool,
-    /// The part of its patience that it has used on this node.
-    pub deferred: Duration,
     _admission: Admission,
 }
 
@@ -118,13 +104,12 @@ pub struct Waiter {
 pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
     let mut commands = Vec::with_capacity(batch.len());
     let waiters = batch.into_iter().map(|queued| {
-        let deferred = queued.request.patience.saturating_sub(queued.patience_left());
-        let QueuedWrite { request, asker, admission, .. } = queued;
+        let QueuedWrite { request, asker, admission } = queued;
         let replies_early = request.may_be_answered_early();
         let before = commands.len();
         commands.extend(request.commands);
         let commands = commands.len() - before;
-        Waiter { asker: Some(asker), commands, replies_early, deferred, _admission: admission }
+        Waiter { asker: Some(asker), commands, replies_early, _admission: admission }
     });
     let waiters = waiters.collect();
     (commands, waiters)
@@ -161,13 +146,8 @@ impl WriteQueue {
     pub fn new(max_bytes: usize) -> (Self, Batcher) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
-        let batcher = Batcher {
-            queue: queued,
-            waiting: waiting.clone(),
-            held: None,
-            linger: Timer::default(),
-            turns: Turns::new(Instant::now()),
-        };
+        let batcher =
+            Batcher { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = || Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
         (Self { queue, waiting, batches, load: load(), renewals: load() }, batcher)
@@ -186,8 +166,7 @@ impl WriteQueue {
         let load = if request.only_renews() { &self.renewals } else { &self.load };
         let admission = Admission::try_new(load, request.commands.len(), request.bytes());
         let (asker, answered) = answer_channel();
-        let due = (!request.patience.is_zero()).then(|| Instant::now() + request.patience);
-        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)?, due };
+        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)? };
         // The permits come first, so that the batcher never takes a command that is not counted yet.
         self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
@@ -208,7 +187,6 @@ pub struct Batcher {
     /// The entry that did not fit into the last batch.
     held: Option<QueuedWrite>,
     linger: Timer,
-    turns: Turns,
 }
 
 /// The commands that were under way when a batch was answered: its own, and those that waited behind it.
@@ -232,14 +210,10 @@ struct Batch {
     writes: Vec<QueuedWrite>,
     commands: usize,
     bytes: usize,
-    /// The time at which the first of its writes runs out of patience. `None` if one of them has none.
-    due: Option<Instant>,
 }
 
 impl Batch {
     fn add(&mut self, queued: QueuedWrite) {
-        // `None` is the least of all options.
-        self.due = if self.writes.is_empty() { queued.due } else { self.due.min(queued.due) };
         self.commands += queued.request.commands.len();
         self.bytes += queued.request.bytes();
         self.writes.push(queued);
@@ -258,10 +232,6 @@ impl Batcher {
         let mut demand = Demand { commands: 0, at: Instant::now() };
         while let Some(batch) = self.next_batch(demand).await {
             debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
-            let is_patient = batch.due.is_some();
-            if is_patient {
-                self.turns.take(Instant::now(), writes.consensus.role() == Role::Leader);
-            }
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
 
@@ -270,10 +240,6 @@ impl Batcher {
                 writes.write_batch(batch.writes, has_room).await;
                 drop(permit);
             });
-            if is_patient {
-                // The leader may defer it again, and no other write must wait for that.
-                continue;
-            }
             let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
             demand =
                 Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
@@ -292,7 +258,6 @@ impl Batcher {
             }
         }
         self.fill(&mut batch);
-        self.defer(&mut batch).await;
 
         let missing = demand.linger_goal().saturating_sub(batch.commands);
         if missing > 0 && self.held.is_none() {
@@ -304,37 +269,17 @@ impl Batcher {
         Some(batch)
     }
 
-    /// Lets a batch of patient writes gather more of them until its turn.
-    async fn defer(&mut self, batch: &mut Batch) {
-        while let Some(until) = batch.due.map(|due| due.min(self.turns.next()))
-            && until > Instant::now()
-            && self.may_grow(batch)
-            && let Ok(Some(next)) = timeout_at(until, self.queue.recv()).await
-        {
-            self.offer(batch, next);
-            self.fill(batch);
-        }
-    }
-
-    /// Adds waiting entries to the batch, up to the limits.
+    /// Adds waiting entries to the batch, up to the limits. One that does not fit is held for the next batch.
     fn fill(&mut self, batch: &mut Batch) {
-        while self.may_grow(batch)
+        while batch.commands < MAX_BATCH_COMMANDS
+            && self.held.is_none()
             && let Ok(next) = self.queue.try_recv()
         {
-            self.offer(batch, next);
-        }
-    }
-
-    fn may_grow(&self, batch: &Batch) -> bool {
-        batch.commands < MAX_BATCH_COMMANDS && self.held.is_none()
-    }
-
-    /// Adds an entry from the queue to the batch, or holds it for the next one.
-    fn offer(&mut self, batch: &mut Batch, next: QueuedWrite) {
-        self.uncount(&next);
-        match batch.has_room_for(&next) {
-            true => batch.add(next),
-            false => self.held = Some(next),
+            self.uncount(&next);
+            match batch.has_room_for(&next) {
+                true => batch.add(next),
+                false => self.held = Some(next),
+            }
         }
     }
 
@@ -354,13 +299,11 @@ mod tests {
     use crate::writes::WriteOptions;
 
     fn submit(queue: &WriteQueue, writes: usize) {
-        (0..writes).for_each(|_| submit_with(queue, Duration::ZERO));
-    }
-
-    fn submit_with(queue: &WriteQueue, patience: Duration) {
         let options = WriteOptions::committed(Duration::from_secs(1));
-        let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options, patience };
-        queue.submit(request).expect("the queue has room");
+        for _ in 0..writes {
+            let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options };
+            queue.submit(request).expect("the queue has room");
+        }
     }
 
     #[tokio::test]
@@ -370,34 +313,11 @@ mod tests {
             let (queue, _batcher) = WriteQueue::new(usize::MAX);
             let options = WriteOptions::committed(Duration::from_secs(1));
             let is_admitted =
-                |op: &Op| queue.submit(WriteRequest::new(vec![op.clone().into()], options)).is_ok();
+                |op: &Op| queue.submit(WriteRequest { commands: vec![op.clone().into()], options }).is_ok();
 
             assert!((0..MAX_QUEUED_WRITES).all(|_| is_admitted(many)));
             assert!(!is_admitted(many) && is_admitted(other));
         }
-    }
-
-    /// A patient write arrives when the leader has just used up its turns, and one with this patience 50 ms later.
-    /// Returns the size of the next batch, and how long it was deferred.
-    async fn batch_with_second(patience_ms: u64) -> (usize, u128) {
-        let (queue, mut batcher) = WriteQueue::new(usize::MAX);
-        let began = Instant::now();
-        (0..100).for_each(|_| batcher.turns.take(began, true));
-
-        submit_with(&queue, Duration::from_secs(1));
-        let second = async {
-            sleep(Duration::from_millis(50)).await;
-            submit_with(&queue, Duration::from_millis(patience_ms));
-        };
-        let (batch, ()) = tokio::join!(batcher.next_batch(Demand { commands: 0, at: began }), second);
-        (batch.expect("the queue is open").commands, began.elapsed().as_millis())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn patient_writes_wait_for_their_turn_but_hold_up_no_other_write() {
-        assert_eq!(batch_with_second(1000).await, (2, 300));
-        assert_eq!(batch_with_second(20).await, (2, 70));
-        assert_eq!(batch_with_second(0).await, (2, 50));
     }
 
     /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of

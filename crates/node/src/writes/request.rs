@@ -67,17 +67,6 @@ impl<T> Written<T> {
 pub struct WriteRequest {
     pub commands: Vec<Command>,
     pub options: WriteOptions,
-    /// How long the queue may defer the commands, so that they share an entry with others.
-    pub patience: Duration,
-}
-
-/// The time of a write in the queue, for the description of its request.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Queued {
-    /// When the batch left this node's queue.
-    pub sent: Option<Instant>,
-    /// The part of its patience that the write has used, here and on the leader.
-    pub deferred: Duration,
 }
 
 /// The response to a [`WriteRequest`].
@@ -89,7 +78,8 @@ pub struct WritesDone {
     pub leader: MemberName,
     /// See [`Written::acked`].
     pub acked: Arc<[MemberName]>,
-    pub queued: Queued,
+    /// When the batch left this node's queue.
+    pub sent: Option<Instant>,
 }
 
 /// The properties that writes must share to be forwarded in one message. The leader answers or
@@ -105,14 +95,9 @@ pub struct WriteKind {
 }
 
 impl WriteRequest {
-    /// A request without patience.
-    pub fn new(commands: Vec<Command>, options: WriteOptions) -> Self {
-        Self { commands, options, patience: Duration::ZERO }
-    }
-
     /// A copy for another attempt, which has this much time.
     pub fn within(&self, timeout: Duration) -> Self {
-        Self { commands: self.commands.clone(), options: WriteOptions { timeout, ..self.options }, ..*self }
+        Self { commands: self.commands.clone(), options: WriteOptions { timeout, ..self.options } }
     }
 
     /// Bytes of keys and values. For transactions, the size of the whole command.
@@ -171,7 +156,7 @@ mod tests {
     #[test]
     fn a_write_is_not_forwarded_with_one_that_an_older_leader_cannot_read() {
         let options = WriteOptions::committed(Duration::from_secs(1));
-        let write = |op: Op| WriteRequest::new(vec![op.into()], options);
+        let write = |op: Op| WriteRequest { commands: vec![op.into()], options };
         let (put, users) = (write(Op::Put(Put::default())), write(Op::ChangeUsers(ChangeUsers::default())));
         assert!(put.kind() == put.clone().kind());
         assert!(put.kind() != users.kind());

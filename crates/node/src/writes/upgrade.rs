@@ -17,7 +17,8 @@ impl Writes {
     pub async fn adopt_newest_format(&self, timeout: Duration) -> Result<()> {
         let (deadline, newest) = (Instant::now() + timeout, self.versions.own.format);
         let tick = Command { caller: Some(self.own_caller()), ..Op::LeaseTick(LeaseTick {}).into() };
-        let request = WriteRequest::new(vec![tick], WriteOptions::as_leader(Ack::Quorum, timeout));
+        let request =
+            WriteRequest { commands: vec![tick], options: WriteOptions::as_leader(Ack::Quorum, timeout) };
         self.check_writable(&request)?;
         if self.store.newest_format() >= newest {
             return Ok(());
