@@ -93,4 +93,5 @@ mod tls;
 mod top_and_slow_log;
 mod upgrade;
 mod users;
+mod volumes;
 mod walkthrough;

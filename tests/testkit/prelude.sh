@@ -46,6 +46,12 @@ need() {
     command -v "$1" >/dev/null || apt_install "$2"
 }
 
+# has_volumes: whether this user can mount the volumes of tests/testkit/volume. Installs their library.
+has_volumes() {
+    [ "$(id -u)" = 0 ] && [ -e /dev/fuse ] && [ -e /dev/loop-control ] && unshare --mount true || return
+    pkg-config --exists fuse3 || apt_install libfuse3-dev pkg-config
+}
+
 # apt_unpack DIRECTORY PACKAGE...: unpacks Debian's packages there, once. That needs no root, and starts no service.
 apt_unpack() {
     local directory=$1 part=$1.part archive

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! - A [`Cluster`] owns the processes, ports and directories of Bellwether or of etcd, and leaves nothing
-//!   behind when it is dropped. With [`Certs`], it uses TLS.
+//!   behind when it is dropped. With [`Certs`], it uses TLS, and each node can have a [`Volume`].
 //! - A [`Request`] travels over TCP, TLS or the simulated network. Its [`Failure`] says whether the node may
 //!   have received it, because the checker must know whether a write may have taken effect.
 //! - The [`workload`] module has the clients for real processes, and the parts that the simulation's clients
@@ -31,6 +31,7 @@ mod cluster;
 pub mod coordination;
 mod coordinators;
 mod http;
+mod mount;
 mod ports;
 mod process;
 mod proxy;
@@ -39,6 +40,7 @@ mod skip;
 mod small_disk;
 mod sse;
 pub mod states;
+mod volume;
 pub mod workload;
 
 use std::path::{Path, PathBuf};
@@ -58,6 +60,7 @@ pub use rng::Rng;
 pub use skip::skip;
 pub use small_disk::SmallDisk;
 pub use sse::Events;
+pub use volume::{Volume, block_device};
 pub use workload::{Settings, Workload};
 
 /// The time after which a test gives up, even on a loaded machine. It is long, but only a failing test waits

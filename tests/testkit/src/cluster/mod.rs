@@ -6,6 +6,7 @@
 //! wait for the effect of each step, and panic if it does not come.
 
 mod checked;
+mod disks;
 mod etcd;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
 
 use crate::process::{Process, serve, tail};
-use crate::{Certs, empty_dir, free_ports, program, temporary_dir};
+use crate::{Certs, Volume, empty_dir, free_ports, program, temporary_dir};
 
 pub use etcd::etcd_version;
 
@@ -42,7 +43,7 @@ struct Node {
 
 /// The nodes are numbered from 0, so `node-1` is number 0.
 pub struct Cluster {
-    /// Declared before `dir`, so that the processes end before their data is deleted.
+    /// Declared before `volumes` and `dir`, so that the processes end before their data is deleted.
     nodes: Vec<Node>,
     program: PathBuf,
     /// Set if the program is not Bellwether.
@@ -53,6 +54,8 @@ pub struct Cluster {
     max_files: Option<u64>,
     /// With TLS: the certificates of the nodes, and the client of this test.
     tls: Option<(Certs, TlsConnector)>,
+    /// One for each node, or none.
+    volumes: Vec<Volume>,
     dir: TempDir,
 }
 
@@ -61,6 +64,11 @@ impl Cluster {
     pub fn new(size: usize, env: &[(&str, &str)]) -> Self {
         let env = [&[LONG_ELECTION_TIMEOUT, SMALL_SEGMENTS], env].concat();
         Self::prepare(program(), temporary_dir(), (0..size).map(node_name).collect(), &env)
+    }
+
+    /// Like [`Cluster::new`], but with the settings that users get.
+    pub fn with_defaults(size: usize) -> Self {
+        Self::prepare(program(), temporary_dir(), (0..size).map(node_name).collect(), &[])
     }
 
     /// Prepares three nodes of this program in `dir`, with their defaults except for `env`.
@@ -85,7 +93,7 @@ impl Cluster {
         let node = |(name, port): (String, u16)| Node { name, port: port.into(), process: Mutex::new(None) };
         let nodes = names.into_iter().zip(ports).map(node).collect();
         let env = env.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-        Self { nodes, program, other: None, env, max_files: None, tls: None, dir }
+        Self { nodes, program, other: None, env, max_files: None, tls: None, volumes: Vec::new(), dir }
     }
 
     /// Limits the open files of each process.
