@@ -267,9 +267,9 @@ func coordinate(nodes []string) map[string]any {
 	return repeat(steps)
 }
 
-// fanOut measures the time from a write until each client has seen it.
-func fanOut(nodes []string) map[string]any {
-	writer := connect(nodes[0])
+// fanOut measures the time from a write at the leader until each client has seen it at one of the nodes.
+func fanOut(leader string, nodes []string) map[string]any {
+	writer := connect(leader)
 	if s, isZooKeeper := writer.(zooKeeper); isZooKeeper {
 		must(s.connection.Create(ownPath, nil, 0, zk.WorldACL(zk.PermAll)))
 	}
@@ -280,6 +280,15 @@ func fanOut(nodes []string) map[string]any {
 		seen.Add(*clients)
 		check(writer.put(background, ownKey, "v"))
 		seen.Wait()
+	}})
+}
+
+// readBack measures a write at the leader, followed by a linearizable read at a follower.
+func readBack(leader, follower string) map[string]any {
+	writer, reader := connect(leader), connect(follower)
+	return repeat([]func(){func() {
+		check(writer.put(background, key(0), "v"))
+		check(reader.read(0, 1))
 	}})
 }
 

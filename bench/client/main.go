@@ -126,7 +126,11 @@ func main() {
 		*user = ""
 		addUser(connect(nodes[0]).(etcd), name, password)
 	case "fan-out":
-		report(fanOut(nodes))
+		report(fanOut(nodes[0], nodes))
+	case "notify-follower":
+		report(fanOut(nodes[0], nodes[1:]))
+	case "read-back":
+		report(readBack(nodes[0], nodes[1]))
 	case "sessions":
 		report(idleSessions(nodes))
 	default:

@@ -6,6 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use bellwether_load::probe::process::CpuTime;
+use bellwether_testkit::{Cluster, NODES};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,8 @@ pub struct Measured {
     pub cpu_us: f64,
     pub median_us: f64,
     pub p99_us: f64,
+    /// The flushes of the disk for one request and node, if the kernel counts them.
+    pub flushes: Option<f64>,
 }
 
 /// The last line of the client.
@@ -86,8 +89,10 @@ impl Run {
         Ok(())
     }
 
-    /// Waits for the end of the window. `pids` are the nodes.
-    pub fn measure(mut self, pids: &[u32]) -> Result<Measured> {
+    /// Waits for the end of the window.
+    pub fn measure(mut self, cluster: &Cluster) -> Result<Measured> {
+        let pids = &cluster.pids();
+        let flushes_before = cluster.flushes();
         let before = CpuTime::of(pids)?;
         let ClientSummary { seconds, requests, median_us, p99_us, .. } = self.counted()?;
         let cpu = CpuTime::of(pids)?.since(&before);
@@ -96,6 +101,7 @@ impl Run {
             cpu_us: cpu.as_secs_f64() * 1e6 / requests,
             median_us,
             p99_us,
+            flushes: cluster.flushes_since(flushes_before).map(|all| all / NODES as f64 / requests),
         })
     }
 

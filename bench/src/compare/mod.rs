@@ -7,6 +7,7 @@
 pub mod accepted;
 mod client;
 mod coordination;
+mod disk;
 mod gaps;
 mod heavy;
 mod kubernetes;
@@ -25,6 +26,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::probe::machine::Machine;
 
+use disk::Disk;
 use page::{Page, RunInfo};
 
 #[derive(Debug, clap::Args)]
@@ -56,6 +58,10 @@ pub struct Compare {
     /// A directory for the data of the clusters, on the disk to measure
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
+
+    /// Give each node a modelled cloud volume with ext4 instead of that disk. Needs root
+    #[arg(long, conflicts_with_all = ["scale", "maintenance"])]
+    volumes: bool,
 
     /// Write the page to this file, and its pictures beside it [default: print the page]
     #[arg(long, value_name = "PATH")]
@@ -136,9 +142,11 @@ impl Compare {
         Ok(())
     }
 
-    fn circumstances(&self) -> Result<RunInfo> {
+    async fn circumstances(&self) -> Result<RunInfo> {
         let said = Command::new(&self.bellwether).arg("--version").output().context("starting Bellwether")?;
         let version = String::from_utf8(said.stdout)?.trim().to_owned();
-        Ok(RunInfo { version, quick: self.quick, machine: Machine::here() })
+        let cluster = self.systems()[0].cluster(&self.dir.join("disk"))?;
+        let disk = Disk::measure(cluster, self.volumes).await.context("measuring the disk")?;
+        Ok(RunInfo { version, quick: self.quick, machine: Machine::here(), disk })
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
+use super::disk::Disk;
 use crate::probe::machine::Machine;
 
 /// The results of a run, which become a page in Markdown.
@@ -29,19 +30,20 @@ pub trait Page: Serialize {
     }
 }
 
-/// The version and the machine of a run.
+/// The version, the machine and the disk of a run.
 #[derive(Debug, Serialize)]
 pub struct RunInfo {
     /// The output of `bellwether --version`, which has the commit.
     pub version: String,
     pub quick: bool,
     pub machine: Machine,
+    pub disk: Disk,
 }
 
 /// The beginning of a page, which `bench/compare` writes with this option.
 pub fn head(title: &str, option: &str, about: &str, circumstances: &RunInfo) -> String {
-    let RunInfo { version, quick, machine } = circumstances;
-    let script = format!("bench/compare{option}");
+    let RunInfo { version, quick, machine, disk } = circumstances;
+    let script = format!("bench/compare{option}{}", if disk.is_volume { "" } else { " --plain-disk" });
     let (command, note) = match quick {
         true => (
             format!("{script} --quick"),
@@ -52,7 +54,8 @@ pub fn head(title: &str, option: &str, about: &str, circumstances: &RunInfo) -> 
     let Machine { cores, memory_gib, kernel } = machine;
     format!(
         "# {title}\n\n<!-- Written by {script}; don't edit. -->\n\n{about}\n\n{note}```console\n$ {command}\n```\n\n\
-        Measured with the release build of `{version}`, on {cores} cores, {memory_gib} GiB of memory, Linux {kernel}."
+        Measured with the release build of `{version}`, on {cores} cores, {memory_gib} GiB of memory, Linux {kernel}. \
+        {disk}"
     )
 }
 

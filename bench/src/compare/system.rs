@@ -26,17 +26,19 @@ pub struct System {
     /// For ZooKeeper, the directory with its jars.
     pub program: PathBuf,
     setting: Option<(String, String)>,
+    has_volumes: bool,
 }
 
 impl System {
     /// Prepares three nodes in `dir`.
     pub fn cluster(&self, dir: &Path) -> Result<Cluster> {
         let setting = self.setting.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
-        match self.kind {
+        let cluster = match self.kind {
             Kind::Bellwether => Cluster::bellwether(&self.program, dir, setting.as_slice()),
             Kind::Etcd => Cluster::etcd(&self.program, dir, NODES, &[ETCD_QUOTA]),
             Kind::ZooKeeper => zookeeper::cluster(&self.program, dir),
-        }
+        }?;
+        if self.has_volumes { cluster.on_volumes(None) } else { Ok(cluster) }
     }
 
     /// The position of the leader among these nodes. Fails if none of them leads.
@@ -64,6 +66,7 @@ impl Compare {
             kind,
             program: program.to_owned(),
             setting: None,
+            has_volumes: self.volumes,
         };
         let with_setting = self.with.iter().map(|(name, value)| System {
             setting: Some((name.clone(), value.clone())),

@@ -45,6 +45,10 @@ const LISTS: [Row; 6] = [
     row("a page of 500, 3 clients", "page", 3, false),
     row("a count, 3 clients", "count", 3, false),
 ];
+const AT_FOLLOWER: [Row; 2] = [
+    row("from a put to its event at a follower", "notify-follower", 1, true),
+    row("a put, then a linearizable get at a follower", "read-back", 1, false),
+];
 const COORDINATION: [Row; 9] = [
     row("lock and unlock, alone", "lock", 1, true),
     row("lock and unlock, among 16", "lock", 16, true),
@@ -111,6 +115,7 @@ pub async fn run(compare: &Compare) -> Result<Coordination> {
         turn: Duration::from_millis(turn_ms),
         idle: Duration::from_secs(idle_s),
     };
+    let (circumstances, etcd_version) = (compare.circumstances().await?, etcd_version(&compare.etcd)?);
     let systems = compare.systems();
     let empty = |system: &System| Results {
         name: system.name.clone(),
@@ -134,34 +139,31 @@ pub async fn run(compare: &Compare) -> Result<Coordination> {
     }
     sleep(SETTLE).await;
     for row in LISTS.iter().filter(|row| compare.wants(row.title)) {
-        take_turns(&mut sides, row, &plan, &[])?;
+        take_turns(&mut sides, row, &plan, &[]).await?;
     }
     for side in sides.iter_mut().filter(|side| side.system.kind != Kind::ZooKeeper) {
         side.rounds[0].memory_mib = Some(memory_mib(&side.cluster)?);
     }
-    for row in COORDINATION.iter().filter(|row| compare.wants(row.title)) {
-        take_turns(&mut sides, row, &plan, &[])?;
+    for row in AT_FOLLOWER.iter().chain(&COORDINATION).filter(|row| compare.wants(row.title)) {
+        take_turns(&mut sides, row, &plan, &[]).await?;
     }
     if compare.wants(SECURE.title) {
         measure_secure(sides, compare, &plan).await?;
     }
 
-    let (circumstances, etcd_version) = (compare.circumstances()?, etcd_version(&compare.etcd)?);
     Ok(Coordination { plan, circumstances, etcd_version, systems: results })
 }
 
 async fn start(sides: &mut [Side<'_>]) -> Result<()> {
-    for Side { system, cluster, urls, .. } in sides {
+    for Side { system, cluster, .. } in sides {
         cluster.launch_all()?;
         system.until_healthy(cluster).await.context(system.name.clone())?;
-        let leader = system.leader(urls).await?;
-        urls.rotate_left(leader);
     }
     Ok(())
 }
 
 /// Each round begins with another system.
-fn take_turns(sides: &mut [Side<'_>], row: &Row, plan: &Plan, more_flags: &[String]) -> Result<()> {
+async fn take_turns(sides: &mut [Side<'_>], row: &Row, plan: &Plan, more_flags: &[String]) -> Result<()> {
     let own =
         [format!("-clients={}", row.clients), format!("-window={:?}", plan.turn), "-warmup=300ms".to_owned()];
     let flags = [&own, more_flags].concat();
@@ -170,8 +172,12 @@ fn take_turns(sides: &mut [Side<'_>], row: &Row, plan: &Plan, more_flags: &[Stri
             if system.kind == Kind::ZooKeeper && !row.has_zookeeper {
                 continue;
             }
-            let measured =
-                client.start(urls, row.workload, &flags).and_then(|run| run.measure(&cluster.pids()));
+            // An earlier row may have caused an election. With TLS, each node has one connection anyway.
+            if row.title != SECURE.title {
+                let leader = system.leader(urls).await?;
+                urls.rotate_left(leader);
+            }
+            let measured = client.start(urls, row.workload, &flags).and_then(|run| run.measure(cluster));
             let measured = measured.with_context(|| format!("{}: {}", system.name, row.title))?;
             eprintln!(
                 "{}: {}: {:.1}/s, {:.0} µs of CPU time",
@@ -225,5 +231,5 @@ async fn measure_secure(mut sides: Vec<Side<'_>>, compare: &Compare, plan: &Plan
         accepted::start(&side.cluster, &target).await.context(side.system.name.clone())?;
         side.client.prepare(&side.urls, "add-user", &flags)?;
     }
-    take_turns(&mut sides, &SECURE, plan, &flags)
+    take_turns(&mut sides, &SECURE, plan, &flags).await
 }

@@ -1,6 +1,8 @@
 //! The page of locks, sessions, watches and lists.
 
-use super::{COORDINATION, Coordination, LIST_KEYS, LIST_TENTH, LISTS, Round, Row, SECURE, SESSIONS};
+use super::{
+    AT_FOLLOWER, COORDINATION, Coordination, LIST_KEYS, LIST_TENTH, LISTS, Round, Row, SECURE, SESSIONS,
+};
 use crate::compare::page::{self, Page};
 use crate::compare::ratios;
 use crate::number::count;
@@ -15,9 +17,13 @@ impl Page for Coordination {
         let speed = |row: &Row, decimals| {
             ratios::row(&self.systems, row.title, decimals, |round| round.per_second.get(row.title).copied())
         };
+        let at_follower = AT_FOLLOWER.map(|Row { title, .. }| {
+            ratios::row(&self.systems, title, 2, |round| Some(1000.0 / round.per_second.get(title)?))
+        });
         let others = COORDINATION.iter().chain([&SECURE]).map(|row| speed(row, 0));
         [
             format!("{head}\n\n"),
+            page::table(&ratios::header(&self.systems, "Mean latency, ms"), at_follower),
             page::table(
                 &ratios::header(&self.systems, "Lists per second"),
                 LISTS.iter().map(|row| speed(row, 1)),
@@ -49,7 +55,8 @@ impl Coordination {
         format!(
             "## How it is measured\n\n\
             - The [client](../client/coordination.go) is the usual Go client of each system, and shares the cores with \
-            the nodes. Each client has its own connection: the first to the leader, the others to all nodes in turn.\n\
+            the nodes. Each client has its own connection: the first to the leader, the others to all nodes in turn. \
+            In the two rows with a follower, one client puts at the leader, and waits for the follower before its next put.\n\
             - The store has {keys} keys of 256 bytes and a twentieth as many pods of 7 kB, both written out of order. \
             A tenth of the keys fits into Bellwether's cache of rows, but neither all keys nor all pods do.\n\
             - Rounds: {rounds}, on the same clusters. In each, a system has a turn of {turn} s for each row.\n\

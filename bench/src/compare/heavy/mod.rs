@@ -83,7 +83,7 @@ pub async fn run(compare: &Compare) -> Result<HeavyRequests> {
         }
         rows.push(Row { title, systems });
     }
-    Ok(HeavyRequests { circumstances: compare.circumstances()?, etcd_version, rows })
+    Ok(HeavyRequests { circumstances: compare.circumstances().await?, etcd_version, rows })
 }
 
 async fn found(cluster: Cluster, case: Case, title: &str) -> CaseResult {

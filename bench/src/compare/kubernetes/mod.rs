@@ -103,7 +103,7 @@ type Side<'a> = round::Side<'a, Round>;
 pub async fn run(compare: &Compare) -> Result<Kubernetes> {
     let program = compare.client.as_deref().context("--client must name the program from bench/client")?;
     let plan = Plan::new(compare.quick, compare.rounds);
-    let (circumstances, etcd_version) = (compare.circumstances()?, etcd_version(&compare.etcd)?);
+    let (circumstances, etcd_version) = (compare.circumstances().await?, etcd_version(&compare.etcd)?);
     let systems = compare.systems();
     let empty = systems.iter().map(|system| Results { name: system.name.clone(), rounds: Vec::new() });
     let mut results: Vec<_> = empty.collect();
@@ -175,7 +175,7 @@ async fn measure_updates(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
         for Side { system, cluster, client, round } in &mut *sides {
             sleep(QUIET_PERIOD).await;
             let run = client.start(&cluster.urls(), "kubernetes", &flags)?;
-            let measured = run.measure(&cluster.pids()).context(system.name.clone())?;
+            let measured = run.measure(cluster).context(system.name.clone())?;
             eprintln!("{}: {:.0}/s, p99 {} µs", system.name, measured.per_second, measured.p99_us);
             round.turns.push(measured);
             cluster.check()?;

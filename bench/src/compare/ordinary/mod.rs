@@ -52,18 +52,23 @@ const fn at_rate(title: &'static str, request: &'static str, rate: u32) -> Workl
 }
 
 impl Workload {
+    fn writes(&self) -> bool {
+        matches!(self.request, "put" | "swap")
+    }
+
     /// ZooKeeper has no linearizable read.
     fn runs_on(&self, kind: Kind) -> bool {
-        kind != Kind::ZooKeeper || matches!(self.request, "put" | "swap")
+        kind != Kind::ZooKeeper || self.writes()
     }
 }
 
 /// Reads come first, because afterwards the faster system has more data.
-const WORKLOADS: [Workload; 15] = [
+const WORKLOADS: [Workload; 16] = [
     at_rate("linearizable get, 1,500 per second", "get", 1500),
     workload("linearizable get, 1 client", "get", 1),
     workload("linearizable get, 64 clients", "get", CLIENTS),
     workload("range of 1,000 rows, 16 clients", "range", 16),
+    at_rate("put, 50 per second", "put", 50),
     at_rate("put, 200 per second", "put", 200),
     at_rate("put, 600 per second", "put", 600),
     at_rate("put, 1,500 per second", "put", 1500),
@@ -130,7 +135,7 @@ pub async fn run(compare: &Compare) -> Result<Ordinary> {
     let outages: Vec<_> = OUTAGES.into_iter().filter(|(title, _)| compare.wants(title)).collect();
     ensure!(!workloads.is_empty() || !outages.is_empty(), "no row has the text of --only in its name");
 
-    let (circumstances, etcd_version) = (compare.circumstances()?, etcd_version(&compare.etcd)?);
+    let (circumstances, etcd_version) = (compare.circumstances().await?, etcd_version(&compare.etcd)?);
     let zookeeper_version = compare.zookeeper.as_deref().map(zookeeper::version).transpose()?;
     let systems = compare.systems();
     let empty = systems.iter().map(|system| Results { name: system.name.clone(), rounds: Vec::new() });
@@ -212,5 +217,5 @@ async fn measure(side: &Side<'_>, workload: &Workload, plan: &Plan) -> Result<Me
         format!("-warmup={:?}", plan.warmup),
         format!("-window={:?}", plan.window),
     ];
-    client.start(&urls, request, &flags)?.measure(&cluster.pids())
+    client.start(&urls, request, &flags)?.measure(cluster)
 }

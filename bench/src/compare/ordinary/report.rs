@@ -28,6 +28,10 @@ impl Page for Ordinary {
         let (at_rate, saturating) = (|load: &Workload| load.rate > 0, |load: &Workload| load.rate == 0);
         let idle = self.row("idle cluster, per second", |round| Some(round.idle_cores * 1e6));
         let costs = self.rows(|_| true, |load| load.cpu_us).chain([idle]);
+        let flushes =
+            self.workloads.iter().filter(|workload| workload.writes()).map(|Workload { title, .. }| {
+                ratios::row(&self.systems, title, 2, |round| round.loads.get(title)?.flushes)
+            });
         let gaps = OUTAGES.map(|(title, _)| self.row(title, |round| Some(round.gaps.get(title)? * 1000.0)));
         let memory = [
             self.row("without keys", |round| Some(round.empty_mib)),
@@ -43,6 +47,7 @@ impl Page for Ordinary {
                 self.rows(saturating, |load| load.per_second),
             ),
             page::table(&self.header("CPU time of all nodes per request, µs"), costs),
+            page::table(&self.header("Flushes of the disk per write and node"), flushes),
             page::table(&self.header("Time without an accepted write, ms"), gaps),
             page::table(&self.header("Memory of the largest node, MiB"), memory),
             self.method(),
@@ -59,7 +64,7 @@ impl Page for Ordinary {
         let chart = Chart {
             title: "Median latency of a put, ms",
             along: "puts per second",
-            range: 150.0..3000.0,
+            range: 40.0..3000.0,
             legend: SeriesLabelPosition::UpperLeft,
         };
         Ok(vec![("latency", chart.draw(&series.collect::<Vec<_>>())?)])
@@ -126,6 +131,7 @@ impl Ordinary {
 mod tests {
     use super::super::{Plan, at_rate, workload};
     use super::*;
+    use crate::compare::disk::Disk;
     use crate::compare::page::RunInfo;
     use crate::probe::machine::Machine;
 
@@ -134,7 +140,13 @@ mod tests {
         let workloads = vec![workload("put, 1 client", "put", 1), at_rate("get, 600 per second", "get", 600)];
         let system = |name: &str, has: usize, rates: [f64; 3]| {
             let round = |per_second| {
-                let load = Measured { per_second, cpu_us: 50.0, median_us: 6e6 / per_second, p99_us: 1.0 };
+                let load = Measured {
+                    per_second,
+                    cpu_us: 50.0,
+                    median_us: 6e6 / per_second,
+                    p99_us: 1.0,
+                    flushes: Some(1.5),
+                };
                 let loads = workloads[..has].iter().map(|workload| (workload.title, load)).collect();
                 Round {
                     idle_cores: 0.01,
@@ -156,6 +168,7 @@ mod tests {
                 version: "bellwether 0.4.0".into(),
                 quick: false,
                 machine: Machine::here(),
+                disk: Disk::default(),
             },
             etcd_version: "3.7.3".into(),
             zookeeper_version: Some("3.9.6".into()),
@@ -168,6 +181,7 @@ mod tests {
             "| | Bellwether | etcd | ratio | ZooKeeper | ratio |",
             "| put, 1 client | 3,000 | 1,000 | **3.00** (2.00–4.00) | 3,000 | **1.00** (0.50–2.00) |",
             "| get, 600 per second | 2,000 | 6,000 | **0.33** (0.25–0.50) | – | – |",
+            "| put, 1 client | 1.50 | 1.50 |",
             "| idle cluster, per second | 10,000 |",
             "| leader killed (SIGKILL) | 50 | 150 |",
             "`bellwether 0.4.0`",

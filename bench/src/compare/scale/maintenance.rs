@@ -35,7 +35,7 @@ pub async fn run(compare: &Compare) -> Result<Maintenance> {
             results.rounds.push(size.context(system.name.clone())?);
         }
     }
-    let (circumstances, etcd_version) = (compare.circumstances()?, etcd_version(&compare.etcd)?);
+    let (circumstances, etcd_version) = (compare.circumstances().await?, etcd_version(&compare.etcd)?);
     Ok(Maintenance { circumstances, etcd_version, systems: results })
 }
 

@@ -114,7 +114,7 @@ pub async fn run(compare: &Compare) -> Result<Scale> {
         let size = measure(&nodes()?, *keys, Copies::LeftOut).await;
         sizes.push(size.with_context(|| format!("{keys} keys"))?);
     }
-    Ok(Scale { circumstances: compare.circumstances()?, sizes, watches })
+    Ok(Scale { circumstances: compare.circumstances().await?, sizes, watches })
 }
 
 /// Whether the steps include those that make a copy of the data, for which the largest size may have no room.
