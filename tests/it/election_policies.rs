@@ -1,8 +1,5 @@
-//! The election policies on real processes. The leader is killed, paused, cut off, or behind a link that
-//! comes and goes, and then returns. Meanwhile clients write, and their history is checked.
-//!
-//! The votes decide who wins. A log that is behind, or a busy machine, may prevent the election of the first
-//! node in the order. The tests therefore check only what holds for any winner.
+//! The takeover of `highest-id` on real processes, whose pauses the manual gives. `tests/sim/tests/scenarios` has the
+//! policies under faults.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -11,137 +8,17 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use crate::support::{
-    Cluster, Lab, Observer, Request, Settings, WAIT_TIMEOUT, Workload, cut, env_number, eventually,
-    expect_one_logged_leader_per_term, others, wait_count,
-};
+use crate::support::{Cluster, Request, WAIT_TIMEOUT, env_number, eventually, wait_count};
 
-/// Limit of elections that a fault may cause in addition to the first one.
-const FEW_TERMS: u64 = 3;
-/// The number of interruptions of the link, and the number of lost messages in each: heartbeats of about a
-/// fifth of a second, which is much less than the lease.
-const FLAPS: usize = 6;
-const LOST_PER_FLAP: u64 = 8;
 const HIGHEST: usize = 2;
 const DEFAULT_ROUNDS: u64 = 3;
 
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    Killed,
-    Paused,
-    CutOff,
-}
-
-impl Fault {
-    async fn inject(self, lab: &Lab, at: usize) {
-        match self {
-            Fault::Killed => lab.cluster.kill9(at),
-            Fault::Paused => lab.cluster.pause(at),
-            Fault::CutOff => lab.set_all_faults(at, cut()).await,
-        }
-    }
-
-    async fn end(self, lab: &Lab, at: usize) {
-        match self {
-            Fault::Killed => lab.cluster.start(at).await,
-            Fault::Paused => lab.cluster.resume(at),
-            Fault::CutOff => {
-                lab.expect_fault_hit(at, "cut").await;
-                lab.heal().await;
-            }
-        }
-    }
-}
-
-/// Waits for the leader that the policy demands when all nodes are back, if it demands one.
-async fn wait_policy_leader(cluster: &Cluster, policy: &str) -> usize {
+async fn wait_leading(cluster: &Cluster, node: usize) {
     eventually(WAIT_TIMEOUT, || async {
         let leader = cluster.wait_leader().await;
-        match policy {
-            "highest-id" if leader != HIGHEST => Err(format!("{} leads", cluster.name(leader))),
-            _ => Ok(leader),
-        }
+        if leader == node { Ok(()) } else { Err(format!("{} leads", cluster.name(leader))) }
     })
-    .await
-}
-
-async fn replaced_and_back(lab: &Lab, workload: &Workload, policy: &str, fault: Fault) {
-    let cluster = &lab.cluster;
-    let old = wait_policy_leader(cluster, policy).await;
-    let before = lab.term(old).await;
-    fault.inject(lab, old).await;
-    let new = cluster.wait_leader_among(&others(old)).await;
-    let elected = lab.term(new).await;
-    println!(
-        "{policy}: {} {fault:?}, {} leads, term {before} to {elected}",
-        cluster.name(old),
-        cluster.name(new)
-    );
-    assert!(elected > before);
-    // The progress of the clients is not enough, because all of them may wait for a paused node.
-    lab.cluster.put(new, "/key/meanwhile?forward=true", "1").await.expect(200);
-    fault.end(lab, old).await;
-    let last = wait_policy_leader(cluster, policy).await;
-    workload.wait_progress(50).await;
-    let after = lab.term(last).await;
-    assert!(after <= before + 1 + FEW_TERMS, "{policy} {fault:?}: from term {before} to {after}");
-    if policy == "lowest-id" {
-        // Even the node with the lowest name does not interrupt a leader.
-        assert_eq!((last, after), (new, elected), "{fault:?}: the return of {}", cluster.name(old));
-    }
-}
-
-/// Interrupts the leader's links repeatedly, each time for less than a lease.
-async fn flap(lab: &Lab, workload: &Workload, policy: &str) {
-    let leader = wait_policy_leader(&lab.cluster, policy).await;
-    let before = lab.term(leader).await;
-    for _ in 0..FLAPS {
-        let lost = lab.fault_hits(leader, "cut").await;
-        lab.set_all_faults(leader, cut()).await;
-        eventually(WAIT_TIMEOUT, || async {
-            let now = lab.fault_hits(leader, "cut").await;
-            if now >= lost + LOST_PER_FLAP { Ok(()) } else { Err(format!("{now} messages lost")) }
-        })
-        .await;
-        lab.heal().await;
-        workload.wait_progress(10).await;
-    }
-    let after = lab.term(wait_policy_leader(&lab.cluster, policy).await).await;
-    println!("{policy}: {FLAPS} flaps, from term {before} to {after}");
-    assert!(after <= before + FEW_TERMS, "{policy}: from term {before} to {after}");
-}
-
-async fn keeps_one_leader_per_term(policy: &str) {
-    let lab = Lab::started_with(&[("ELECTION", policy)]).await;
-    let observer = Observer::start(&lab.cluster.ports());
-    let workload = Workload::start(&lab.cluster, Settings { seed: 11, clients: 4 });
-    workload.wait_progress(50).await;
-    for fault in [Fault::Killed, Fault::Paused, Fault::CutOff] {
-        replaced_and_back(&lab, &workload, policy, fault).await;
-    }
-    flap(&lab, &workload, policy).await;
-    lab.expect_healthy().await;
-    workload.finish().await;
-    observer.expect_one_leader_per_term();
-    assert!(expect_one_logged_leader_per_term(&lab.cluster) > 1, "no election was told of");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full long"]
-async fn raft_keeps_one_leader_per_term_under_any_fault() {
-    keeps_one_leader_per_term("raft").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full long"]
-async fn lowest_id_keeps_one_leader_per_term_and_deposes_nobody() {
-    keeps_one_leader_per_term("lowest-id").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full long"]
-async fn highest_id_keeps_one_leader_per_term_and_always_leads_again() {
-    keeps_one_leader_per_term("highest-id").await;
+    .await;
 }
 
 /// Clients that write as fast as they get responses, to the node that they believe to be the leader.
@@ -250,22 +127,18 @@ const LEADS: &str = "Became LEADER";
 
 /// The highest node is killed, replaced as the leader, and returns.
 async fn take_over(cluster: &Arc<Cluster>, writers: &Writers) -> TakeOver {
-    wait_policy_leader(cluster, "highest-id").await;
+    wait_leading(cluster, HIGHEST).await;
     writers.wait_progress().await;
     let killed = Instant::now();
     cluster.kill9(HIGHEST);
-    eventually(WAIT_TIMEOUT, || async {
-        let leader = cluster.wait_leader_other_than(HIGHEST).await;
-        if leader == HIGHEST - 1 { Ok(()) } else { Err(format!("{} leads", cluster.name(leader))) }
-    })
-    .await;
+    wait_leading(cluster, HIGHEST - 1).await;
     writers.wait_progress().await;
     let failover = writers.longest_gap(killed);
     let before = cluster.current_term(HIGHEST - 1).await;
     let (lost, leads) = (log_lines_with(cluster, LOST), log_lines_with(cluster, LEADS));
     let back = Instant::now();
     cluster.start(HIGHEST).await;
-    wait_policy_leader(cluster, "highest-id").await;
+    wait_leading(cluster, HIGHEST).await;
     writers.wait_progress().await;
     let after = cluster.current_term(HIGHEST).await;
     TakeOver {

@@ -91,22 +91,6 @@ async fn a_lock_is_acquired_renewed_and_released() {
     post(&cluster, 0, "/v1/locks/other?lease=7fa").await.expect_json(404, json!({"code": "lease-not-found"}));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lock_passes_on_when_its_holder_or_a_waiter_dies() {
-    let cluster = Arc::new(Cluster::started(3, &[]).await);
-    // The holder never renews its lease, as if its process had died.
-    let dead = token(&post(&cluster, 0, &format!("{JOBS}?ttl=2s")).await.expect(200).json());
-    let gone = posting(&cluster, 1, format!("{JOBS}?ttl=100s&wait=60s"));
-    wait_queue(&cluster, 0, 1).await;
-    let next = posting(&cluster, 2, format!("{JOBS}?ttl=2s&wait=60s"));
-    wait_queue(&cluster, 0, 2).await;
-    // This client gives up, and must not get the lock.
-    gone.abort();
-    let next = next.await.expect("answered").expect(200);
-    assert!(token(&next.json()) > dead);
-    cluster.get(0, JOBS).await.expect_json(200, json!({"lease": lease_of(&next)}));
-}
-
 /// Its connection breaks with the node that it had asked. The lease is short, and nobody but the nodes renews it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_that_repeats_its_request_keeps_its_place() {

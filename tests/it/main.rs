@@ -65,7 +65,6 @@ mod long_lived_clients;
 mod members;
 mod monitoring;
 mod neighbours;
-mod network_faults;
 mod one_cluster;
 mod one_queue;
 mod openapi;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Cluster, Request, WAIT_TIMEOUT, eventually, others};
 
@@ -43,18 +43,6 @@ impl Lab {
         }
     }
 
-    /// The number of messages on the node `at` that faults of this kind have affected.
-    pub async fn fault_hits(&self, at: usize, kind: &str) -> u64 {
-        let network = self.cluster.get(at, "/v1/lab/network").await.expect(200).json();
-        let links = network["links"].as_array().expect("links").iter();
-        let ways = links.flat_map(|link| [&link["send"], &link["receive"]]);
-        ways.map(|way| way["counts"][kind].as_u64().expect("a count")).sum()
-    }
-
-    pub async fn expect_fault_hit(&self, at: usize, kind: &str) {
-        assert!(self.fault_hits(at, kind).await > 0, "{kind} never struck at {}", self.cluster.name(at));
-    }
-
     pub async fn term(&self, i: usize) -> u64 {
         self.cluster.current_term(i).await
     }
@@ -74,12 +62,4 @@ pub async fn wait_disk_fault_hit(cluster: &Cluster, at: usize) {
         if disk["struck"] == 0 { Err(disk.to_string()) } else { Ok(()) }
     })
     .await;
-}
-
-pub fn cut() -> Value {
-    json!({"send": {"cut": true}, "receive": {"cut": true}})
-}
-
-pub fn slow(delay_ms: u64) -> Value {
-    json!({"send": {"delayMs": delay_ms}})
 }

@@ -22,13 +22,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
 pub use baseline::Baseline;
+pub use bellwether_testkit::faults::{cut, slow};
 pub use bellwether_testkit::{
     Certs, Cluster, Events, Failure, Process, ProxiedCluster, Proxy, Reply, Request, Rng, Route, Session,
-    Settings, SmallDisk, WAIT_TIMEOUT, Workload, eventually, free_ports, skip, wait_count,
+    Settings, SmallDisk, WAIT_TIMEOUT, Workload, eventually, free_ports, others, skip, wait_count,
 };
 pub use etcd::Etcd;
 pub use files::{FileFault, Files, Loss, copy_dir, unpack, unpack_into};
-pub use lab::{Lab, SHORT_LOGS, cut, slow, wait_disk_fault_hit};
+pub use lab::{Lab, SHORT_LOGS, wait_disk_fault_hit};
 pub use measure::{Peak, open_files, raise_open_files_limit, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_per_term};
 pub use program::{bare_command, bellwether, client, output_text, run_ok, search_path};
@@ -64,11 +65,6 @@ pub fn env_number(name: &str, default: u64) -> u64 {
 pub fn seed() -> u64 {
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
     env_number("TEST_SEED", clock.as_secs())
-}
-
-/// The other two nodes of a cluster of three.
-pub fn others(one: usize) -> [usize; 2] {
-    [(one + 1) % 3, (one + 2) % 3]
 }
 
 /// The id of a member or of the cluster, from a node's status.

@@ -234,10 +234,7 @@ impl<'a> Cluster<'a> {
             let machine = self.machines[node].clone();
             let Some(why) = machine.ended_with.take() else { continue };
             self.tally.add("supervisor");
-            // The process is gone before anything that it has left running can write.
-            machine.disk.borrow().kill();
-            self.sim.crash(host(node));
-            (self.power[node], self.sleepers[node]) = (Power::Off, None);
+            self.kill(node);
             self.returns_at[node] = Some(self.sim.elapsed() + RESTART_DELAY);
 
             machine.exits.update(|exits| exits + 1);
@@ -247,6 +244,24 @@ impl<'a> Cluster<'a> {
                 machine.lose_disk();
             }
         }
+    }
+
+    /// SIGKILL: the process ends, but its disk keeps even the writes that were not synced.
+    pub(crate) fn kill(&mut self, node: usize) {
+        // The process is gone before anything that it has left running can write.
+        self.machines[node].disk.borrow().kill();
+        self.sim.crash(host(node));
+        self.power[node] = Power::Off;
+        self.sleepers[node] = None;
+
+        // A host that turmoil has crashed is silent, but a real one refuses connections.
+        self.machines[node].boots_idle.set(true);
+        self.sim.bounce(host(node));
+    }
+
+    /// Whether the process of a node exists and is not paused.
+    pub(crate) fn runs(&self, node: usize) -> bool {
+        self.power[node] != Power::Off && self.sleepers[node].is_none()
     }
 
     fn nodes(&self) -> usize {
@@ -305,13 +320,16 @@ impl<'a> Cluster<'a> {
 
     fn wake_if_due(&mut self) {
         for node in 0..self.nodes() {
-            let Some((until, clock_went_on)) = self.sleepers[node] else { continue };
-            if until <= self.sim.elapsed() {
-                trace::event(|| format!("{} goes on", host(node)));
-                self.sim.resume(host(node), clock_went_on);
-                self.sleepers[node] = None;
+            if self.sleepers[node].is_some_and(|(until, _)| until <= self.sim.elapsed()) {
+                self.wake(node);
             }
         }
+    }
+
+    pub(crate) fn wake(&mut self, node: usize) {
+        let (_, clock_went_on) = self.sleepers[node].take().expect("a paused node");
+        trace::event(|| format!("{} goes on", host(node)));
+        self.sim.resume(host(node), clock_went_on);
     }
 
     pub fn heal(&mut self) {
@@ -397,11 +415,12 @@ impl<'a> Cluster<'a> {
     }
 
     /// Starts the node if it is down, or has ended because it was told to.
-    fn start(&mut self, node: usize) {
+    pub(crate) fn start(&mut self, node: usize) {
         let ended = self.power[node] == Power::Stopping && !self.sim.is_host_running(host(node));
         if ended || self.power[node] == Power::Off {
             trace::event(|| format!("restart {}", host(node)));
             self.tally.add("restart");
+            self.machines[node].boots_idle.set(false);
             self.sim.bounce(host(node));
             self.power[node] = Power::On;
             self.returns_at[node] = None;

@@ -3,19 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bellwether_base::env::fake_disk::DiskStats;
-use bellwether_base::env::{planted, random};
-use bellwether_check::{DEFAULT_STEPS, check};
+use bellwether_base::env::random;
 use bellwether_testkit::coordination::{ROLES, Role};
-use parking_lot::Mutex;
-use tracing_subscriber::layer::SubscriberExt;
 
 use crate::cluster::{Cluster, Failures, host};
 use crate::coordinators::SimulatedNodes;
@@ -25,34 +19,16 @@ use crate::lab::Lab;
 use crate::liveness;
 use crate::observer::Observer;
 use crate::operator;
-use crate::panics;
 use crate::placement;
 use crate::plan::{Plan, Removals};
+use crate::runner;
 use crate::tally::{Counts, Tally};
-use crate::trace::{self, Fingerprint, TraceLayer};
+use crate::trace::{self, Fingerprint};
 use crate::watcher::Watches;
 use crate::workload::Workload;
-use crate::world::set_sync_times;
 
-/// The granularity of simulated time, and tokio's own.
-const TICK: Duration = Duration::from_millis(1);
-/// The latency of clients in one direction. The range lets messages of different connections overtake each other.
-const LATENCY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(8));
-/// Limit of segments in transit on a connection. Beyond it, turmoil drops the connection.
-const TCP_CAPACITY: usize = 1 << 16;
-/// Additional time after the plan's end, for convergence and the last reads.
-const EXTRA_TIME: Duration = Duration::from_secs(300);
 /// The time between two restarts of nodes that are down, after everything was healed.
 const RESTART_PERIOD: Duration = Duration::from_millis(100);
-/// The number of lists over which tokio distributes the tasks of a runtime, by their ids.
-const TASK_LISTS: u64 = 4;
-/// The real time in which a history makes at least one step, even on a very busy machine.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Only one history runs at a time, because the ids of tasks are unique within the whole process.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-/// The simulated milliseconds of all histories together.
-static STEPS: AtomicU64 = AtomicU64::new(0);
 
 /// The result of a history.
 #[derive(Clone, Debug)]
@@ -112,34 +88,9 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs the plan in its own thread, because the generator, the trace and the engine's state belong to a
-/// thread.
-///
-/// Simulated time passes when every task waits. A task that never waits would keep the history from ending.
-/// In that case this function panics, because the thread cannot be stopped.
 pub fn run(plan: Plan, trace_file: Option<PathBuf>) -> Report {
-    let _alone = ONE_AT_A_TIME.lock();
     let command = reproduce(&plan.scenario, plan.seed, plan.ends.as_secs());
-    let (sender, report) = mpsc::channel();
-    let thread = std::thread::spawn(move || {
-        // Fails only after this function has panicked.
-        let _ = sender.send(in_this_thread(&plan, trace_file.as_deref()));
-    });
-    let mut steps = STEPS.load(Ordering::Relaxed);
-    loop {
-        match report.recv_timeout(STALL_TIMEOUT) {
-            Ok(report) => {
-                // The state of the thread must be gone before the next history begins.
-                drop(thread.join());
-                return report;
-            }
-            Err(RecvTimeoutError::Disconnected) => panic!("the history panicked\n{command}"),
-            Err(RecvTimeoutError::Timeout) => {
-                let before = std::mem::replace(&mut steps, STEPS.load(Ordering::Relaxed));
-                assert!(steps > before, "simulated time stands still: some task never waits\n{command}");
-            }
-        }
-    }
+    runner::in_own_thread(&command, move || in_this_thread(&plan, trace_file.as_deref()))
 }
 
 /// The command that repeats a history.
@@ -150,32 +101,16 @@ fn reproduce(scenario: &str, seed: u64, seconds: u64) -> String {
 }
 
 fn in_this_thread(plan: &Plan, trace_file: Option<&Path>) -> Report {
-    align_task_ids();
-    random::seed(Some(plan.seed));
-    planted::plant(plan.bug);
-    panics::listen();
-    trace::begin(trace_file).expect("the trace file can be made");
-    let subscriber = tracing_subscriber::registry().with(TraceLayer::new());
     let failures = Failures::default();
     let workload = Rc::new(Workload::new(plan));
     let tally = Tally::default();
     let watches = Rc::new(Watches::new(plan, tally.clone()));
     let stats = Rc::new(RefCell::new(FinalStats::default()));
-    let executed = tracing::subscriber::with_default(subscriber, || {
-        let execute = AssertUnwindSafe(|| execute(plan, &workload, &watches, &failures, &tally, &stats));
-        std::panic::catch_unwind(execute)
+    let executed = runner::simulate(plan, trace_file, |sim| {
+        execute(sim, plan, &workload, &watches, &failures, &tally, &stats)
     });
-    match executed {
-        Ok(Ok(())) => {}
-        Ok(Err(why)) => failures.borrow_mut().push(why),
-        Err(panic) => failures.borrow_mut().push(format!("panicked: {}", panic_text(panic.as_ref()))),
-    }
-    let verdict = check(&workload.recorder.history(), DEFAULT_STEPS);
-    if !verdict.is_ok() {
-        failures.borrow_mut().push(verdict.to_string());
-    }
-    failures.borrow_mut().extend(workload.facts.verdict());
-    failures.borrow_mut().extend(workload.coordination.verdict().err().map(|broken| broken.to_string()));
+    failures.borrow_mut().extend(executed.err());
+    failures.borrow_mut().extend(workload.verdict());
     failures.borrow_mut().extend(watches.verdict(&workload.facts));
     if let Some(from) = plan.serves_from
         && !workload.acknowledged_within(from..plan.ends)
@@ -231,6 +166,7 @@ fn report(plan: &Plan, workload: &Workload, failures: Vec<String>, stats: FinalS
 }
 
 fn execute(
+    mut sim: turmoil::Sim<'_>,
     plan: &Plan,
     workload: &Rc<Workload>,
     watches: &Rc<Watches>,
@@ -238,8 +174,6 @@ fn execute(
     tally: &Tally,
     stats: &RefCell<FinalStats>,
 ) -> Result<(), String> {
-    set_sync_times(plan.syncs.clone(), plan.environment.quick_sync_ms);
-    let mut sim = simulation(plan);
     for id in 0..plan.clients {
         add_client(&mut sim, &format!("c{id}"), workload.clone().client(plan.seed, id));
     }
@@ -294,19 +228,6 @@ fn add_client(sim: &mut turmoil::Sim<'_>, name: &str, client: impl Future<Output
     });
 }
 
-fn simulation<'a>(plan: &Plan) -> turmoil::Sim<'a> {
-    turmoil::Builder::new()
-        .rng_seed(plan.seed)
-        .enable_random_order()
-        .simulation_duration(plan.ends + EXTRA_TIME)
-        .tick_duration(TICK)
-        .min_message_latency(LATENCY.0)
-        .max_message_latency(LATENCY.1)
-        .tcp_capacity(TCP_CAPACITY)
-        .epoch(SystemTime::UNIX_EPOCH)
-        .build()
-}
-
 fn drive(cluster: &mut Cluster<'_>, plan: &Plan, workload: &Workload) -> Result<(), String> {
     let mut faults = plan.faults.iter().peekable();
     let mut restart_at = plan.ends;
@@ -328,27 +249,10 @@ fn drive(cluster: &mut Cluster<'_>, plan: &Plan, workload: &Workload) -> Result<
             cluster.restart();
             restart_at = now + RESTART_PERIOD;
         }
-        let ended = cluster.step()?;
-        STEPS.fetch_add(1, Ordering::Relaxed);
+        let ended = runner::step(cluster)?;
         std::thread::sleep(plan.waste);
-        if let Some(panic) = panics::first() {
-            return Err(format!("a task {panic}"));
-        }
         if ended {
             return Ok(());
         }
     }
-}
-
-/// tokio drops the tasks of a runtime in an order that depends on their ids, and these ids are unique within
-/// the whole process. So every history must begin at the same position among the lists.
-fn align_task_ids() {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without drivers");
-    let next = || runtime.spawn(async {}).id().to_string().parse::<u64>().expect("task ids are numbers");
-    while next() % TASK_LISTS != TASK_LISTS - 1 {}
-}
-
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }

@@ -1,5 +1,6 @@
 //! Runs several real nodes, unchanged, in one thread. Time, network and disk depend only on one seed.
 //!
+//! - A [`scenario`] is a script that acts on a cluster step by step, and checks each response.
 //! - A [`plan`] says which faults happen to the cluster, and when. A [`history`] runs the plan on a
 //!   [`cluster`] of machines.
 //! - [`disk_fault`] injects faults into data directories.
@@ -38,6 +39,8 @@ mod operator;
 mod panics;
 pub mod placement;
 pub mod plan;
+mod runner;
+pub mod scenario;
 pub mod tally;
 pub mod trace;
 pub mod watcher;

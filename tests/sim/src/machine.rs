@@ -41,6 +41,8 @@ pub struct Machine {
     pub terminate: RefCell<Arc<Notify>>,
     starts_at: Duration,
     config: Config,
+    /// True if the machine next boots without a node, and so only refuses connections.
+    pub boots_idle: Cell<bool>,
     /// True while the node acts as an older version.
     pub is_older: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
@@ -60,15 +62,21 @@ struct Serve {
     settings: Settings,
 }
 
+fn flag((name, value): (&str, String)) -> String {
+    format!("--{name}={value}")
+}
+
 /// The settings of a real server, read by its own parser.
 fn config(node: usize, plan: &Plan) -> Config {
     let url = |node: usize| format!("http://{}", authority(node));
     let peers: Vec<String> = (0..plan.initial_members()).filter(|peer| *peer != node).map(url).collect();
-    let settings = [
+    let addresses = [
         ("node-id", host(node)),
         ("listen", "0.0.0.0".to_owned()),
         ("port", PORT.to_string()),
         ("peers", peers.join(",")),
+    ];
+    let settings = [
         ("election", plan.election.to_owned()),
         ("leader-priority", plan.priorities.get(node).unwrap_or(&DEFAULT_LEADER_PRIORITY).to_string()),
         ("leader-placement", (!plan.ignores_rtt).to_string()),
@@ -77,7 +85,8 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("log-keep-entries", LOG_KEEP_ENTRIES.to_string()),
         ("scrub-interval-ms", SCRUB_INTERVAL_MS.to_string()),
     ];
-    let flags = settings.iter().map(|(name, value)| format!("--{name}={value}"));
+    let settings = plan.flags.clone().unwrap_or_else(|| settings.map(flag).into());
+    let flags = addresses.map(flag).into_iter().chain(settings);
     let lab = plan.lab.then(|| "--lab".to_owned());
     let advertised = (node >= plan.initial_members()).then(|| format!("--advertise-url={}", url(node)));
     let arguments = std::iter::once("serve".to_owned()).chain(flags).chain(lab).chain(advertised);
@@ -87,10 +96,12 @@ fn config(node: usize, plan: &Plan) -> Config {
 
 impl Machine {
     pub fn new(node: usize, plan: &Plan, failures: &Failures, tally: &Tally) -> Self {
+        let disk = FakeDisk::new();
+        disk.set_capacity(plan.disk_bytes);
         Self {
             node,
             environment: plan.environment.clone(),
-            disk: RefCell::default(),
+            disk: disk.into(),
             lost_disks: RefCell::default(),
             clock: SimClock::default(),
             terminate: RefCell::default(),
@@ -98,6 +109,7 @@ impl Machine {
             config: config(node, plan),
             // An operator adds only nodes with the newest version.
             is_older: Cell::new(plan.begins_older && node < plan.initial_members()),
+            boots_idle: Cell::default(),
             joins: Cell::default(),
             disk_fault: Cell::default(),
             ended_with: RefCell::default(),
@@ -109,6 +121,9 @@ impl Machine {
 
     /// Runs the processes of this machine, from the first start to the end.
     pub async fn run(self: Rc<Self>) -> turmoil::Result {
+        if self.boots_idle.get() {
+            return std::future::pending().await;
+        }
         let asleep = self.starts_at.saturating_sub(turmoil::sim_elapsed().unwrap_or_default());
         tokio::time::sleep(asleep).await;
         // Only the nodes that an operator adds advertise their URL.

@@ -183,7 +183,7 @@ fn check_status(status: &Value, nodes: usize) -> Result<(), String> {
     Ok(())
 }
 
-async fn equal_hashes(nodes: usize) -> Result<(), String> {
+pub(crate) async fn equal_hashes(nodes: usize) -> Result<(), String> {
     let mut hashes = Vec::new();
     for node in 0..nodes {
         let reply = send(node, Request::get("/v1/state-hash"), RESPONSE_TIMEOUT).await;

@@ -160,6 +160,9 @@ pub struct Plan {
     pub late_nodes: usize,
     /// True if each node that joins loses its power before it has caught up, and starts again.
     pub interrupts_joins: bool,
+    /// The only flags of the nodes beside their addresses and `lab`. With `None`, they get small logs and the
+    /// next three fields.
+    pub flags: Option<Vec<String>>,
     pub election: &'static str,
     /// The `LEADER_PRIORITY` of each node. Empty: all have the default.
     pub priorities: Vec<u32>,
@@ -191,6 +194,8 @@ pub struct Plan {
     /// This node wins the first election, and there is no other one before this time.
     pub leads: Option<(usize, Duration)>,
     pub environment: Environment,
+    /// The size of each node's first disk, if that is limited.
+    pub disk_bytes: Option<u64>,
     pub syncs: SyncTimes,
     pub faults: Vec<(Duration, Fault)>,
     pub power_cut: Option<PowerCut>,

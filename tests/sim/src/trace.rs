@@ -39,6 +39,8 @@ struct Trace {
     /// The host whose turn it is. Empty for the runner itself.
     host: String,
     file: Option<std::io::BufWriter<std::fs::File>>,
+    /// The events of each host.
+    logs: BTreeMap<String, String>,
     leaders: Leaders,
     /// See [`take_joining`].
     joining: BTreeSet<String>,
@@ -77,8 +79,8 @@ thread_local! {
 
 impl Trace {
     fn new(file: Option<std::io::BufWriter<std::fs::File>>) -> Self {
-        let (host, leaders, joining) = Default::default();
-        Self { hash: HASH_START, events: 0, at_ms: 0, host, file, leaders, joining }
+        let (host, logs, leaders, joining) = Default::default();
+        Self { hash: HASH_START, events: 0, at_ms: 0, host, file, logs, leaders, joining }
     }
 
     fn add(&mut self, what: &str) {
@@ -89,6 +91,7 @@ impl Trace {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(HASH_PRIME);
         }
         self.events += 1;
+        self.logs.entry(self.host.clone()).or_default().push_str(&line);
         self.write(&line);
     }
 
@@ -109,6 +112,11 @@ pub fn begin(file: Option<&Path>) -> std::io::Result<()> {
 pub fn event(what: impl FnOnce() -> String) {
     let what = what();
     TRACE.with_borrow_mut(|trace| trace.add(&what));
+}
+
+/// The events of a host, across all its boots.
+pub fn log(host: &str) -> String {
+    TRACE.with_borrow(|trace| trace.logs.get(host).cloned().unwrap_or_default())
 }
 
 pub fn leaders() -> Leaders {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bellwether_check::{Action, Call, Condition, Outcome, ReadValue, Recorder};
+use bellwether_check::{Action, Call, Condition, DEFAULT_STEPS, Outcome, ReadValue, Recorder, check};
 use bellwether_testkit::coordination::Coordination;
 use bellwether_testkit::workload::{self, KEYS_AT_ONCE, Turns, key_name, outcome};
 use bellwether_testkit::{Failure, Reply, Request};
@@ -110,6 +110,15 @@ impl Workload {
 
     pub fn acknowledged_within(&self, span: Range<Duration>) -> bool {
         self.acknowledged.borrow().iter().any(|at| span.contains(at))
+    }
+
+    /// The guarantees that the responses have broken.
+    pub fn verdict(&self) -> Vec<String> {
+        let linearizable = check(&self.recorder.history(), DEFAULT_STEPS);
+        let mut broken = Vec::from_iter((!linearizable.is_ok()).then(|| linearizable.to_string()));
+        broken.extend(self.facts.verdict());
+        broken.extend(self.coordination.verdict().err().map(|why| why.to_string()));
+        broken
     }
 
     /// Runs one client until [`Workload::stop`].

@@ -38,6 +38,12 @@ pub struct Request {
     timeout: Duration,
 }
 
+impl Display for Request {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.method, self.target)
+    }
+}
+
 impl Request {
     pub fn new(method: Method, target: impl Into<String>) -> Self {
         let headers = vec![("host".to_owned(), "127.0.0.1".to_owned())];

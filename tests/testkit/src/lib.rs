@@ -30,6 +30,7 @@ mod certs;
 mod cluster;
 pub mod coordination;
 mod coordinators;
+pub mod faults;
 mod http;
 mod mount;
 mod ports;
@@ -101,6 +102,11 @@ where
         let now = count();
         std::future::ready(if now >= goal { Ok(()) } else { Err(format!("the count is {now} of {goal}")) })
     })
+}
+
+/// The other two nodes of a cluster of three.
+pub fn others(one: usize) -> [usize; 2] {
+    [(one + 1) % 3, (one + 2) % 3]
 }
 
 /// A path in the directory of the programs that cargo built. Tests and examples run from a directory below it.

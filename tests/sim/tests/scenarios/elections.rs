@@ -1,0 +1,89 @@
+//! A follower that misses its leader asks for votes in a new term. Each node votes once in a term, so each term has
+//! at most one leader (section 5.2).
+
+use bellwether_check::Outcome;
+
+use crate::prelude::*;
+
+/// Only a node that has every committed write can win (section 5.4.1).
+#[test]
+fn three_fresh_leaders_in_a_row() {
+    Scenario::new(3).run(|cluster| {
+        for round in 0..3 {
+            let old = cluster.wait_leader();
+            let term = cluster.current_term(old);
+            cluster.put(old, &format!("/key/{round}"), "1").expect(200);
+
+            cluster.kill9(old);
+            let new = cluster.wait_leader_other_than(old);
+            assert!(cluster.current_term(new) > term);
+            cluster.start(old);
+        }
+
+        let leader = cluster.wait_leader();
+        for round in 0..3 {
+            let read = cluster.get(leader, &format!("/key/{round}?consistency=linearizable"));
+            read.expect_json(200, json!({"value": 1}));
+        }
+    });
+}
+
+/// The node wakes up as the leader of an old term, and steps down when it sees the new one (section 5.1).
+#[test]
+fn a_leader_that_is_paused_under_load_loses_nothing() {
+    Scenario::new(3).run(|cluster| {
+        let old = cluster.wait_leader();
+        let clients = cluster.start_clients(6);
+        clients.wait_progress(100);
+
+        cluster.pause(old);
+        let new = cluster.wait_leader_other_than(old);
+        cluster.put(new, "/key/meanwhile", "1").expect(200);
+        // Longer than the timeout of any client.
+        cluster.sleep(3 * SECOND);
+
+        cluster.resume(old);
+        clients.wait_progress(100);
+        clients.finish();
+    });
+}
+
+/// A leader transfer brings the successor up to date, and lets it campaign at once (thesis, 3.10).
+#[test]
+fn the_leadership_goes_where_it_is_asked_to_and_no_write_is_lost() {
+    const CLIENTS: u32 = 6;
+    Scenario::new(3).run(|cluster| {
+        cluster.wait_leader();
+        let clients = cluster.start_clients(CLIENTS);
+        for to in [0, 1, 2, 1, 0] {
+            let leader = cluster.wait_leader();
+            clients.wait_progress(50);
+            let transfer = format!("/v1/leader?to={}", cluster.name(to));
+            cluster.post(leader, &transfer, "").expect_json(200, json!({"leaderId": cluster.name(to)}));
+            if to != leader {
+                cluster.post(leader, &transfer, "").expect_json(503, json!({"leaderUrl": cluster.url(to)}));
+            }
+        }
+
+        // The history also calls a write with `ack=leader` unknown, although it has got status 200.
+        let mut unknown = clients.finish();
+        unknown.retain(|op| op.outcome == Outcome::Unknown && !op.note.ends_with("200"));
+        assert!(unknown.len() <= CLIENTS as usize, "more than the writes in transit: {unknown:#?}");
+    });
+}
+
+#[test]
+fn the_leadership_does_not_go_to_a_missing_node() {
+    Scenario::new(3).run(|cluster| {
+        let leader = cluster.wait_leader();
+        cluster.post(leader, "/v1/leader?to=nobody", "").expect(400);
+
+        let [paused, _] = others(leader);
+        cluster.pause(paused);
+        cluster.ask_until(leader, Request::post(format!("/v1/leader?to={}", cluster.name(paused)), ""), 503);
+        cluster.put(leader, "/key/a", "1").expect(200);
+
+        cluster.resume(paused);
+        cluster.expect_healthy();
+    });
+}
