@@ -77,7 +77,7 @@ pub async fn wrong_replies(cluster: &Cluster, questions: &[Question]) -> String 
     wrong.join("\n")
 }
 
-async fn opens_whole(commit: &str) {
+async fn opens_whole(commit: &str) -> Cluster {
     let questions: Vec<Question> = read(&format!("{commit}.expected.json"));
     let cluster = opened(commit).await;
     let wrong = wrong_replies(&cluster, &questions).await;
@@ -89,6 +89,7 @@ async fn opens_whole(commit: &str) {
     }
     cluster.put(0, "/key/written-later?forward=true", "1").await.expect_json(200, json!({"success": true}));
     cluster.wait_equal_hashes().await;
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,6 +98,10 @@ async fn data_of_released_versions_opens_whole() {
     for commit in COMMITS.into_iter().chain(["a2804260"]) {
         opens_whole(commit).await;
     }
+
+    // This one has index checkpoints of format 2. A node that could not read them would only warn.
+    let logs = opens_whole("084428dc").await.logs().concat();
+    assert!(!logs.contains("cannot use the checkpoint"), "{logs}");
 }
 
 /// A refusal is stored in format 2 of `identity`. If it were lost, the copy would vote with a log that lacks
