@@ -40,6 +40,7 @@ mod testing;
 mod ticks;
 pub mod timing;
 pub mod types;
+pub mod upcoming;
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -55,7 +55,8 @@ impl Node {
         let write_log = WriteLog::default();
         let founding_format = local.identity.lock().bootstrap_format();
         let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
-        let (queue, batcher) = WriteQueue::new(config.memory.queue_bytes);
+        let (queue, batcher) =
+            WriteQueue::new(config.memory.queue_bytes, consensus.pool().upcoming_writes().clone());
         let writes = Arc::new(Writes {
             unused_leases: Default::default(),
             queue,

@@ -23,6 +23,7 @@ use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
+use bellwether_raft::upcoming::{UpcomingWrite, UpcomingWrites};
 
 use super::Writes;
 use super::request::{WriteKind, WriteRequest, WritesDone};
@@ -88,6 +89,7 @@ pub struct QueuedWrite {
     pub request: WriteRequest,
     asker: AnswerSender<Result<WritesDone>>,
     admission: Admission,
+    _upcoming: UpcomingWrite,
 }
 
 /// A client or member that waits for its part of a batch.
@@ -104,7 +106,7 @@ pub struct Waiter {
 pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
     let mut commands = Vec::with_capacity(batch.len());
     let waiters = batch.into_iter().map(|queued| {
-        let QueuedWrite { request, asker, admission } = queued;
+        let QueuedWrite { request, asker, admission, .. } = queued;
         let replies_early = request.may_be_answered_early();
         let before = commands.len();
         commands.extend(request.commands);
@@ -138,19 +140,20 @@ pub struct WriteQueue {
     /// Renewals of leases are counted apart. On a slow disk there are thousands, and neither they nor the other
     /// writes must crowd the others out.
     renewals: Arc<Load>,
+    upcoming: UpcomingWrites,
 }
 
 impl WriteQueue {
     /// Returns the queue, and its receiving end. The writes in the queue may hold
     /// `max_bytes`.
-    pub fn new(max_bytes: usize) -> (Self, Batcher) {
+    pub fn new(max_bytes: usize, upcoming: UpcomingWrites) -> (Self, Batcher) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
         let batcher =
             Batcher { queue: queued, waiting: waiting.clone(), held: None, linger: Timer::default() };
         let batches = Arc::new(Semaphore::new(MAX_INFLIGHT_BATCHES));
         let load = || Arc::new(Load { writes: AtomicUsize::new(0), bytes: AtomicUsize::new(0), max_bytes });
-        (Self { queue, waiting, batches, load: load(), renewals: load() }, batcher)
+        (Self { queue, waiting, batches, load: load(), renewals: load(), upcoming }, batcher)
     }
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
@@ -164,9 +167,10 @@ impl WriteQueue {
         let overloaded =
             || Error::Overloaded { why: "too many writes are waiting".to_owned(), retry_after: RETRY_AFTER };
         let load = if request.only_renews() { &self.renewals } else { &self.load };
-        let admission = Admission::try_new(load, request.commands.len(), request.bytes());
+        let admission =
+            Admission::try_new(load, request.commands.len(), request.bytes()).ok_or_else(overloaded)?;
         let (asker, answered) = answer_channel();
-        let queued = QueuedWrite { request, asker, admission: admission.ok_or_else(overloaded)? };
+        let queued = QueuedWrite { request, asker, admission, _upcoming: self.upcoming.announce() };
         // The permits come first, so that the batcher never takes a command that is not counted yet.
         self.waiting.add_permits(queued.request.commands.len());
         self.queue.send(queued).map_err(|_| Error::Stopping)?;
@@ -310,7 +314,7 @@ mod tests {
     async fn renewals_and_other_writes_do_not_crowd_each_other_out() {
         let (put, renewal) = (Op::Put(Put::default()), Op::LeaseRenew(LeaseRenew::default()));
         for (many, other) in [(&put, &renewal), (&renewal, &put)] {
-            let (queue, _batcher) = WriteQueue::new(usize::MAX);
+            let (queue, _batcher) = WriteQueue::new(usize::MAX, UpcomingWrites::default());
             let options = WriteOptions::committed(Duration::from_secs(1));
             let is_admitted =
                 |op: &Op| queue.submit(WriteRequest { commands: vec![op.clone().into()], options }).is_ok();
@@ -320,10 +324,21 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_write_is_upcoming_until_its_batch_is_proposed() {
+        let (queue, mut batcher) = WriteQueue::new(usize::MAX, UpcomingWrites::default());
+        submit(&queue, 2);
+        let batch = batcher.next_batch(Demand { commands: 0, at: Instant::now() }).await;
+        assert!(queue.upcoming.any());
+
+        let _proposed = split(batch.expect("the queue is open").writes);
+        assert_eq!((queue.upcoming.any(), queue.unanswered()), (false, 2));
+    }
+
     /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of
     /// the next batch, and how long it has lingered.
     async fn batch_after(under_way: usize, pause: Duration, followers: usize) -> (usize, Duration) {
-        let (queue, mut batcher) = WriteQueue::new(usize::MAX);
+        let (queue, mut batcher) = WriteQueue::new(usize::MAX, UpcomingWrites::default());
         let demand = Demand { commands: under_way, at: Instant::now() };
         sleep(pause).await;
 

@@ -33,6 +33,7 @@ use super::super::election::{Condition, SharedElection};
 use super::super::events::Events;
 use super::super::timing::{PeerRtts, Timing};
 use super::super::types::Member;
+use super::super::upcoming::UpcomingWrites;
 use super::addresses::Addresses;
 use super::ask::{MAX_QUESTIONS, is_about_one_question};
 use super::connection::{Connection, authority};
@@ -80,6 +81,7 @@ struct Common {
     returned: mpsc::UnboundedSender<MemberId>,
     /// The last entry that this node has applied. Set before the engine starts.
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
+    upcoming_writes: UpcomingWrites,
 }
 
 /// Another member.
@@ -155,6 +157,10 @@ impl Peer {
 
     pub(super) fn election(&self) -> &SharedElection {
         &self.common.election
+    }
+
+    pub(super) fn upcoming_writes(&self) -> &UpcomingWrites {
+        &self.common.upcoming_writes
     }
 
     /// Whether this node may send a message that only a leader sends.
@@ -498,6 +504,7 @@ impl PeerPool {
             refusals,
             returned,
             applied: OnceLock::new(),
+            upcoming_writes: UpcomingWrites::default(),
         };
         let pool = Self { common: Arc::new(common), header, faults, metrics, peers: Arc::default() };
         (pool, PeerEvents { refusals: refused, returned: returns })
@@ -511,6 +518,10 @@ impl PeerPool {
     /// old one would otherwise close connections in use.
     pub fn renew_connections(&self) {
         self.peers.lock().values().for_each(|peer| peer.renew());
+    }
+
+    pub fn upcoming_writes(&self) -> &UpcomingWrites {
+        &self.common.upcoming_writes
     }
 
     pub fn rtts(&self) -> &PeerRtts {

@@ -23,8 +23,8 @@ use super::pool::{Lane, Peer};
 use super::sent::MessageKind;
 use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
 
-/// The time for which the report of a commit waits for entries that can carry it.
-const COMMIT_DELAY: Duration = Duration::from_millis(1);
+/// The longest time for which the report of a commit waits for an upcoming write. The timer adds up to 1 ms.
+const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// The messages of one stream that wait for their responses.
 #[derive(Default)]
@@ -58,8 +58,8 @@ impl Unanswered {
 
 /// Converts the requests to messages, and notes them in `unanswered`.
 ///
-/// The engine reports each commit at once, in its own message. The report waits a moment for the next
-/// entries, which carry it, too. Under load, this saves half of the messages.
+/// The engine reports each commit in a message without entries. If a write is [upcoming](crate::upcoming), the
+/// message with its entry replaces that one.
 fn outgoing<S>(
     first: AppendRequest,
     rest: S,
@@ -79,8 +79,9 @@ where
         let mut timer = Timer::default();
         yield noted(append_to_pb(first, Some(peer.header()), peer.own_applied()));
         while let Some(mut request) = rest.next().await {
-            let until = Instant::now() + COMMIT_DELAY;
+            let until = Instant::now() + MAX_COMMIT_DELAY;
             while request.entries.is_empty()
+                && peer.upcoming_writes().any()
                 && let Some(Some(later)) = timer.before(until, rest.next()).await
             {
                 request = later;
@@ -292,6 +293,40 @@ mod tests {
                 assert_eq!(matched, *expected, "after {prev}, for a log that ends at {end}");
             }
         }
+    }
+
+    /// The engine reports a commit, and sends the next entry after `gap`. Returns the number of entries in the message
+    /// that brings the commit, and its delay.
+    async fn news_of_a_commit(is_upcoming: bool, gap: Duration) -> (usize, Duration) {
+        let id = |index| to_raft_id(LogId { term: 1, index });
+        let report = AppendRequest {
+            vote: RaftVote::new_committed(1, 1),
+            prev_log_id: Some(id(1)),
+            entries: Vec::new(),
+            leader_commit: Some(id(1)),
+        };
+        let first = AppendRequest { leader_commit: None, ..report.clone() };
+        let rest = async_stream::stream! {
+            yield report.clone();
+            tokio::time::sleep(gap).await;
+            yield AppendRequest { entries: vec![RaftEntry { log_id: id(2), payload: EntryPayload::Blank }], ..report };
+        };
+
+        let peer = pool().0.peer(MemberId(2), &Member::default());
+        let _write = is_upcoming.then(|| peer.upcoming_writes().announce());
+        let began = Instant::now();
+        let mut messages = pin!(outgoing(first, Box::pin(rest), peer, Arc::default()).skip(1));
+        let news = messages.next().await.expect("a message");
+        assert!(news.commit.is_some());
+        (news.entries.len(), began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_is_reported_at_once_unless_an_upcoming_write_carries_it() {
+        assert_eq!(news_of_a_commit(false, Duration::ZERO).await, (0, Duration::ZERO));
+        assert_eq!(news_of_a_commit(false, Duration::from_secs(1)).await, (0, Duration::ZERO));
+        assert_eq!(news_of_a_commit(true, Duration::ZERO).await, (1, Duration::ZERO));
+        assert_eq!(news_of_a_commit(true, Duration::from_secs(1)).await, (0, MAX_COMMIT_DELAY));
     }
 
     #[tokio::test]
