@@ -23,6 +23,7 @@ use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
+use bellwether_base::types::Role;
 use bellwether_raft::upcoming::{UpcomingWrite, UpcomingWrites};
 
 use super::Writes;
@@ -36,6 +37,9 @@ const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// response makes batches as large as the load allows: at 64 clients a write takes a fifth less CPU time than with
 /// four batches at once. The limit matters on a slow network or disk.
 const MAX_GATHER: Duration = Duration::from_millis(3);
+/// With at most so many unanswered writes, a follower does not gather. So few would hardly share a message, but each
+/// would wait for a commit here, and then for another in the leader's queue.
+const FEW_WRITES: usize = 3;
 /// With so many commands in one batch and behind it, the node counts as saturated. Below that, lingering would add half
 /// to the latency of independent clients, and the CPU time that it saves is not needed.
 const SATURATED_COMMANDS: usize = 16;
@@ -230,7 +234,7 @@ impl Batch {
 
 impl Batcher {
     /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
-    /// answered, or after [`MAX_GATHER`].
+    /// answered, or after [`MAX_GATHER`]. On a follower with [`FEW_WRITES`], it begins at once.
     pub async fn run(mut self, writes: Arc<Writes>) {
         let mut next_turn = Timer::default();
         let mut demand = Demand { commands: 0, at: Instant::now() };
@@ -238,13 +242,16 @@ impl Batcher {
             debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
+            let gathers = writes.queue.unanswered() > FEW_WRITES || writes.consensus.role() == Role::Leader;
 
             let writes = writes.clone();
             let writing = tokio::spawn(async move {
                 writes.write_batch(batch.writes, has_room).await;
                 drop(permit);
             });
-            let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
+            if gathers {
+                let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
+            }
             demand =
                 Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
         }
