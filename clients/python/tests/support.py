@@ -54,6 +54,9 @@ def build_go(directory, body):
     check = "\nif err != nil { panic(err) }"
     lines = [line + check * ("err =" in line or "err :=" in line) for line in body.splitlines()]
     imports = ["context", "fmt", "go.etcd.io/etcd/client/v3", "go.etcd.io/etcd/client/v3/concurrency"]
+    # Go refuses an import that is not used.
+    optional = ["time", "google.golang.org/grpc", "google.golang.org/grpc/backoff"]
+    imports += [it for it in optional if it.rpartition("/")[2] + "." in body]
     head = ["package main", *(f"import {json.dumps(it)}" for it in imports), "func main() {", "ctx := context.TODO()"]
     (directory / "main.go").write_text("\n".join([*head, *lines, "}"]))
     subprocess.run(["go", "build", "-o", "program"], cwd=directory, env=os.environ | {"CGO_ENABLED": "0"}, check=True)
