@@ -25,7 +25,7 @@ jobs:
         include:
           - {name: source, steps: warnings documentation licences platforms protobuf semver}
           - {name: simulation, steps: simulation}
-          - {name: processes, steps: faults volumes long tours queue}
+          - {name: processes, steps: volumes long tours queue}
           - {name: grader, steps: grader}
           - {name: load, steps: benches overload soak health}
           - {name: etcd, steps: etcd robustness}

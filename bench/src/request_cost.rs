@@ -19,9 +19,8 @@ use bytes::Bytes;
 use crate::compare::accepted;
 use crate::number::{count, number};
 
-/// The most instructions of a request, relative to the last release. Its openraft was up to a fifth cheaper
-/// (docs/adr/0001), and the rest is room for the noise of the timers.
-const MAX_RATIO: f64 = 1.25;
+/// The most instructions of a request, relative to the last release. It leaves room for the noise of the timers.
+const MAX_RATIO: f64 = 1.10;
 const KEYS: usize = 1000;
 /// valgrind translates code when it first runs, so these requests are slow, and heartbeats would count for more.
 const WARM_UP_KEYS: usize = 100;

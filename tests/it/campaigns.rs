@@ -3,7 +3,7 @@
 //! Each episode has a new cluster, a few rounds of faults, and a verdict: one order explains every read and
 //! write (`bellwether-check`), no term had two leaders, and all nodes have the same data in the end.
 //!
-//! `.ci/full faults` runs one short episode of each kind. `TEST_CAMPAIGN_SECONDS=1800` continues with new
+//! `.ci/run faults` runs one short episode of each kind. `TEST_CAMPAIGN_SECONDS=1800` continues with new
 //! seeds for that long.
 
 mod faults;

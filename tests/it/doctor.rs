@@ -198,7 +198,7 @@ async fn a_hung_small_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds: .ci/full faults"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn slow_disks() {
     let _exclusive = exclusive().await;
     let (lab, leader, _, _load) = busy_lab().await;
@@ -218,7 +218,7 @@ async fn a_cut_link() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes twenty seconds: .ci/full faults"]
+#[ignore = "takes twenty seconds: .ci/run faults"]
 async fn slow_links() {
     let _exclusive = exclusive().await;
     let (lab, leader, follower, _load) = busy_lab().await;
@@ -229,7 +229,7 @@ async fn slow_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds: .ci/full faults"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_lagging_member() {
     let _exclusive = exclusive().await;
     let (lab, leader, follower, _load) = busy_lab().await;
@@ -252,7 +252,7 @@ async fn a_lagging_member() {
 
 /// A CPU limit stops a process for most of each period, and so does this test.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds: .ci/full faults"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn a_starved_leader_and_the_command_that_avoids_it() {
     let _exclusive = exclusive().await;
     let cluster = Arc::new(Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await);
@@ -283,7 +283,7 @@ async fn a_starved_leader_and_the_command_that_avoids_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes ten seconds: .ci/full faults"]
+#[ignore = "takes ten seconds: .ci/run faults"]
 async fn frequent_elections() {
     let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[]).await;
@@ -297,7 +297,7 @@ async fn frequent_elections() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps the machine busy: .ci/full faults"]
+#[ignore = "keeps the machine busy: .ci/run faults"]
 async fn a_heavy_client() {
     let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
@@ -412,7 +412,7 @@ async fn stays_calm(cluster: &Cluster) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "keeps the machine busy: .ci/full faults"]
+#[ignore = "keeps the machine busy: .ci/run faults"]
 async fn load_is_not_serious() {
     let _exclusive = exclusive().await;
     let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
@@ -421,7 +421,7 @@ async fn load_is_not_serious() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes twenty seconds: .ci/full faults"]
+#[ignore = "takes twenty seconds: .ci/run faults"]
 async fn a_high_rtt_is_explained_but_not_serious() {
     let _exclusive = exclusive().await;
     let far = Route { round_trip: Duration::from_millis(150), ..Route::default() };

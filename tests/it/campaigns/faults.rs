@@ -44,43 +44,43 @@ struct Episode {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_nodes_are_killed() {
     campaign(Fault::Kill, "when_nodes_are_killed").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_nodes_are_paused() {
     campaign(Fault::Pause, "when_nodes_are_paused").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_the_network_is_cut() {
     campaign(Fault::Partition, "when_the_network_is_cut").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_disks_are_rolled_back() {
     campaign(Fault::PutBack, "when_disks_are_rolled_back").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_disks_are_full() {
     campaign(Fault::FullDisk, "when_disks_are_full").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_nodes_move() {
     campaign(Fault::Move, "when_nodes_move").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_members_are_replaced() {
     campaign(Fault::Members, "when_members_are_replaced").await;
 }
@@ -105,6 +105,13 @@ impl Episode {
                 let disk_faults::SmallDiskCluster { disks, cluster } =
                     disk_faults::SmallDiskCluster::started(&disk_faults::SMALL).await?;
                 (Lab { cluster }, disks)
+            }
+            // One campaign has the timing that users get.
+            Fault::Kill => {
+                let cluster = Cluster::with_defaults(3);
+                cluster.start_all().await;
+                cluster.wait_leader().await;
+                (Lab { cluster: Arc::new(cluster) }, Vec::new())
             }
             _ => (Lab::started().await, Vec::new()),
         };

@@ -79,7 +79,7 @@ struct Episode {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn nothing_is_lost_when_members_come_and_go() {
     repeat("when_members_come_and_go", async |seed| {
         let mut episode = Episode::begin(seed).await;

@@ -38,7 +38,7 @@ async fn episode(seed: u64) -> Option<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn a_neighbour_never_stops_a_cluster() {
     repeat("a_neighbour_never_stops", episode).await;
 }

@@ -302,7 +302,7 @@ async fn episode(seed: u64) -> Option<usize> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/full faults"]
+#[ignore = "long: .ci/run faults"]
 async fn whatever_an_operator_does_leaves_one_cluster() {
     repeat("whatever_an_operator_does", episode).await;
 }

@@ -135,7 +135,7 @@ fn every_variant_applies_to_the_example() {
 /// The grader's goal is 19 of 20 runs, so a second miss would be no accident. A stage that calls itself untested is no
 /// miss, because it misleads nobody, and a machine that stalls spoils all gradings of that moment.
 #[test]
-#[ignore = "twenty gradings: .ci/run slow"]
+#[ignore = "twenty gradings: .ci/full long"]
 fn each_classic_bug_fails_its_stage_with_its_hint() {
     let variants = Variants::read();
     let mut jobs = bug_jobs(&variants, None);
