@@ -151,6 +151,8 @@ impl Flusher {
             return Ok(());
         }
         file.write_at(tail, &frame)?;
+        // This starts the writeback of the page. Otherwise the next direct write would have to wait for that.
+        file.forget_cached(tail, frame.len() as u64);
         self.provisional = Some(Provisional { crc, bytes: frame.len() as u64, committed });
         Ok(())
     }

@@ -193,7 +193,7 @@ impl Log {
 
     /// Writes the committed mark alone, without a sync, unless another change carries it to disk shortly.
     pub fn write_committed_soon(&self) {
-        if self.0.state.lock().begin_linger() {
+        if self.0.state.lock().begin_linger(tokio::time::Instant::now() + COMMITTED_LINGER) {
             self.write_committed_later();
         }
     }
@@ -350,7 +350,10 @@ impl Log {
         };
         let shared = Arc::downgrade(&self.0);
         runtime.spawn(async move {
-            tokio::time::sleep(COMMITTED_LINGER).await;
+            // Each commit moves the end, so a steady load writes no mark alone.
+            while let Some(until) = shared.upgrade().and_then(|log| log.state.lock().lingers_until()) {
+                tokio::time::sleep_until(until).await;
+            }
             let Some(log) = shared.upgrade().map(Log) else { return };
             let wake = log.0.state.lock().end_linger();
             if wake && let Err(error) = log.wake() {

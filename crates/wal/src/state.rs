@@ -112,8 +112,8 @@ pub(super) struct LogState {
     frame_waiters: Vec<(u64, Flushed)>,
     /// True while the newest committed mark is in no batch.
     committed_waits: bool,
-    /// True while a timer runs for the committed mark. If no batch comes in time, the mark is written alone.
-    lingering: bool,
+    /// The end of the timer for the committed mark, while one runs. If no batch comes in time, the mark is written alone.
+    lingers_until: Option<Instant>,
     /// True once the timer has ended and the mark still waits.
     committed_is_due: bool,
     /// While the worker has work: the time of its last finished batch, or of its waking.
@@ -138,7 +138,7 @@ impl LogState {
             pending: VecDeque::new(),
             frame_waiters: Vec::new(),
             committed_waits: false,
-            lingering: false,
+            lingers_until: None,
             committed_is_due: false,
             busy_since: None,
             recycled: Vec::new(),
@@ -276,14 +276,20 @@ impl LogState {
         Ok(())
     }
 
-    /// Returns true if the caller must start the timer for the committed mark: a mark waits, and no timer runs.
-    pub fn begin_linger(&mut self) -> bool {
-        self.committed_waits && !std::mem::replace(&mut self.lingering, true)
+    /// Moves the end of the timer for the committed mark. Returns true if the caller must start that timer: a mark
+    /// waits, and no timer runs.
+    pub fn begin_linger(&mut self, until: Instant) -> bool {
+        self.committed_waits && self.lingers_until.replace(until).is_none()
+    }
+
+    /// The end of that timer, unless it has passed.
+    pub fn lingers_until(&self) -> Option<Instant> {
+        self.lingers_until.filter(|until| *until > Instant::now())
     }
 
     /// Notes that the timer has ended. Returns true if the mark still waits and the worker must be woken.
     pub fn end_linger(&mut self) -> bool {
-        self.lingering = false;
+        self.lingers_until = None;
         self.committed_is_due = self.committed_waits;
         self.committed_is_due && self.must_wake()
     }

@@ -121,6 +121,27 @@ fn changes_during_a_sync_share_the_next_one() {
 }
 
 #[test]
+fn a_committed_mark_is_written_alone_only_after_the_last_of_steady_appends() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let log = open(&disk).expect("open");
+        log.flush().await.expect("flush");
+        let before = disk.stats().writes;
+
+        for index in 0..10 {
+            append(&log, vec![entry(id(1, index), 8)]).await.expect("append");
+            log.save_committed(Some(id(1, index))).expect("saved");
+            log.write_committed_soon();
+            tokio::time::sleep(COMMITTED_LINGER * 3 / 4).await;
+        }
+        assert_eq!(disk.stats().writes - before, 10);
+
+        tokio::time::sleep(COMMITTED_LINGER / 2).await;
+        assert_eq!(disk.stats().writes - before, 11);
+    });
+}
+
+#[test]
 fn the_wait_for_an_entry_causes_no_write_and_ends_before_later_ones() {
     simulate(async {
         let disk = FakeDisk::new();
