@@ -167,3 +167,12 @@ fn a_check_fails_where_the_start_would() {
     }
     assert_eq!(dir.path().read_dir().expect("listed").count(), 3, "a check changes nothing");
 }
+
+/// Many hosts give them to every process, and each thread would then hold megabytes.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_takes_no_transparent_huge_pages() {
+    let cluster = Cluster::started(1, &[]).await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0))).expect("it runs");
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}

@@ -33,7 +33,7 @@ use crate::transport::{self, BoundListener, ListenerSettings, TlsMode};
 use bellwether_api::limits::{Limits, PROBE_CONNECTIONS, RESERVED_CONNECTIONS};
 use bellwether_base::env::net::{Audience, Listener, bind_file};
 use bellwether_base::env::threads::run_on;
-use bellwether_base::env::{Security, Workers, World, open_files, process};
+use bellwether_base::env::{Security, Workers, World, open_files, platform, process};
 use bellwether_base::metrics::Metrics;
 use bellwether_etcd::takeover::take_over;
 use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memory};
@@ -61,6 +61,7 @@ const SLOW_STOP: Duration = Duration::from_secs(3);
 /// [`Node::run`].
 pub fn run(mut config: Config) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(async move {
+        platform::disable_huge_pages();
         config.memory = Memory::within(process::memory_limit()).map_err(anyhow::Error::msg)?;
         fit_connections(&mut config);
         let world = World::real(&config.data_dir, config.serving_threads)

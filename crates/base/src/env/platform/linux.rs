@@ -63,6 +63,11 @@ pub fn lower_thread_priority() {
     let _ = rustix::process::nice(BACKGROUND_NICE);
 }
 
+pub fn disable_huge_pages() {
+    // If a sandbox forbids the call, the process only takes more memory.
+    let _ = nix::sys::prctl::set_thp_disable(true);
+}
+
 pub fn usage(pid: u32) -> Option<Usage> {
     let stat = read(pid, "stat")?;
     let number = |place: usize| field(&stat, place)?.parse::<u64>().ok();

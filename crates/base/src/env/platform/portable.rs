@@ -39,6 +39,9 @@ pub fn nameless_file() -> io::Result<File> {
 /// the whole process, where it would delay heartbeats.
 pub fn lower_thread_priority() {}
 
+/// Turns transparent huge pages off for this process and its children, if the system has them (docs/adr/0014).
+pub fn disable_huge_pages() {}
+
 /// The memory that the container or service of this process may use, in bytes. `None` means that there is no
 /// limit. The memory of the machine does not count.
 pub fn memory_limit() -> Option<u64> {
