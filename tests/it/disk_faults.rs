@@ -5,12 +5,13 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Lab, Observer, Request, SHORT_LOGS, Settings, SmallDisk, WAIT_TIMEOUT,
-    Workload, cut, eventually, exclusive, others, skip, wait_disk_fault_hit,
+    Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Lab, Observer, Request, SHORT_LOGS, Settings, SmallDisk,
+    WAIT_TIMEOUT, Workload, cut, eventually, exclusive, others, skip, wait_disk_fault_hit,
 };
 
 /// The size has room for the database, a few segments of the log, and the reserve.
@@ -550,4 +551,27 @@ async fn a_defragmentation_without_room_is_refused() {
 
     disks[0].make_room();
     cluster.post(0, "/v3/maintenance/defragment", "{}").await.expect(200);
+}
+
+/// The guarantee for leases depends on this. A write waits for the fsync that is under way, and for its own.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for slow disks: .ci/run slow"]
+async fn frequent_writes_wait_for_only_two_slow_fsyncs() {
+    const FSYNC: Duration = Duration::from_millis(1500);
+    let _alone = exclusive().await;
+    let cluster = Cluster::started(3, &[("LAB", "true"), ("REQUEST_TIMEOUT_MS", "30000")]).await;
+    let clients = [0, 1, 2].map(|i| Etcd::at(&cluster, i));
+    let slow = json!({"fail": "slow", "delayMs": FSYNC.as_millis()}).to_string();
+    for i in 0..cluster.len() {
+        cluster.put(i, "/v1/lab/disk", &slow).await.expect(200);
+    }
+
+    let writes = (0..600).map(async |number| {
+        tokio::time::sleep(Duration::from_millis(10) * number).await;
+        let began = Instant::now();
+        clients[number as usize % 3].put("a", "1", 0).await.expect("written");
+        began.elapsed()
+    });
+    let longest = futures::future::join_all(writes).await.into_iter().max().expect("some writes");
+    assert!((FSYNC..3 * FSYNC).contains(&longest), "{longest:?}");
 }

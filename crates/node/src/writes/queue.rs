@@ -35,7 +35,7 @@ const MAX_BATCH_COMMANDS: usize = 1024;
 const MAX_BATCH_BYTES: usize = 1024 * 1024;
 /// The next batch gathers writes until the last one is answered, but at most for this time. Waiting for the
 /// response makes batches as large as the load allows: at 64 clients a write takes a fifth less CPU time than with
-/// four batches at once. The limit matters on a slow network or disk.
+/// four batches at once. The limit matters on a slow network, and [`gather_time`] raises it on slow disks.
 const MAX_GATHER: Duration = Duration::from_millis(3);
 /// With at most so many unanswered writes, a follower does not gather. So few would hardly share a message, but each
 /// would wait for a commit here, and then for another in the leader's queue.
@@ -50,6 +50,8 @@ const LINGER_UPTO_COMMANDS: usize = 100;
 /// The most batches that are being written at the same time, when responses take longer than
 /// [`MAX_GATHER`]. That is enough for an RTT of 380 ms.
 const MAX_INFLIGHT_BATCHES: usize = 128;
+/// With more batches under way than this, beyond those on the network, the disks count as slow.
+const USUAL_INFLIGHT_BATCHES: usize = 8;
 /// The most writes in the queue. Above this limit, and above that of their bytes, a client is told at
 /// once to come back later.
 const MAX_QUEUED_WRITES: usize = 16 * 1024;
@@ -232,25 +234,40 @@ impl Batch {
     }
 }
 
+/// The longest time for which the next batch gathers, if each of the `inflight` ones spends `on_network` in transit.
+///
+/// Slow disks need fewer and larger batches, because the engine of a follower takes only 64 messages until its disk
+/// has answered. Every further 64 would wait for fsyncs of their own.
+fn gather_time(inflight: usize, on_network: Duration) -> Duration {
+    let unusual = inflight.saturating_sub(USUAL_INFLIGHT_BATCHES) as u32;
+    (MAX_GATHER * unusual).saturating_sub(on_network).max(MAX_GATHER)
+}
+
 impl Batcher {
     /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
-    /// answered, or after [`MAX_GATHER`]. On a follower with [`FEW_WRITES`], it begins at once.
+    /// answered, or after its [`gather_time`]. On a follower with [`FEW_WRITES`], it begins at once.
     pub async fn run(mut self, writes: Arc<Writes>) {
         let mut next_turn = Timer::default();
         let mut demand = Demand { commands: 0, at: Instant::now() };
+        // Each unanswered batch has a share. The permits cannot count them, because a pause takes the free ones.
+        let inflight = Arc::new(());
         while let Some(batch) = self.next_batch(demand).await {
             debug_assert!(batch.bytes <= MAX_BATCH_BYTES || batch.writes.len() == 1, "{} bytes", batch.bytes);
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
-            let gathers = writes.queue.unanswered() > FEW_WRITES || writes.consensus.role() == Role::Leader;
 
-            let writes = writes.clone();
+            let writer = writes.clone();
+            let share = inflight.clone();
             let writing = tokio::spawn(async move {
-                writes.write_batch(batch.writes, has_room).await;
-                drop(permit);
+                writer.write_batch(batch.writes, has_room).await;
+                drop((permit, share));
             });
-            if gathers {
-                let _ = next_turn.before(Instant::now() + MAX_GATHER, writing).await;
+
+            if writes.queue.unanswered() > FEW_WRITES || writes.consensus.role() == Role::Leader {
+                let batches = Arc::strong_count(&inflight) - 1;
+                // A forwarded write takes two round trips.
+                let on_network = writes.consensus.timing().plus_rtts(Duration::ZERO, 2);
+                let _ = next_turn.before(Instant::now() + gather_time(batches, on_network), writing).await;
             }
             demand =
                 Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
@@ -340,6 +357,15 @@ mod tests {
 
         let _proposed = split(batch.expect("the queue is open").writes);
         assert_eq!((queue.upcoming.any(), queue.unanswered()), (false, 2));
+    }
+
+    #[test]
+    fn slow_disks_get_few_batches_but_a_slow_network_gets_many() {
+        let until_full: Duration = (1..=64).map(|inflight| gather_time(inflight, Duration::ZERO)).sum();
+        assert!(until_full > Duration::from_secs(4), "{until_full:?}");
+
+        assert_eq!(gather_time(USUAL_INFLIGHT_BATCHES, Duration::ZERO), MAX_GATHER);
+        assert_eq!(gather_time(100, Duration::from_millis(300)), MAX_GATHER);
     }
 
     /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of
