@@ -144,7 +144,7 @@ pub async fn run(compare: &Compare) -> Result<Coordination> {
     for side in sides.iter_mut().filter(|side| side.system.kind != Kind::ZooKeeper) {
         side.rounds[0].memory_mib = Some(memory_mib(&side.cluster)?);
     }
-    for row in AT_FOLLOWER.iter().chain(&COORDINATION).filter(|row| compare.wants(row.title)) {
+    for row in COORDINATION.iter().chain(&AT_FOLLOWER).filter(|row| compare.wants(row.title)) {
         take_turns(&mut sides, row, &plan, &[]).await?;
     }
     if compare.wants(SECURE.title) {
