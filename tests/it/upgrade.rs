@@ -124,7 +124,7 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
     cluster.wait_leader().await;
     let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
     // There is nothing to finish after a release that has the newest format.
-    let changes_format = !output_text(&version).starts_with("bellwether 0.5.");
+    let changes_format = is_older || output_text(&version).starts_with("bellwether 0.4.");
     if !is_older && changes_format {
         workload.wait_progress(50).await;
         let too_early = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(0))]);
