@@ -561,6 +561,10 @@ async fn frequent_writes_wait_for_only_two_slow_fsyncs() {
     let _alone = exclusive().await;
     let cluster = Cluster::started(3, &[("LAB", "true"), ("REQUEST_TIMEOUT_MS", "30000")]).await;
     let clients = [0, 1, 2].map(|i| Etcd::at(&cluster, i));
+    // The leader records a member's boot at its first message, which takes two fsyncs once.
+    for client in &clients {
+        client.put("a", "0", 0).await.expect("written");
+    }
     let slow = json!({"fail": "slow", "delayMs": FSYNC.as_millis()}).to_string();
     for i in 0..cluster.len() {
         cluster.put(i, "/v1/lab/disk", &slow).await.expect(200);
