@@ -23,7 +23,7 @@ use bellwether_base::env::Timer;
 use bellwether_base::env::threads::{AnswerSender, answer_channel};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
-use bellwether_base::types::Role;
+use bellwether_base::types::{Ack, Role};
 use bellwether_raft::upcoming::{UpcomingWrite, UpcomingWrites};
 
 use super::Writes;
@@ -229,23 +229,35 @@ impl Batch {
         self.writes.push(queued);
     }
 
+    fn needs_all_voters(&self) -> bool {
+        self.writes.iter().any(|queued| queued.request.options.ack == Ack::All)
+    }
+
     fn has_room_for(&self, next: &QueuedWrite) -> bool {
         self.bytes + next.request.bytes() <= MAX_BATCH_BYTES
     }
 }
 
-/// The longest time for which the next batch gathers, if each of the `inflight` ones spends `on_network` in transit.
+/// The longest time for which the next batch gathers, while so many `writes` in so many `batches` are unanswered.
 ///
 /// Slow disks need fewer and larger batches, because the engine of a follower takes only 64 messages until its disk
-/// has answered. Every further 64 would wait for fsyncs of their own.
-fn gather_time(inflight: usize, on_network: Duration) -> Duration {
-    let unusual = inflight.saturating_sub(USUAL_INFLIGHT_BATCHES) as u32;
-    (MAX_GATHER * unusual).saturating_sub(on_network).max(MAX_GATHER)
+/// has answered. Every further 64 would wait for fsyncs of their own. The time in `transit` says nothing about disks.
+fn gather_time(
+    role: Role,
+    writes: usize,
+    batches: usize,
+    transit: impl FnOnce() -> Duration,
+) -> Option<Duration> {
+    match batches.saturating_sub(USUAL_INFLIGHT_BATCHES) as u32 {
+        _ if role != Role::Leader && writes <= FEW_WRITES => None,
+        0 => Some(MAX_GATHER),
+        unusual => Some((MAX_GATHER * unusual).saturating_sub(transit()).max(MAX_GATHER)),
+    }
 }
 
 impl Batcher {
     /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
-    /// answered, or after its [`gather_time`]. On a follower with [`FEW_WRITES`], it begins at once.
+    /// answered, or after its [`gather_time`].
     pub async fn run(mut self, writes: Arc<Writes>) {
         let mut next_turn = Timer::default();
         let mut demand = Demand { commands: 0, at: Instant::now() };
@@ -256,18 +268,20 @@ impl Batcher {
             let Ok(permit) = writes.queue.batches.clone().acquire_owned().await else { return };
             let has_room = writes.wait_for_disk().await;
 
+            // A forwarded batch with `ack=all` may wait for a voter that is down, rather than for a disk.
+            let role = writes.consensus.role();
+            let share = (role == Role::Leader || !batch.needs_all_voters()).then(|| inflight.clone());
             let writer = writes.clone();
-            let share = inflight.clone();
             let writing = tokio::spawn(async move {
                 writer.write_batch(batch.writes, has_room).await;
                 drop((permit, share));
             });
 
-            if writes.queue.unanswered() > FEW_WRITES || writes.consensus.role() == Role::Leader {
-                let batches = Arc::strong_count(&inflight) - 1;
-                // A forwarded write takes two round trips.
-                let on_network = writes.consensus.timing().plus_rtts(Duration::ZERO, 2);
-                let _ = next_turn.before(Instant::now() + gather_time(batches, on_network), writing).await;
+            let batches = Arc::strong_count(&inflight) - 1;
+            // A forwarded write takes two round trips.
+            let transit = || writes.consensus.timing().plus_rtts(Duration::ZERO, 2);
+            if let Some(time) = gather_time(role, writes.queue.unanswered(), batches, transit) {
+                let _ = next_turn.before(Instant::now() + time, writing).await;
             }
             demand =
                 Demand { commands: batch.commands + self.waiting.available_permits(), at: Instant::now() };
@@ -297,7 +311,7 @@ impl Batcher {
         Some(batch)
     }
 
-    /// Adds waiting entries to the batch, up to the limits. One that does not fit is held for the next batch.
+    /// Adds waiting entries to the batch, up to the limits. The next batch gets the entry that does not fit.
     fn fill(&mut self, batch: &mut Batch) {
         while batch.commands < MAX_BATCH_COMMANDS
             && self.held.is_none()
@@ -361,11 +375,19 @@ mod tests {
 
     #[test]
     fn slow_disks_get_few_batches_but_a_slow_network_gets_many() {
-        let until_full: Duration = (1..=64).map(|inflight| gather_time(inflight, Duration::ZERO)).sum();
+        let time = |batches, transit| gather_time(Role::Leader, batches, batches, || transit);
+        let until_full: Duration = (1..=64).filter_map(|batches| time(batches, Duration::ZERO)).sum();
         assert!(until_full > Duration::from_secs(4), "{until_full:?}");
 
-        assert_eq!(gather_time(USUAL_INFLIGHT_BATCHES, Duration::ZERO), MAX_GATHER);
-        assert_eq!(gather_time(100, Duration::from_millis(300)), MAX_GATHER);
+        assert_eq!(time(USUAL_INFLIGHT_BATCHES, Duration::ZERO), Some(MAX_GATHER));
+        assert_eq!(time(100, Duration::from_millis(300)), Some(MAX_GATHER));
+    }
+
+    #[test]
+    fn only_a_follower_with_few_writes_does_not_gather() {
+        let time = |role, writes| gather_time(role, writes, 1, Duration::default);
+        assert_eq!(time(Role::Follower, FEW_WRITES), None);
+        assert_eq!([time(Role::Follower, FEW_WRITES + 1), time(Role::Leader, 1)], [Some(MAX_GATHER); 2]);
     }
 
     /// One write arrives after a `pause`, and `followers` more as soon as the batcher waits. Returns the size of

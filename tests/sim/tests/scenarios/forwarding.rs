@@ -53,3 +53,24 @@ fn forwarded_requests_complete_when_the_leader_changes() {
         cluster.expect_healthy();
     });
 }
+
+#[test]
+fn writes_that_wait_for_a_dead_voter_hold_up_no_others() {
+    Scenario::new(3).run(|cluster| {
+        let [follower, dead] = others(cluster.wait_leader());
+        cluster.kill9(dead);
+
+        let (mut waiting, mut times) = (Vec::new(), Vec::new());
+        for _ in 0..100 {
+            waiting
+                .push(cluster.begin(follower, Request::put("/key/a?forward=true&ack=all&timeout=25s", "1")));
+            cluster.sleep(SECOND / 50);
+            let began = cluster.now();
+            cluster.put(follower, "/key/b?forward=true", "1").expect(200);
+            times.push(cluster.now() - began);
+        }
+
+        times.sort_unstable();
+        assert!(times[50] < SECOND / 10, "the median write took {:?}", times[50]);
+    });
+}
