@@ -24,6 +24,9 @@ const MAX_RATIO: f64 = 1.10;
 const KEYS: usize = 1000;
 /// valgrind translates code when it first runs, so these requests are slow, and heartbeats would count for more.
 const WARM_UP_KEYS: usize = 100;
+/// Only the cheapest part of the gets counts. The others may include the flush of the puts before them, or questions
+/// to a second follower because the first was late. A write counts in full, because its flush belongs to it.
+const GET_PARTS: usize = 5;
 const VALUE_BYTES: usize = 256;
 /// A node under callgrind is some thirty times slower, which must not look like a lost leader. Rare heartbeats also
 /// keep the counts from depending on the duration of the run.
@@ -120,8 +123,14 @@ async fn measure_session(title: &str, mut session: impl Session, callgrind: &mut
     for (name, request) in REQUESTS {
         send(&mut session, request, warm_up_keys).await?;
         callgrind.take_count()?;
-        send(&mut session, request, counted_keys).await?;
-        costs.push((format!("{title}: {name}"), callgrind.take_count()? / KEYS as u64));
+
+        let parts = if matches!(request, Request::Get) { GET_PARTS } else { 1 };
+        let mut least = u64::MAX;
+        for part in counted_keys.chunks(KEYS / parts) {
+            send(&mut session, request, part).await?;
+            least = least.min(callgrind.take_count()? / part.len() as u64);
+        }
+        costs.push((format!("{title}: {name}"), least));
     }
     Ok(costs)
 }
