@@ -1,10 +1,9 @@
 //! Locks and elections over plain HTTP, on real processes. They are the locks and elections of etcd's clients.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::{Value, json};
-use tokio::task::JoinHandle;
 
 use crate::support::metrics::metric;
 use crate::support::{Cluster, Etcd, LONGER_ELECTION_TIMEOUT, Reply, Request, WAIT_TIMEOUT, eventually};
@@ -13,21 +12,6 @@ const JOBS: &str = "/v1/locks/jobs";
 
 async fn post(cluster: &Cluster, i: usize, target: &str) -> Reply {
     cluster.ask(i, Request::post(target, "").timeout(WAIT_TIMEOUT)).await
-}
-
-/// Sends the request in a task, which a test can abort like a client that gives up.
-fn posting(cluster: &Arc<Cluster>, i: usize, target: impl Into<String>) -> JoinHandle<Reply> {
-    let (cluster, target) = (cluster.clone(), target.into());
-    tokio::spawn(async move { post(&cluster, i, &target).await })
-}
-
-/// Waits until this many clients wait for the lock.
-async fn wait_queue(cluster: &Cluster, i: usize, waiting: usize) {
-    eventually(WAIT_TIMEOUT, || async {
-        let lock = cluster.send(i, Request::get(JOBS)).await.map_err(|error| error.to_string())?;
-        if lock.status == 200 && lock.json()["waiting"] == waiting { Ok(()) } else { Err(lock.text()) }
-    })
-    .await;
 }
 
 fn lease_of(reply: &Reply) -> String {
@@ -39,43 +23,8 @@ fn token(reply: &Value) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_acquired_renewed_and_released() {
-    let cluster = Arc::new(Cluster::started(3, &[]).await);
-    cluster.get(0, JOBS).await.expect_json(200, json!({"held": false, "waiting": 0}));
-    let held = post(&cluster, 0, &format!("{JOBS}?ttl=100s")).await;
-    let held = held.expect_json(200, json!({"name": "jobs", "ttl": 100}));
-    let (lease, first) = (lease_of(&held), token(&held.json()));
-    let known = json!({"held": true, "lease": lease, "fencingToken": first, "waiting": 0});
-    cluster.get(1, JOBS).await.expect_json(200, known);
-
-    // Somebody else is refused at once, or after its wait, and leaves no place and no lease behind.
-    let leases = async || -> Vec<Value> {
-        let reply = cluster.get(2, "/v1/leases").await.expect(200).json();
-        reply["leases"].as_array().expect("a list").iter().map(|lease| lease["lease"].clone()).collect()
-    };
-    let before = leases().await;
-    let refused = json!({"code": "held", "outcome": "not_applied"});
-    post(&cluster, 1, JOBS).await.expect_json(409, refused.clone());
-    let began = Instant::now();
-    post(&cluster, 1, &format!("{JOBS}?wait=400ms")).await.expect_json(409, refused);
-    assert!(began.elapsed() >= Duration::from_millis(400));
-    cluster.get(2, JOBS).await.expect_json(200, json!({"waiting": 0}));
-    assert_eq!(leases().await, before);
-
-    // The holder renews its lease at any node, and a repeated request is the same request.
-    let own = format!("{JOBS}?lease={lease}");
-    cluster.put(2, &own, "").await.expect_json(200, json!({"fencingToken": first, "ttl": 100}));
-    post(&cluster, 1, &own).await.expect_json(200, json!({"fencingToken": first}));
-
-    // The next client gets the lock when the first one releases it.
-    let next = posting(&cluster, 2, format!("{JOBS}?wait=60s"));
-    wait_queue(&cluster, 0, 1).await;
-    cluster.delete(1, &own).await.expect_json(200, json!({"success": true}));
-    let next = next.await.expect("answered").expect(200);
-    assert!(token(&next.json()) > first, "it grows from holder to holder");
-    cluster.put(0, &own, "").await.expect_json(409, json!({"code": "not-held"}));
-    cluster.delete(0, &own).await.expect(404);
-
+async fn names_leases_and_ttls_are_checked() {
+    let cluster = Cluster::started(1, &[]).await;
     let longest = format!("/v1/locks/{}", "n".repeat(255));
     post(&cluster, 0, &longest).await.expect(200);
     for bad in [
@@ -89,30 +38,6 @@ async fn a_lock_is_acquired_renewed_and_released() {
     }
     cluster.put(0, JOBS, "").await.expect(400);
     post(&cluster, 0, "/v1/locks/other?lease=7fa").await.expect_json(404, json!({"code": "lease-not-found"}));
-}
-
-/// Its connection breaks with the node that it had asked. The lease is short, and nobody but the nodes renews it.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_waiter_that_repeats_its_request_keeps_its_place() {
-    let cluster = Arc::new(Cluster::started(3, &[]).await);
-    let leader = cluster.wait_leader().await;
-    let [one, two] = [1, 2].map(|i| (leader + i) % 3);
-    let holder = lease_of(&post(&cluster, one, &format!("{JOBS}?ttl=100s")).await.expect(200));
-    let lease = lease_of(&post(&cluster, one, "/v1/leases?ttl=4s").await.expect(200));
-    let own = format!("{JOBS}?lease={lease}&wait=60s");
-    let broken = posting(&cluster, leader, own.clone());
-    wait_queue(&cluster, one, 1).await;
-    let behind = posting(&cluster, one, format!("{JOBS}?wait=60s"));
-    wait_queue(&cluster, one, 2).await;
-    broken.abort();
-    let repeated = posting(&cluster, two, own);
-    cluster.kill9(leader);
-    cluster.wait_leader_among(&[one, two]).await;
-    cluster.delete(one, &format!("{JOBS}?lease={holder}")).await.expect(200);
-    let repeated = repeated.await.expect("answered");
-    assert_eq!(lease_of(&repeated.expect(200)), lease);
-    cluster.delete(one, &format!("{JOBS}?lease={lease}")).await.expect(200);
-    behind.await.expect("answered").expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

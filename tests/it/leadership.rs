@@ -75,66 +75,13 @@ async fn a_healthy_loaded_cluster_elects_nobody() {
     assert_eq!((&status["term"], &status["role"]), (&term, &json!("leader")));
 }
 
-/// Longer than a process without CPU time stays silent.
-const LONG_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "10000");
-const ATTEMPTS: usize = 5;
-const ENDED: &str = "Leader lost!";
-const SILENT: &str = "Election timeout!";
-
+/// The scenarios rely on a model of the kernel, which closes the port of a process that has ended.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_ended_is_replaced_without_any_timeout() {
-    for policy in ["raft", "lowest-id", "highest-id"] {
-        let mut attempts = 0;
-        while !is_replaced_at_once(policy).await {
-            attempts += 1;
-            assert!(attempts < ATTEMPTS, "{policy}: it always took a timeout");
-        }
-    }
-}
-
-/// Returns false if a timeout started the election: on a busy machine, two nodes may ask for votes at the
-/// same time.
-async fn is_replaced_at_once(policy: &str) -> bool {
-    let cluster = Cluster::started(3, &[LONG_TIMEOUT, ("ELECTION", policy)]).await;
-    let observer = Observer::start(&cluster.ports());
-    // With the order of the bully algorithm, the leadership may still move to the highest node.
-    let first = if policy == "highest-id" { 2..3 } else { 0..3 };
-    let old = cluster.wait_leader_among(&first.collect::<Vec<_>>()).await;
-    cluster.put(old, "/key/k", "1").await.expect(200);
-    let before = cluster.current_term(old).await;
-    cluster.kill9(old);
-    let new = cluster.wait_leader_other_than(old).await;
-    assert!(cluster.current_term(new).await > before);
-    for request in [Request::get("/key/k?consistency=linearizable"), Request::put("/key/k?forward=true", "1")]
-    {
-        cluster.ask_until(new, request, 200).await.expect_json(200, json!({"value": 1}));
-    }
-    observer.expect_one_leader_per_term();
-    !any_has_logged(&cluster, SILENT)
-}
-
-fn any_has_logged(cluster: &Cluster, what: &str) -> bool {
-    (0..cluster.len()).any(|i| cluster.has_logged(i, what))
-}
-
-/// The counter-tests: if nodes do not check the leader's port, or if the port of a silent leader stays open,
-/// only the timeout ends the leader's term.
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_closed_port_only_silence_counts() {
-    let blind = Cluster::started(3, &[("EARLY_ELECTION", "false")]).await;
-    let old = blind.wait_leader().await;
-    blind.kill9(old);
-    blind.wait_leader_other_than(old).await;
-    assert!(any_has_logged(&blind, SILENT) && !any_has_logged(&blind, ENDED));
-
+async fn followers_notice_a_closed_port() {
     let cluster = Cluster::started(3, &[]).await;
     let old = cluster.wait_leader().await;
-    cluster.pause(old);
-    let new = cluster.wait_leader_other_than(old).await;
-    assert!(any_has_logged(&cluster, SILENT) && !any_has_logged(&cluster, ENDED));
-    cluster.resume(old);
-    cluster.wait_leader().await;
-    cluster.kill9(new);
-    cluster.wait_leader_other_than(new).await;
-    assert!(any_has_logged(&cluster, ENDED));
+    cluster.put(old, "/key/a?ack=all", "1").await.expect(200);
+    cluster.kill9(old);
+    cluster.wait_leader_other_than(old).await;
+    assert!(cluster.logs().concat().contains("Leader lost!"));
 }

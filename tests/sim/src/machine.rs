@@ -85,7 +85,7 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("log-keep-entries", LOG_KEEP_ENTRIES.to_string()),
         ("scrub-interval-ms", SCRUB_INTERVAL_MS.to_string()),
     ];
-    let settings = plan.flags.clone().unwrap_or_else(|| settings.map(flag).into());
+    let settings = plan.flags.get(node).cloned().unwrap_or_else(|| settings.map(flag).into());
     let flags = addresses.map(flag).into_iter().chain(settings);
     let lab = plan.lab.then(|| "--lab".to_owned());
     let advertised = (node >= plan.initial_members()).then(|| format!("--advertise-url={}", url(node)));

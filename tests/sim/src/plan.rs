@@ -160,9 +160,8 @@ pub struct Plan {
     pub late_nodes: usize,
     /// True if each node that joins loses its power before it has caught up, and starts again.
     pub interrupts_joins: bool,
-    /// The only flags of the nodes beside their addresses and `lab`. With `None`, they get small logs and the
-    /// next three fields.
-    pub flags: Option<Vec<String>>,
+    /// The flags of each node in a scenario. They replace the settings that a history draws.
+    pub flags: Vec<Vec<String>>,
     pub election: &'static str,
     /// The `LEADER_PRIORITY` of each node. Empty: all have the default.
     pub priorities: Vec<u32>,

@@ -76,9 +76,13 @@ impl Cluster {
         format!("http://{}", authority(i))
     }
 
-    /// Whether the node's log contains this string, across all its boots.
+    /// The node's log, across all its boots.
+    pub fn log(&self, i: usize) -> String {
+        trace::log(&host(i))
+    }
+
     pub fn has_logged(&self, i: usize, what: &str) -> bool {
-        trace::log(&host(i)).contains(what)
+        self.log(i).contains(what)
     }
 
     // ---- time
@@ -111,6 +115,13 @@ impl Cluster {
 
     pub fn kill9(&self, i: usize) {
         trace::event(|| format!("FAULT kill -9 {}", host(i)));
+        self.machines.borrow_mut().kill(i);
+    }
+
+    /// Sends SIGTERM, and waits until the node has ended.
+    pub fn stop(&self, i: usize) {
+        self.machines.borrow_mut().inject(Fault::Stop(Target::Node(i)));
+        self.wait_until("it has ended", || !self.machines.borrow_mut().sim.is_host_running(host(i)));
         self.machines.borrow_mut().kill(i);
     }
 

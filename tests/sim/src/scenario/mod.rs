@@ -51,15 +51,15 @@ thread_local! {
 
 /// The cluster with which a script begins.
 pub struct Scenario {
-    nodes: usize,
-    flags: Vec<String>,
+    /// Those of each node.
+    flags: Vec<Vec<String>>,
     lab: bool,
 }
 
 impl Scenario {
     /// So many nodes on a LAN. The seed draws its jitter and bandwidth, and the speed of the disks.
     pub fn new(nodes: usize) -> Self {
-        Self { nodes, flags: Vec::new(), lab: false }
+        Self { flags: vec![Vec::new(); nodes], lab: false }
     }
 
     /// Three nodes with `--lab`, whose links can have faults.
@@ -69,7 +69,13 @@ impl Scenario {
 
     /// Gives every node a flag of `bellwether serve`, as `--name=value`.
     pub fn with(mut self, flag: &str) -> Self {
-        self.flags.push(flag.to_owned());
+        self.flags.iter_mut().for_each(|flags| flags.push(flag.to_owned()));
+        self
+    }
+
+    /// Like [`Scenario::with`], for one node.
+    pub fn with_on(mut self, i: usize, flag: &str) -> Self {
+        self.flags[i].push(flag.to_owned());
         self
     }
 
@@ -94,8 +100,8 @@ impl Scenario {
     fn plan(&self, seed: u64) -> Plan {
         Plan {
             seed,
-            starts: vec![Duration::ZERO; self.nodes],
-            flags: Some(self.flags.clone()),
+            starts: vec![Duration::ZERO; self.flags.len()],
+            flags: self.flags.clone(),
             disk_bytes: Some(DISK_BYTES),
             lab: self.lab,
             bug: BUG.get(),

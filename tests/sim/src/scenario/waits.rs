@@ -91,7 +91,8 @@ impl Cluster {
         let statuses = nodes.iter().map(|i| self.status(*i)).collect::<Result<Vec<_>, _>>()?;
         let leader = statuses.iter().position(|status| status["role"] == "leader").map(|at| nodes[at]);
         let agreed = leader.filter(|leader| {
-            statuses.iter().all(|status| status["leaderId"] == self.name(*leader) && status["ready"] == true)
+            statuses.iter().all(|status| status["leaderId"] == self.name(*leader))
+                && nodes.iter().all(|i| self.get(*i, "/readyz").status == 200)
         });
         agreed.ok_or_else(|| format!("no leader all agree on: {}", Value::from(statuses)))
     }

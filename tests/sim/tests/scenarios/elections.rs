@@ -87,3 +87,39 @@ fn the_leadership_does_not_go_to_a_missing_node() {
         cluster.expect_healthy();
     });
 }
+
+const ENDED: &str = "Leader lost!";
+const SILENT: &str = "Election timeout!";
+
+/// Returns whether the followers have seen their leader's end, and whether they have waited for their timeout.
+fn causes_of_election(cluster: &Cluster, fault: fn(&Cluster, usize)) -> [bool; 2] {
+    // With the order of the bully algorithm, the leadership may still move to the highest node.
+    cluster.sleep(3 * SECOND);
+    let old = cluster.wait_leader();
+    cluster.put(old, "/key/a?ack=all", "1").expect(200);
+    let count = |line| others(old).map(|i| cluster.log(i).matches(line).count());
+    let before = [ENDED, SILENT].map(count);
+
+    fault(cluster, old);
+    let new = cluster.wait_leader_other_than(old);
+    cluster.get(new, "/key/a?consistency=linearizable").expect_json(200, json!({"value": 1}));
+    cluster.put(new, "/key/a?forward=true", "2").expect(200);
+    [count(ENDED) != before[0], count(SILENT) != before[1]]
+}
+
+/// This goes beyond the paper: a port that refuses connections proves that the leader's process has ended.
+#[test]
+fn a_leader_that_ended_is_replaced_without_any_timeout() {
+    for policy in ["--election=raft", "--election=lowest-id", "--election=highest-id"] {
+        Scenario::new(3)
+            .with(policy)
+            .run(|cluster| assert_eq!(causes_of_election(cluster, Cluster::kill9), [true, false]));
+    }
+}
+
+#[test]
+fn without_a_closed_port_only_silence_counts() {
+    Scenario::new(3).run(|cluster| assert_eq!(causes_of_election(cluster, Cluster::pause), [false, true]));
+    let blind = Scenario::new(3).with("--early-election=false");
+    blind.run(|cluster| assert_eq!(causes_of_election(cluster, Cluster::kill9), [false, true]));
+}

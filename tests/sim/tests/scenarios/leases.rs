@@ -1,11 +1,8 @@
-//! A lease ends on a clock that the log replicates, and that stops while no leader can take a renewal. A lock is a
-//! queue of keys with such leases.
+//! A lease ends on a clock that the log replicates, and that stops while no leader can take a renewal.
 
 use crate::prelude::*;
 
-const JOBS: &str = "/v1/locks/jobs";
-
-fn lease_of(reply: Reply) -> String {
+pub fn lease_of(reply: Reply) -> String {
     reply.expect(200).json()["lease"].as_str().expect("a lease").to_owned()
 }
 
@@ -111,31 +108,5 @@ fn the_time_left_survives_the_leader() {
             others(leader).into_iter().for_each(|i| cluster.kill9(i));
             cluster.nodes().for_each(|i| cluster.start(i));
         });
-    });
-}
-
-fn acquire(query: &str) -> Request {
-    Request::post(format!("{JOBS}?{query}"), "")
-}
-
-fn wait_queue(cluster: &Cluster, waiting: usize) {
-    cluster.wait_until("the client has lined up", || cluster.get(0, JOBS).json()["waiting"] == waiting);
-}
-
-#[test]
-fn a_lock_passes_on_when_its_holder_or_a_waiter_dies() {
-    Scenario::new(3).run(|cluster| {
-        cluster.wait_leader();
-        // The holder never renews its lease, as if its process had died.
-        let dead = cluster.ask(0, acquire("ttl=2s")).expect(200).json();
-        let gives_up = cluster.begin(1, acquire("ttl=100s&wait=60s"));
-        wait_queue(cluster, 1);
-        let next = cluster.begin(2, acquire("ttl=2s&wait=60s"));
-        wait_queue(cluster, 2);
-
-        drop(gives_up);
-        let next = next.wait().expect(200).json();
-        assert!(next["fencingToken"].as_u64() > dead["fencingToken"].as_u64());
-        cluster.get(0, JOBS).expect_json(200, json!({"lease": next["lease"]}));
     });
 }

@@ -94,3 +94,29 @@ fn lowest_id_keeps_one_leader_per_term_and_deposes_nobody() {
 fn highest_id_keeps_one_leader_per_term_and_always_leads_again() {
     keeps_one_leader_per_term("highest-id");
 }
+
+#[test]
+fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_node() {
+    let scenario = Scenario::new(3).with_on(0, "--leader-priority=0").with_on(2, "--leader-priority=5");
+    scenario.run(|cluster| {
+        cluster.wait_status(2, |status| status["leaderReason"] == "priority");
+        cluster.put(2, "/key/a?ack=all", "1").expect(200);
+
+        // The lowest name would be next, but has priority 0.
+        cluster.kill9(2);
+        assert_eq!(cluster.wait_leader_other_than(2), 1);
+        cluster.start(2);
+        cluster.wait_until("n3 has taken over, without a failed write", || {
+            cluster.put(0, "/key/a?forward=true", "1").expect(200);
+            cluster.get(2, "/status").json()["leaderReason"] == "priority"
+        });
+        cluster.wait_logged(1, "Handing over to n3 because its BELLWETHER_LEADER_PRIORITY is 5");
+
+        cluster.post(2, "/v1/leader?to=n1", "").expect(200);
+        // Longer than a higher priority must last before the leader gives way.
+        cluster.sleep(7 * SECOND);
+        cluster.get(0, "/status").expect_json(200, json!({"leaderReason": "operator", "leaderPriority": 0}));
+        cluster.stop(0);
+        assert_eq!(cluster.wait_leader_other_than(0), 2);
+    });
+}
