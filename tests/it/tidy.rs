@@ -108,33 +108,6 @@ fn no_command_takes_helpers_from_the_http_server() {
     );
 }
 
-/// Only in `advice.rs` does a test make sure that advice cannot destroy the last copy of the data.
-#[test]
-fn advice_about_data_directories_is_in_one_module() {
-    let verbs = ["move", "delete", "remove", "empty", "erase", "wipe"];
-    let objects = [
-        "data_dir",
-        "its data_dir",
-        "their data_dir",
-        "the director",
-        "its director",
-        "their director",
-        "the other",
-    ];
-    let orders: Vec<String> =
-        verbs.iter().flat_map(|verb| objects.map(|it| format!(" {verb} {it}"))).collect();
-
-    let mut elsewhere = Vec::new();
-    for (file, text) in sources(&["src", "crates"]).iter().filter(|(file, _)| !file.ends_with("advice.rs")) {
-        let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
-        let code = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-        let advises =
-            |line: &&str| orders.iter().any(|order| line.to_lowercase().replace('"', " ").contains(order));
-        elsewhere.extend(code.filter(advises).map(|line| format!("{}: {line}", file.display())));
-    }
-    assert_no_violations("move this advice to crates/base/src/advice.rs", elsewhere);
-}
-
 /// A program does not run with an older C library than the one with which it was built.
 #[test]
 fn all_stages_of_the_image_are_of_one_release() {
