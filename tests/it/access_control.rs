@@ -56,12 +56,12 @@ async fn nobody_gets_in(state: State) {
         assert!(caller.send_all(port).await || state == State::Stopping, "the port is open");
     }
     if state != State::Stopping {
+        cluster.get(NODE, "/livez").await.expect(200);
         for caller in &callers[..3] {
             for (attempt, response) in caller.responses().await {
                 assert!(response.status.is_some(), "{} got no response to {attempt:?}", caller.name);
             }
         }
-        cluster.get(NODE, "/livez").await.expect(200);
     }
     for caller in &mut callers {
         caller.send_all(port).await;
