@@ -22,11 +22,21 @@ impl Kinds {
     pub fn resolve(self, in_file: Value, present: Option<&Value>) -> Value {
         let (value, stays_text) = match self.format.zip(present) {
             Some((format, present)) if is_unedited(format, &in_file, present) => (present.clone(), false),
-            Some((_, present)) => (in_file, present.to_json().1 == Some("text")),
+            Some((_, present)) => (in_file, is_plain_text(present)),
             None => (in_file, false),
         };
         if self.is_raw || stays_text { without_quotes(value) } else { value }
     }
+}
+
+/// Whether the value is text that is not JSON, such as `shop`.
+pub fn is_plain_text(value: &Value) -> bool {
+    matches!(value, Value::Bytes(bytes) if std::str::from_utf8(bytes).is_ok())
+}
+
+/// Whether the value is text in quotes, such as `"shop"`.
+pub fn is_json_string(value: &Value) -> bool {
+    matches!(value, Value::Json(json) if json.starts_with('"'))
 }
 
 fn is_unedited(format: FileFormat, in_file: &Value, present: &Value) -> bool {

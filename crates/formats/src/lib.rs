@@ -36,7 +36,7 @@ use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
-pub use self::kinds::Kinds;
+pub use self::kinds::{Kinds, is_json_string, is_plain_text};
 pub use self::losses::Losses;
 use self::nested::Lines;
 pub use self::writer::Writer;

@@ -10,6 +10,7 @@ use crate::cli::connect::source::{Pages, Source};
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
 use crate::cli::ui::{complete, pointers};
 use bellwether_backup::KeyFilter;
+use bellwether_formats::is_plain_text;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -87,10 +88,6 @@ async fn print_all(
     note_plain_text(texts, format);
     expiring.note(client).await;
     list.end()
-}
-
-fn is_plain_text(value: &Value) -> bool {
-    matches!(value, Value::Bytes(bytes) if std::str::from_utf8(bytes).is_ok())
 }
 
 /// Scripts parse the default output as JSON, so plain text must keep the quotes that it gets there.

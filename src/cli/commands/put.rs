@@ -1,6 +1,7 @@
 //! `bellwether put`: stores a JSON value as it is given, or with a flag, text or bytes.
 
-use bellwether_client::{Condition, Error, LeaseId, Ttl, Value};
+use bellwether_client::{Client, Condition, Error, LeaseId, Ttl, Value};
+use bellwether_formats::{is_json_string, is_plain_text};
 
 use crate::cli::Failure;
 use crate::cli::connect::best_effort;
@@ -59,18 +60,39 @@ impl Put {
             options.condition = Condition::IfAbsent;
         }
         options.ttl = self.lease.map(Ttl::Lease).or(self.ttl).unwrap_or_default();
-        let is_string = matches!(&value, Value::Json(json) if json.starts_with('"'));
+        let is_string = is_json_string(&value);
         endpoints::run(Call::Write, async {
             let written = client.put(&self.key, value, &options).await.map_err(|error| self.failed(error))?;
             output::written(&written, &self.key, self.write.format)?;
-            if is_string && !self.if_absent {
-                best_effort::note_added_quotes(&client, &self.key, &written).await;
-            }
-            if options.ttl == Ttl::Forever && !self.if_absent {
-                best_effort::note_removed_ttl(&client, &self.key, &written).await;
+            if let Some(revision) = written.revision.filter(|_| !self.if_absent) {
+                self.note_losses(&client, revision, is_string).await;
             }
             Ok(())
         })
+    }
+
+    /// Tells the user if the write at this revision has replaced plain text by a JSON string, or removed a TTL. `get`
+    /// prints plain text in quotes, which easily find their way back.
+    async fn note_losses(&self, client: &Client, revision: u64, is_string: bool) {
+        let (key, is_permanent) = (&self.key, self.ttl.is_none() && self.lease.is_none());
+        let had_ttl = if is_string {
+            let Some(old) = best_effort::key_at(client, key, revision - 1).await.flatten() else { return };
+            if is_plain_text(&old.value) {
+                output::note(format_args!(
+                    "note: {key:?} had plain text, and now has a JSON string, with quotes. --raw stores plain text"
+                ));
+            }
+            old.lease.is_some()
+        } else {
+            // This does not read the old value, which may be large.
+            is_permanent && best_effort::had_ttl(client, key, revision).await
+        };
+        if is_permanent && had_ttl {
+            output::note(format_args!(
+                "{}. To keep a time to live, write with --ttl keep",
+                best_effort::removed_ttl(key)
+            ));
+        }
     }
 
     fn failed(&self, error: Error) -> Failure {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use bellwether_client::{Client, KeyRange, KeyValue, LeaseId, ReadOptions, Written};
+use bellwether_client::{Client, KeyRange, KeyValue, LeaseId, ReadOptions};
 use futures::future::join_all;
 
 use crate::cli::connect::ranges;
@@ -39,28 +39,6 @@ pub async fn count(client: &Client, prefix: &str) -> Option<u64> {
 pub async fn had_ttl(client: &Client, key: &str, written_at: u64) -> bool {
     let page = read(client.pages(&KeyRange::key(key), &at(written_at - 1)).keys_only().next()).await;
     page.flatten().is_some_and(|page| page.entries.iter().any(|entry| entry.lease.is_some()))
-}
-
-pub async fn note_removed_ttl(client: &Client, key: &str, written: &Written) {
-    if let Some(revision) = written.revision
-        && had_ttl(client, key, revision).await
-    {
-        output::note(format_args!("{}. To keep a time to live, write with --ttl keep", removed_ttl(key)));
-    }
-}
-
-/// For a write of a JSON string. `get` prints plain text in quotes, which easily find their way back.
-pub async fn note_added_quotes(client: &Client, key: &str, written: &Written) {
-    let Some(revision) = written.revision else { return };
-    if key_at(client, key, revision - 1)
-        .await
-        .flatten()
-        .is_some_and(|old| old.value.to_json().1 == Some("text"))
-    {
-        output::note(format_args!(
-            "note: {key:?} had plain text, and now has a JSON string, with quotes. --raw stores plain text"
-        ));
-    }
 }
 
 pub fn removed_ttl(key: &str) -> String {

@@ -187,12 +187,12 @@ pub fn value_cell(value: &Value) -> String {
 
 /// The beginning of a value, for a cell of a table. Plain text looks different from a JSON string.
 pub fn value_excerpt(value: &Value) -> String {
-    match value.to_json() {
-        (_, None) => excerpt(&value_cell(value)).into_owned(),
-        (_, Some("text")) => {
-            format!("{} (plain text)", excerpt(&cell(&String::from_utf8_lossy(value.as_bytes()))))
+    match value {
+        Value::Json(_) => excerpt(&value_cell(value)).into_owned(),
+        Value::Bytes(text) if bellwether_formats::is_plain_text(value) => {
+            format!("{} (plain text)", excerpt(&cell(&String::from_utf8_lossy(text))))
         }
-        (_, Some(_)) => text::excerpt(value.as_bytes()),
+        Value::Bytes(bytes) => text::excerpt(bytes),
     }
 }
 

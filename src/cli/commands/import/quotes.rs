@@ -4,6 +4,7 @@
 //! either kind. The user decides, with `--raw`.
 
 use bellwether_client::Value;
+use bellwether_formats::is_json_string;
 
 use crate::cli::ui::output;
 
@@ -18,9 +19,8 @@ pub struct AddedQuotes {
 
 impl AddedQuotes {
     pub fn add(&mut self, key: &str, before: Option<&Value>, after: &Value) {
-        let is_string = |value: &Value| matches!(value, Value::Json(json) if json.starts_with('"'));
         self.is_suspicious |= matches!(before, Some(Value::Bytes(_)));
-        if is_string(after) && !before.is_some_and(is_string) {
+        if is_json_string(after) && !before.is_some_and(is_json_string) {
             self.count += 1;
             self.first.get_or_insert_with(|| key.to_owned());
             self.is_suspicious |= before.is_some();
