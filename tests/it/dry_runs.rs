@@ -62,3 +62,24 @@ async fn a_dry_import_writes_nothing() {
     assert_eq!(revision(), before);
     up.run("bellwether get a/new --linearizable; test $? = 3").expect("it does not exist");
 }
+
+#[test]
+fn a_dry_run_refuses_the_transactions_that_a_node_refuses() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("txn.json").display().to_string();
+    let unused = format!("--endpoint=127.0.0.1:{}", crate::support::free_ports(1)[0]);
+    for (operation, why) in [
+        (r#"{"put":"a","value":1,"tll":"5s"}"#, "unknown field `tll`"),
+        (r#"{"put":"a","value":1,"ttl":"soon"}"#, "ttl"),
+        (r#"{"deletePrefix":""}"#, "deletePrefix is empty"),
+        (r#"{"put":"a","value":1},{"delete":"a"}"#, "only once"),
+        (&" ".repeat(2 << 20), "the maximum is"),
+    ] {
+        std::fs::write(&file, format!(r#"{{"else":[{operation}]}}"#)).expect("written");
+        let output = crate::support::bellwether(&["txn", "--dry-run", &file, &unused]);
+        assert!(
+            output.status.code() == Some(2) && crate::support::output_text(&output).contains(why),
+            "{output:?}"
+        );
+    }
+}

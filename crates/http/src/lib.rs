@@ -46,6 +46,7 @@ use bellwether_node::Session;
 pub use bellwether_web as web;
 use dispatch::Dispatcher;
 use event_source::EventSource;
+pub use handlers::keys::txn::validate_txn;
 use handlers::observe::health;
 pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
 use crate::cli::connect::ranges;
-use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::preview::Preview;
 use crate::cli::ui::{complete, input, output, pointers};
 
 const EXAMPLES: &str = "\
@@ -96,11 +96,8 @@ impl Del {
     async fn preview(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
         let options =
             ReadOptions { linearizable: true, timeout: self.write.timeout, ..ReadOptions::default() };
-        let mut pages = client.pages(range, &options).with_rows(ranges::PAGE_ROWS).keys_only();
         let mut preview = Preview::new(self.write.format.format());
-        while let Some(page) = pages.next().await? {
-            page.entries.iter().try_for_each(|entry| preview.add(&Difference::deletion(&entry.key)))?;
-        }
+        preview.add_deletions(client.pages(range, &options).with_rows(ranges::PAGE_ROWS)).await?;
         if preview.count() == 0 {
             pointers::note_pattern(&self.key);
         }

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 
 use anstyle::AnsiColor;
+use bellwether_client::{Pages, Value};
 use serde::Serialize;
 
 use crate::cli::Failure;
@@ -30,6 +31,17 @@ pub struct Difference {
 }
 
 impl Difference {
+    pub fn put(key: &str, before: Option<&Value>, after: &Value) -> Self {
+        let (action, from, to) = match before {
+            None => (Action::Add, None, output::value_excerpt(after)),
+            Some(before) => {
+                let [from, to] = output::value_excerpts(before, after);
+                (Action::Change, Some(from), to)
+            }
+        };
+        Self { action, key: key.to_owned(), from, to: Some(to), lease: None }
+    }
+
     pub fn deletion(key: &impl ToString) -> Self {
         Self { action: Action::Delete, key: key.to_string(), from: None, to: None, lease: None }
     }
@@ -73,6 +85,14 @@ impl Preview {
                 self.list.add([serde_json::to_vec(difference).map_err(Failure::error)?])
             }
         }
+    }
+
+    pub async fn add_deletions(&mut self, pages: Pages) -> Result<(), Failure> {
+        let mut pages = pages.keys_only();
+        while let Some(page) = pages.next().await? {
+            page.entries.iter().try_for_each(|entry| self.add(&Difference::deletion(&entry.key)))?;
+        }
+        Ok(())
     }
 
     pub fn count(&self) -> u64 {

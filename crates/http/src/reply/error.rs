@@ -341,7 +341,6 @@ impl ApiError {
     }
 
     /// The human-readable error and its hint.
-    #[cfg(test)]
     pub fn text(&self) -> String {
         self.problem().detail
     }

@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::quotes::AddedQuotes;
 use crate::cli::Failure;
-use crate::cli::ui::output::{self, value_excerpt, value_excerpts};
-use crate::cli::ui::preview::{Action, Difference, Preview};
+use crate::cli::ui::output;
+use crate::cli::ui::preview::{Difference, Preview};
 use bellwether_formats::{Entry, Kinds};
 
 /// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
@@ -53,15 +53,12 @@ impl Change {
     }
 
     fn difference(&self) -> Difference {
-        let (action, from, to) = match (&self.before, &self.after) {
-            (_, None) => return Difference::deletion(&self.key),
-            (None, Some(value)) => (Action::Add, None, value_excerpt(value)),
-            (Some(before), Some(value)) => {
-                let [from, to] = value_excerpts(&before.value, value);
-                (Action::Change, Some(from), to)
+        match &self.after {
+            Some(after) => {
+                Difference::put(&self.key, self.before.as_ref().map(|before| &before.value), after)
             }
-        };
-        Difference { action, key: self.key.clone(), from, to: Some(to), lease: None }
+            None => Difference::deletion(&self.key),
+        }
     }
 }
 
@@ -259,6 +256,7 @@ impl Writes<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::ui::output::value_excerpt;
 
     #[test]
     fn a_value_is_shown_in_one_short_line() {

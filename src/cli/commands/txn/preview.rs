@@ -2,20 +2,19 @@
 //!
 //! The node gets no write, so it checks neither permissions nor leases, and may still refuse the transaction.
 
-use std::collections::BTreeSet;
-
 use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Txn, WriteOptions};
+use bellwether_http::validate_txn;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::conditions;
 use crate::cli::connect::ranges::PAGE_ROWS;
-use crate::cli::ui::output::{self, Format, value_excerpt, value_excerpts};
-use crate::cli::ui::preview::{Action, Difference, Preview};
+use crate::cli::ui::output::{self, Format};
+use crate::cli::ui::preview::{Difference, Preview};
 use crate::cli::{Exit, Failure};
 
 #[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 struct Request {
     r#if: Vec<Box<RawValue>>,
     then: Vec<Box<RawValue>>,
@@ -28,8 +27,6 @@ struct Operation {
     put: Option<String>,
     delete: Option<String>,
     delete_prefix: Option<String>,
-    get: Option<String>,
-    get_prefix: Option<String>,
 }
 
 fn invalid(error: impl std::fmt::Display) -> Failure {
@@ -37,8 +34,8 @@ fn invalid(error: impl std::fmt::Display) -> Failure {
 }
 
 pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Failure> {
+    validate_txn(text).map_err(invalid)?;
     let request: Request = serde_json::from_str(text).map_err(invalid)?;
-    [&request.then, &request.r#else].into_iter().try_for_each(|branch| check(branch))?;
     let mut holds = true;
     if !request.r#if.is_empty() {
         let only_conditions =
@@ -60,29 +57,6 @@ pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Fail
     if holds { Ok(()) } else { Err(Failure::new(Exit::PreconditionFailed, "the conditions do not hold")) }
 }
 
-/// Each operation must be of one kind, and no key that is put may be written again.
-fn check(branch: &[Box<RawValue>]) -> Result<(), Failure> {
-    let (mut put_keys, mut deleted, mut deleted_prefixes) = (BTreeSet::new(), Vec::new(), Vec::new());
-    let twice = |key: &str| invalid(format_args!("it writes the key {key:?} twice"));
-    for json in branch {
-        let Operation { put, delete, delete_prefix, get, get_prefix } =
-            serde_json::from_str(json.get()).map_err(invalid)?;
-        if [&put, &delete, &delete_prefix, &get, &get_prefix].into_iter().flatten().count() != 1 {
-            return Err(invalid(format_args!("{} is not one operation", output::excerpt(json.get()))));
-        }
-        if let Some(key) = put.and_then(|key| put_keys.replace(key)) {
-            return Err(twice(&key));
-        }
-        deleted.extend(delete);
-        deleted_prefixes.extend(delete_prefix);
-    }
-
-    let is_deleted = |key: &&String| {
-        deleted.contains(key) || deleted_prefixes.iter().any(|prefix| key.starts_with(prefix))
-    };
-    put_keys.iter().find(is_deleted).map_or(Ok(()), |key| Err(twice(key)))
-}
-
 async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<(), Failure> {
     let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
     let deleted = match serde_json::from_str(json.get()).map_err(invalid)? {
@@ -90,23 +64,13 @@ async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<
             // A put has the fields of a listed key, apart from its name.
             let listed = format!("{{\"key\":\"k\",{}", &json.get()[1..]);
             let value = KeyValue::from_json(&listed).map_err(invalid)?.value;
-            let (action, from, to) = match client.get(&key, &newest).await? {
-                None => (Action::Add, None, value_excerpt(&value)),
-                Some(present) => {
-                    let [from, to] = value_excerpts(&present.value, &value);
-                    (Action::Change, Some(from), to)
-                }
-            };
-            return preview.add(&Difference { action, key, from, to: Some(to), lease: None });
+            let present = client.get(&key, &newest).await?.map(|present| present.value);
+            return preview.add(&Difference::put(&key, present.as_ref(), &value));
         }
         Operation { delete: Some(key), .. } => KeyRange::key(&key),
         Operation { delete_prefix: Some(prefix), .. } => KeyRange::prefix(&prefix),
         _ => return Ok(()),
     };
 
-    let mut pages = client.pages(&deleted, &newest).with_rows(PAGE_ROWS).keys_only();
-    while let Some(page) = pages.next().await? {
-        page.entries.iter().try_for_each(|entry| preview.add(&Difference::deletion(&entry.key)))?;
-    }
-    Ok(())
+    preview.add_deletions(client.pages(&deleted, &newest).with_rows(PAGE_ROWS)).await
 }

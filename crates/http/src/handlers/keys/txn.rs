@@ -21,7 +21,7 @@ use crate::request::query::seconds_to_live;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
+use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_TXN_OPS};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
@@ -243,6 +243,17 @@ impl<'a> TxnBody<'a> {
         }
         Ok(ttls)
     }
+}
+
+/// The checks of a transaction that need no cluster, for a dry run.
+#[doc(hidden)]
+pub fn validate_txn(body: &str) -> Result<(), String> {
+    if body.len() > MAX_BODY_BYTES {
+        return Err(format!("it has {} bytes; the maximum is {MAX_BODY_BYTES}", body.len()));
+    }
+    let body = Bytes::copy_from_slice(body.as_bytes());
+    let checked = TxnBody::parse(&body).and_then(|asked| asked.txn().and(asked.ttls()));
+    checked.map(drop).map_err(|error| error.text())
 }
 
 /// All changes of a transaction have the same revision, and a key has one value at each revision.
