@@ -163,7 +163,7 @@ impl Template {
         let is_new = !self.output_file.as_ref().is_some_and(is_installed);
         if let Some(check) = self.check.as_ref().filter(|_| is_new) {
             let checked = check::run(check, text, self.output_file.as_deref(), signals).await;
-            if checked.as_ref().is_err_and(Failure::is_passed) && signals.end().is_none() {
+            if has_failed_by_itself(&checked, signals) {
                 output::note("the check has rejected the new version; the last version stays");
                 return if self.watch { Ok(false) } else { checked.map(|()| false) };
             }
@@ -197,8 +197,7 @@ impl Template {
             return Ok(true);
         }
         let ran = child::run_to_success(Job::new(&self.command, Vec::new()), signals).await;
-        if ran.is_err() && self.keep_going {
-            or_go_on(ran, signals)?;
+        if self.keep_going && has_failed_by_itself(&ran, signals) {
             output::note("the command runs again after the next change");
             return Ok(false);
         }
@@ -206,9 +205,9 @@ impl Template {
     }
 }
 
-/// Ignores the exit code of a command. A signal still ends the watch, and so does a command that cannot be started.
-fn or_go_on(ran: Result<(), Failure>, signals: &mut Signals) -> Result<(), Failure> {
-    ran.or_else(|failure| if failure.is_passed() && signals.end().is_none() { Ok(()) } else { Err(failure) })
+/// Whether a command has ended with an error. After a signal, or if it could not be started, no watch goes on.
+fn has_failed_by_itself(ran: &Result<(), Failure>, signals: &mut Signals) -> bool {
+    ran.as_ref().is_err_and(|failure| failure.exit_of_child().is_some()) && signals.end().is_none()
 }
 
 /// Reports an error, but not a second time in a row.

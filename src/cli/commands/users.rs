@@ -205,10 +205,15 @@ fn change(client: &Client, format: FormatArgs, path: &str, body: &Value, done: &
 fn print_all(response: &Value, field: &str, format: FormatArgs) -> Result<(), Failure> {
     let names: Vec<&str> =
         response[field].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    print_list(format, names.into_iter().map(|name| (json!(name), name.to_owned())))
+}
+
+/// Each item comes as JSON, and as a line for people.
+fn print_list(format: FormatArgs, mut items: impl Iterator<Item = (Value, String)>) -> Result<(), Failure> {
     match format.format() {
-        Format::Json => output::json(&names),
-        Format::Jsonl => names.iter().try_for_each(output::json),
-        Format::Table | Format::Raw => names.iter().try_for_each(|name| output::line(output::cell(name))),
+        Format::Json => output::json(&Vec::from_iter(items.map(|(json, _)| json))),
+        Format::Jsonl => items.try_for_each(|(json, _)| output::json(&json)),
+        Format::Table | Format::Raw => items.try_for_each(|(_, line)| output::line(output::cell(&line))),
     }
 }
 
@@ -370,15 +375,7 @@ impl Role {
                 let mut response = call(client, "role/get", &json!({"role": role}))?;
                 let permissions: Vec<Permission> =
                     serde_json::from_value(response["perm"].take()).unwrap_or_default();
-                match format.format() {
-                    Format::Json => {
-                        output::json(&Vec::from_iter(permissions.iter().map(Permission::to_json)))?
-                    }
-                    Format::Jsonl => permissions.iter().try_for_each(|it| output::json(&it.to_json()))?,
-                    Format::Table | Format::Raw => {
-                        permissions.iter().try_for_each(|it| output::line(output::cell(&it.line())))?;
-                    }
-                }
+                print_list(format, permissions.iter().map(|it| (it.to_json(), it.line())))?;
             }
             RoleAction::Add { role } => {
                 change(client, format, "role/add", &json!({"name": role}), &format!("Role {role} added"))?;

@@ -85,11 +85,7 @@ impl Failure {
         if key.ends_with('/') { failure.hint("for all keys below it, add --prefix") } else { failure }
     }
 
-    /// Whether another program has reported this failure.
-    pub(in crate::cli) fn is_passed(&self) -> bool {
-        self.passed.is_some()
-    }
-
+    /// The exit code of another program that has reported this failure.
     pub(in crate::cli) fn exit_of_child(&self) -> Option<u8> {
         self.passed
     }

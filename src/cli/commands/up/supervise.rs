@@ -100,7 +100,7 @@ pub async fn run(plan: Plan) -> Result<(), Failure> {
     let _ = printing.await;
 
     if let (Some(log), Err(failure)) = (log, &outcome)
-        && !failure.is_passed()
+        && failure.exit_of_child().is_none()
     {
         let text = std::fs::read_to_string(log).unwrap_or_default();
         text.lines().skip(text.lines().count().saturating_sub(LAST_LINES)).for_each(output::note);
