@@ -42,6 +42,8 @@ jobs:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
       - uses: ./.github/actions/tools
+        with:
+          cache: ${{ matrix.name }}
       - run: .ci/full --keep-going ${{ matrix.steps }}
       - uses: actions/upload-artifact@v4
         if: always()

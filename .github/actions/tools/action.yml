@@ -1,5 +1,9 @@
 name: tools
-description: Adds the other languages' toolchains to a container of Debian 12 with Rust.
+description: Adds the other languages' toolchains to a container of Debian 12 with Rust, and caches the Rust dependencies.
+inputs:
+  cache:
+    description: Keeps the caches of a matrix apart, because its jobs build different profiles.
+    default: ""
 runs:
   using: composite
   steps:
@@ -15,3 +19,7 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+    - uses: Swatinem/rust-cache@v2
+      with:
+        key: ${{ inputs.cache }}
+        cache-on-failure: true
