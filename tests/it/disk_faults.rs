@@ -254,6 +254,16 @@ async fn a_disk_that_fails_ends_its_node_and_loses_nothing() {
     observer.expect_one_leader_per_term();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_store_stops_its_node_without_another_write() {
+    let env = [("LAB", "true"), ("HASH_CHECK_INTERVAL_MS", "0")];
+    let lab = Lab { cluster: Arc::new(Cluster::started(1, &env).await) };
+    lab.fail_disk(0, "full", "state.redb").await;
+    // The flush of an earlier entry may stop the node before it responds.
+    let _ = lab.cluster.send(0, Request::put("/key/a", json!(value(0).repeat(3)).to_string())).await;
+    expect_failed(&lab.cluster, 0, "the disk of DATA_DIR is full").await;
+}
+
 /// A single node has no other copy of its writes. So a write that its disk failed to sync must not be
 /// acknowledged, although the next sync would succeed.
 #[tokio::test(flavor = "multi_thread")]

@@ -427,17 +427,20 @@ impl Node {
             why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
             exit = self.shared.guard.watch(consensus) => exit,
             exit = self.shared.bootstrap.until_abandoned(consensus) => exit,
-            why = wait_for_failure(&self.shared.health, consensus) => Exit::Failed(why),
+            why = wait_for_failure(&self.shared, consensus) => Exit::Failed(why),
         }
     }
 }
 
 /// Returns with the reason once some part of the node has reported a failure.
-async fn wait_for_failure(health: &Health, consensus: &Consensus) -> String {
+async fn wait_for_failure(node: &Shared, consensus: &Consensus) -> String {
     let mut ticks = consensus.ticks(FAILURE_POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        if let Some(why) = health.failure() {
+        // The engine would notice a failure of the storage only with the next entry.
+        let of_storage =
+            || node.log.failure().or_else(|| node.store.failure()).map(|error| error.to_string());
+        if let Some(why) = node.health.failure().or_else(of_storage) {
             return why;
         }
     }
