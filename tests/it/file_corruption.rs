@@ -15,11 +15,12 @@ const VALUE_BYTES: usize = 1000;
 /// including its last byte.
 const POSITIONS: usize = 7;
 /// Files that a crash may leave, and that contain nothing of value.
-const LEFTOVERS: [&str; 6] = [
+const LEFTOVERS: [&str; 7] = [
     "identity.next",
     "peers.next",
     "snapshot.incoming",
     "state.redb.new",
+    "state.redb.new.0123456789abcdef",
     "state.index.new",
     "log/0123456789abcdef.filling",
 ];

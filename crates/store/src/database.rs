@@ -238,12 +238,17 @@ impl Database {
         corruption: CorruptionFlag,
     ) -> io::Result<Self> {
         disk.remove(NEW_STATE_FILE)?;
-        Self::with_file(
-            disk,
-            Arc::new(VerifiedFile::new(disk.open(NEW_STATE_FILE, true)?)),
-            recent_bytes,
-            corruption,
-        )
+        Self::create_named(disk, NEW_STATE_FILE, recent_bytes, corruption)
+    }
+
+    /// Makes an empty database in a file that does not exist yet.
+    pub fn create_named(
+        disk: &Arc<dyn Disk>,
+        name: &str,
+        recent_bytes: u64,
+        corruption: CorruptionFlag,
+    ) -> io::Result<Self> {
+        Self::with_file(disk, Arc::new(VerifiedFile::new(disk.open(name, true)?)), recent_bytes, corruption)
     }
 
     /// Makes an empty database that will replace this one.

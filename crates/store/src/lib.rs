@@ -194,7 +194,7 @@ impl Store {
         recent_bytes: u64,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
-        disk.remove(snapshot::INCOMING_FILE)?;
+        snapshot::remove_leftovers(&*disk)?;
         disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
 
         let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
@@ -587,8 +587,10 @@ impl Store {
     }
 
     pub fn receive(&self) -> io::Result<SnapshotWriter> {
-        self.inner.shared.check()?;
-        SnapshotWriter::new(self.inner.shared.disk.clone())
+        let shared = &self.inner.shared;
+        shared.check()?;
+        let recent_bytes = shared.state.read().view.recent.capacity();
+        SnapshotWriter::new(shared.disk.clone(), recent_bytes, shared.corruption.clone())
     }
 
     /// Replaces the whole state, which is durable when this function returns. Apply no entries

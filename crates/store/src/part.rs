@@ -27,6 +27,10 @@ impl Part {
         (self.bytes.len() >= FULL_BYTES).then(|| std::mem::take(self))
     }
 
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     pub fn rows(&self) -> impl Iterator<Item = (RowId, &[u8])> {
         let mut start = 0;
         self.ends.iter().map(move |(id, end)| (*id, &self.bytes[std::mem::replace(&mut start, *end)..*end]))

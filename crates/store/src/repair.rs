@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use super::backend::CorruptionFlag;
 use super::checkpoint;
-use super::database::{Database, NEW_STATE_FILE, STATE_FILE};
-use super::snapshot::{INCOMING_FILE, ReceivedSnapshot, SnapshotWriter};
+use super::database::STATE_FILE;
+use super::snapshot::{self, ReceivedSnapshot, SnapshotWriter};
 use bellwether_base::env::Disk;
 
 /// The most recent corrupt database file. Each repair replaces it, so that a bad disk does not also become full.
@@ -22,14 +22,12 @@ pub fn has_corrupt_file(disk: &dyn Disk) -> io::Result<bool> {
 
 /// Begins to receive a snapshot for [`replace`].
 pub fn receive(disk: &Arc<dyn Disk>) -> io::Result<SnapshotWriter> {
-    SnapshotWriter::new(disk.clone())
+    SnapshotWriter::new(disk.clone(), 0, CorruptionFlag::default())
 }
 
-/// Builds a database from the snapshot, and replaces the corrupt one with it. It is durable when this function
-/// returns.
+/// Replaces the corrupt database with the snapshot's. It is durable when this function returns.
 pub fn replace(disk: &Arc<dyn Disk>, snapshot: ReceivedSnapshot) -> io::Result<()> {
-    let database = Database::create_new(disk, 0, CorruptionFlag::default())?;
-    snapshot.copy_into(&database)?;
+    let database = snapshot.into_replacement()?;
 
     checkpoint::remove(&**disk)?;
     if disk.list("")?.iter().any(|name| name == STATE_FILE) {
@@ -42,6 +40,5 @@ pub fn replace(disk: &Arc<dyn Disk>, snapshot: ReceivedSnapshot) -> io::Result<(
 
 /// Removes the temporary files of a repair, whether it has succeeded or not.
 pub fn clean_up(disk: &dyn Disk) -> io::Result<()> {
-    disk.remove(INCOMING_FILE)?;
-    disk.remove(NEW_STATE_FILE)
+    snapshot::remove_leftovers(disk)
 }

@@ -18,7 +18,7 @@ use super::hash::MarkedState;
 use super::meta::Meta;
 use super::rebuild::{self, Rebuilder};
 use super::release::Reclaimable;
-use super::snapshot::{INCOMING_FILE, ReceivedSnapshot};
+use super::snapshot::ReceivedSnapshot;
 use super::state::{SharedStore, StoreState};
 use super::sweep::{self, Swept};
 use super::tail::TailEntry;
@@ -391,14 +391,12 @@ impl Flusher {
         checkpoint::remove(&*self.shared.disk)
     }
 
-    /// Loads the snapshot into a new database, replaces the old one with it, and publishes it to readers.
+    /// Replaces the database with the snapshot's, and publishes it to readers.
     fn install(&mut self, snapshot: ReceivedSnapshot) -> io::Result<()> {
-        let disk = self.shared.disk.clone();
-        let database = self.database.create_replacement()?;
-        snapshot.copy_into(&database)?;
+        self.rebuilding = None;
+        let database = snapshot.into_replacement()?;
         let state = StoreState::load(Arc::new(database.view()?), &self.workers)?;
         self.discard_checkpoints()?;
-        self.rebuilding = None;
         self.new_rows = state.rows_read;
         database.publish()?;
         self.database = database;
@@ -412,7 +410,7 @@ impl Flusher {
         };
         drop(old);
         self.shared.schedule.flush_soon();
-        disk.remove(INCOMING_FILE)
+        Ok(())
     }
 }
 

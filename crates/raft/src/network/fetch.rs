@@ -22,7 +22,9 @@ use super::connection::Client;
 use super::pacing::Window;
 use super::progress::ProgressSlot;
 use super::server::{RaftServer, stopped};
-use super::snapshot::{Pace, SNAPSHOT_FORMAT, SNAPSHOT_STALL_TIMEOUT, Transfer, snapshot_parts};
+use super::snapshot::{
+    Pace, SNAPSHOT_FORMAT, SNAPSHOT_STALL_TIMEOUT, Transfer, is_fault_of_sender, snapshot_parts,
+};
 
 impl RaftServer {
     /// The snapshot for `member`, which must contain the entry at index `at_least`. `acknowledgements` are the
@@ -126,11 +128,9 @@ pub async fn fetch(
         }
     }
 
-    let finished = workers.run("snapshot-check", move || writer.finish()).await.flatten();
-    finished.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported => {
-            FetchError::Sender(error.to_string())
-        }
-        _ => FetchError::Disk(error),
+    let finished = workers.run("snapshot-build", move || writer.finish()).await.flatten();
+    finished.map_err(|error| match is_fault_of_sender(&error) {
+        true => FetchError::Sender(error.to_string()),
+        false => FetchError::Disk(error),
     })
 }

@@ -10,6 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
+use tokio::time::Instant;
 use tonic::Status;
 
 use bellwether_base::proto::peer as pb;
@@ -22,13 +23,14 @@ use super::super::types::{
     RaftSnapshot, RaftVote, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, entry_from_pb,
     from_raft_id, log_id_from_pb, log_id_to_pb, to_raft_id, to_raft_vote, vote_from_pb, vote_to_pb,
 };
-use super::snapshot::SNAPSHOT_FORMAT;
+use super::snapshot::{SNAPSHOT_FORMAT, is_fault_of_sender};
 use super::{RefusalKind, refusal};
 
 /// After this time, a heartbeat is answered without the disk. It is short enough for the shortest leases.
 const BUSY_DISK_TIMEOUT: Duration = Duration::from_millis(20);
 /// The time between two attempts at a snapshot that this disk refuses. The leader waits far longer for progress.
-const FAILED_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+const MIN_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+const MAX_SNAPSHOT_PAUSE: Duration = Duration::from_secs(60);
 const RECEIVING: &str = "receive the leader's snapshot";
 
 /// The side of a running engine that answers other members.
@@ -211,7 +213,7 @@ impl RaftServer {
         };
         tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
 
-        let store = self.consensus.inner.store.clone();
+        let (store, began) = (self.consensus.inner.store.clone(), Instant::now());
         let mut writer = self.write_incoming(move || store.receive()).await?;
         let mut meter = self.consensus.inner.receiving.begin("snapshot from the leader".to_owned());
         while let Some(part) = parts.next().await {
@@ -225,11 +227,15 @@ impl RaftServer {
             meter.add(bytes, part.expected_bytes);
         }
 
+        let finished = self.consensus.inner.workers.run("snapshot-build", move || writer.finish()).await;
+        let received = match finished.map_err(stopped)? {
+            Ok(received) => received,
+            Err(error) if is_fault_of_sender(&error) => return Err(malformed(error)),
+            // The next attempt may waste as much time, so the pause keeps the link and the disk mostly free.
+            Err(error) => return Err(self.give_up(error, 4 * began.elapsed()).await),
+        };
         self.consensus.inner.metrics.background.note(RECEIVING, &io::Result::Ok(()));
 
-        // To read everything back and sync it takes too long for the thread that answers votes.
-        let finished = self.consensus.inner.workers.run("snapshot-check", move || writer.finish()).await;
-        let received = finished.map_err(stopped)?.map_err(malformed)?;
         if received.applied.last.map(to_raft_id) != meta.last_log_id {
             return Err(malformed("the snapshot does not match its header"));
         }
@@ -251,13 +257,18 @@ impl RaftServer {
             let _turn = turn;
             write()
         };
-        let written = self.consensus.inner.workers.run_blocking(in_turn).await.flatten();
-        if let Err(error) = &written {
-            self.consensus.inner.metrics.background.note(RECEIVING, &written);
-            tracing::error!("cannot receive the snapshot: {error}");
-            // The leader begins again as soon as it has the response.
-            tokio::time::sleep(FAILED_SNAPSHOT_PAUSE).await;
+        match self.consensus.inner.workers.run_blocking(in_turn).await.flatten() {
+            Ok(written) => Ok(written),
+            Err(error) => Err(self.give_up(error, Duration::ZERO).await),
         }
-        written.map_err(stopped)
+    }
+
+    /// Pauses, because the leader begins again as soon as it has the response.
+    async fn give_up(&self, error: io::Error, pause: Duration) -> Status {
+        tracing::error!("cannot receive the snapshot: {error}");
+        let status = stopped(&error);
+        self.consensus.inner.metrics.background.note(RECEIVING, &io::Result::<()>::Err(error));
+        tokio::time::sleep(pause.clamp(MIN_SNAPSHOT_PAUSE, MAX_SNAPSHOT_PAUSE)).await;
+        status
     }
 }

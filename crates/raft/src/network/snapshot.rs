@@ -5,6 +5,7 @@
 //! has arrived, which `pacing` needs to know.
 
 use std::future::Future;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +42,14 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PIECE_BYTES: usize = 64 * 1024;
 /// The format of the snapshot stream's header.
 pub const SNAPSHOT_FORMAT: u32 = 1;
+
+/// Whether a snapshot was incomplete, corrupt or too new, rather than a problem for the receiver's disk.
+pub(super) fn is_fault_of_sender(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::Unsupported
+    )
+}
 
 /// The progress of a snapshot.
 pub(super) struct Transfer {

@@ -12,7 +12,7 @@
 //! stream that was cut off lacks its footer, even if the cut is between two frames.
 //!
 //! [`image`] makes the stream from one read transaction, while writes continue. [`receive`] writes the
-//! received bytes to `snapshot.incoming`, checks them and returns the rows. The caller decides how
+//! received bytes to `snapshot.incoming`, checks them and builds a database. The caller decides how
 //! to transfer the bytes, because the receiver accepts pieces of any size. `docs/internals/format.md` has the
 //! layout.
 
@@ -20,5 +20,5 @@ mod image;
 mod receive;
 
 pub use image::SnapshotImage;
-pub(super) use receive::INCOMING_FILE;
+pub(super) use receive::remove_leftovers;
 pub use receive::{ReceivedSnapshot, SnapshotWriter};

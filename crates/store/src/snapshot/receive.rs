@@ -4,9 +4,11 @@ use std::io;
 use std::sync::Arc;
 
 use prost::Message;
+use rand::Rng as _;
 
+use crate::backend::CorruptionFlag;
 use crate::compression;
-use crate::database::{Database, invalid};
+use crate::database::{Database, NEW_STATE_FILE, invalid};
 use crate::frame::{self, Footer, Kind};
 use crate::idempotency::ResponseHeader;
 use crate::meta::Meta;
@@ -14,47 +16,49 @@ use crate::part::{BulkLoader, Part};
 use crate::row::{RowId, RowRef};
 use crate::times;
 use crate::types::{AppliedState, Lease};
+use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
 
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
-pub(crate) const INCOMING_FILE: &str = "snapshot.incoming";
+const INCOMING_FILE: &str = "snapshot.incoming";
 
 /// The number of responses that are copied into a database at once.
 const RESPONSES_PER_BATCH: usize = 1000;
 
-/// The room for the smallest database, and for what the log writes meanwhile, in bytes.
+/// A snapshot leaves this many bytes free, for the database's own pages and for what the log writes meanwhile.
 const SPARE_BYTES: u64 = 2 * 1024 * 1024;
 
-/// A snapshot that is being received: written to disk, checked, and then installed.
+/// A snapshot that is being received: written to disk, checked, and then turned into a database.
+///
+/// All of that may fail and be repeated, because the engine learns of the snapshot only afterwards.
 pub struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     written: u64,
     /// The size of the sender's rows, once the header has arrived.
     row_bytes: Option<u64>,
+    /// For the new database.
+    recent_bytes: u64,
+    corruption: CorruptionFlag,
 }
 
 impl SnapshotWriter {
     /// Makes a new file. An earlier writer may still use the old file, which has no name any more.
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> io::Result<Self> {
+    pub(crate) fn new(
+        disk: Arc<dyn Disk>,
+        recent_bytes: u64,
+        corruption: CorruptionFlag,
+    ) -> io::Result<Self> {
         disk.remove(INCOMING_FILE)?;
-        Ok(Self { file: disk.open(INCOMING_FILE, true)?, disk, written: 0, row_bytes: None })
+        let file = disk.open(INCOMING_FILE, true)?;
+        Ok(Self { disk, file, written: 0, row_bytes: None, recent_bytes, corruption })
     }
 
-    /// Fails with `StorageFull` as soon as the disk may not hold the new database, and frees the file's space. Only at
-    /// this point is that harmless: an install that fails stops the node.
+    /// Fails with `StorageFull`, and frees the file's space, if the disk cannot even hold the bare rows.
     pub fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        let needed = room_to_install(self.row_bytes.unwrap_or(0), self.written + chunk.len() as u64);
-        let room = self.disk.free_bytes().map(|free| free.saturating_add(self.written));
-        if let Some(room) = room.filter(|room| *room < needed) {
-            self.file.set_len(0)?;
-            let why = format!(
-                "the disk has no room for a snapshot: it needs {} MiB, and {} MiB are free. Free some space outside of \
-                 DATA_DIR, or enlarge the disk",
-                needed.div_ceil(1 << 20),
-                room >> 20,
-            );
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        let missing = self.row_bytes.unwrap_or(0).saturating_sub(self.written);
+        if let Err(error) = self.require_room(missing.max(chunk.len() as u64)) {
+            return self.file.set_len(0).and(Err(error));
         }
 
         self.file.write_at(self.written, chunk)?;
@@ -68,39 +72,45 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Checks the complete snapshot and makes it durable. Readers do not see it yet.
+    /// Checks the complete snapshot, and builds a durable database from it, which readers do not see yet. Fails with
+    /// `StorageFull` rather than fill the disk. A failure leaves no file behind.
     pub fn finish(self) -> io::Result<ReceivedSnapshot> {
+        self.disk.remove(INCOMING_FILE)?;
         let meta = for_each(&self.file, AfterReading::Keep, |item| match item {
             Item::Row(_, encoded) => RowRef::decode(encoded).map(drop),
             Item::Response(_, stored) => ResponseHeader::decode(stored).map(drop),
             Item::Lease(..) => Ok(()),
         })?;
-        times::unpack(&meta.packed_times)?;
-        self.file.sync()?;
-        Ok(ReceivedSnapshot { applied: meta.applied(), file: self.file })
+        let applied = meta.applied();
+
+        // The name is unique, because the engine may still hold an earlier snapshot.
+        let name = format!("{NEW_STATE_FILE}.{:016x}", rng().next_u64());
+        let file = TemporaryFile { disk: self.disk.clone(), name };
+        let database =
+            Database::create_named(&self.disk, &file.name, self.recent_bytes, self.corruption.clone())?;
+        self.copy_into(&database, compression::is_allowed(applied.format))?;
+        Ok(ReceivedSnapshot { applied, database, file })
     }
-}
 
-/// The most bytes that the snapshot's file and the new database take together.
-///
-/// A row that is just over half a page takes a whole one, so the database is up to twice as large as its rows, plus its
-/// inner pages. The file gives its space back while the database grows.
-fn room_to_install(row_bytes: u64, file_bytes: u64) -> u64 {
-    let rows_and_slack = row_bytes.saturating_add(row_bytes.max(file_bytes));
-    rows_and_slack.saturating_add(row_bytes / 8 + SPARE_BYTES)
-}
+    fn require_room(&self, bytes: u64) -> io::Result<()> {
+        if self.disk.free_bytes().is_none_or(|free| free >= bytes.saturating_add(SPARE_BYTES)) {
+            return Ok(());
+        }
+        let why = format!(
+            "the disk has no room for a snapshot with {} MiB of data, which can take up to twice that. Free some space \
+             outside of DATA_DIR, or enlarge the disk",
+            self.row_bytes.unwrap_or(0).div_ceil(1 << 20).max(1),
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
+    }
 
-/// A complete and checked snapshot on disk, ready for
-/// [`Store::install`](super::super::Store::install).
-pub struct ReceivedSnapshot {
-    pub applied: AppliedState,
-    file: Arc<dyn File>,
-}
+    /// Checks the snapshot again on the way. Its file gives its space back while the database grows.
+    fn copy_into(&self, database: &Database, compresses: bool) -> io::Result<()> {
+        // Pages may be half empty.
+        let require_pages = |bytes: usize| self.require_room(2 * bytes as u64);
+        let size_of = |responses: &[(u64, Vec<u8>)]| responses.iter().map(|(_, it)| it.len()).sum::<usize>();
 
-impl ReceivedSnapshot {
-    /// Copies the snapshot into a new database, and checks it again on the way. This uses the file up.
-    pub(crate) fn copy_into(self, database: &Database) -> io::Result<()> {
-        let mut loader = BulkLoader::of(database, compression::is_allowed(self.applied.format));
+        let mut loader = BulkLoader::of(database, compresses);
         let (mut part, mut leases, mut responses) = (Part::default(), Vec::new(), Vec::new());
         let mut meta = for_each(&self.file, AfterReading::Release, |item| {
             match item {
@@ -108,30 +118,71 @@ impl ReceivedSnapshot {
                 Item::Response(number, stored) => {
                     responses.push((number, stored.to_vec()));
                     if responses.len() >= RESPONSES_PER_BATCH {
+                        require_pages(size_of(&responses))?;
                         database.bulk_load_responses(&std::mem::take(&mut responses))?;
                     }
                 }
                 Item::Row(id, encoded) => {
-                    let full = part.add(id, |part| part.extend_from_slice(encoded));
-                    if full.map_or(Ok(false), |full| loader.add(&full))? {
-                        database.sync()?;
+                    if let Some(full) = part.add(id, |part| part.extend_from_slice(encoded)) {
+                        require_pages(full.bytes())?;
+                        if loader.add(&full)? {
+                            database.sync()?;
+                        }
                     }
                 }
             }
             Ok(())
         })?;
+
+        let times = times::unpack(&std::mem::take(&mut meta.packed_times))?;
+        require_pages(
+            part.bytes() + size_of(&responses) + size_of_val(&leases[..]) + size_of_val(&times[..]),
+        )?;
         loader.add(&part)?;
         meta.set_rows(loader.row_bytes());
-        let times = times::unpack(&std::mem::take(&mut meta.packed_times))?;
         meta.has_times = true;
+        meta.is_received = true;
         database.write(|writer| {
             leases.into_iter().try_for_each(|(id, lease)| writer.put_lease(id, Some(lease)))?;
             responses.iter().try_for_each(|(number, stored)| writer.put_response(*number, stored))?;
             times.into_iter().try_for_each(|sample| writer.put_time_sample(sample.revision, Some(sample)))?;
-            meta.is_received = true;
             Ok((meta.in_new_database(), ()))
         })
     }
+}
+
+/// The complete database of a snapshot, ready for [`Store::install`](super::super::Store::install).
+pub struct ReceivedSnapshot {
+    pub applied: AppliedState,
+    database: Database,
+    file: TemporaryFile,
+}
+
+impl ReceivedSnapshot {
+    /// The database, ready for [`Database::publish`]. No other replacement may be under way.
+    pub(crate) fn into_replacement(self) -> io::Result<Database> {
+        self.file.disk.rename(&self.file.name, NEW_STATE_FILE)?;
+        Ok(self.database)
+    }
+}
+
+struct TemporaryFile {
+    disk: Arc<dyn Disk>,
+    name: String,
+}
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the file.
+        let _ = self.disk.remove(&self.name);
+    }
+}
+
+/// Removes the files of snapshots that were never installed.
+pub(crate) fn remove_leftovers(disk: &dyn Disk) -> io::Result<()> {
+    let mut names = disk.list("")?;
+    names.retain(|name| name == INCOMING_FILE || name.starts_with(NEW_STATE_FILE));
+    names.iter().try_for_each(|name| disk.remove(name))
 }
 
 enum Item<'a> {
