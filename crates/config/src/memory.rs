@@ -27,8 +27,8 @@ pub struct Memory {
     pub read_cache_bytes: usize,
     /// The newest log entries, for apply and replication.
     pub log_cache_bytes: usize,
-    /// Applied changes that are not in the database yet. Above this size the disk is too slow, and writes
-    /// wait for it.
+    /// Changes that are not in the database yet. Above this size, a leader's writes, a follower's entries and the
+    /// replay at a start wait for the disk.
     pub tail_bytes: usize,
     /// Writes that wait for their turn. Above this size, clients are told to come back later.
     pub queue_bytes: usize,

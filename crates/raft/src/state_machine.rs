@@ -80,6 +80,14 @@ impl StateMachine {
         self.applied.subscribe()
     }
 
+    /// Whether the entries that this node has taken, and that are not in the database yet, exceed the store's budget.
+    pub fn is_over_budget(&self) -> bool {
+        /// The engine reads so many entries ahead of the one that is being applied, whatever their size.
+        const READ_AHEAD: u64 = 1024;
+        let next = self.applied.borrow().map_or(0, |last| last.index + 1);
+        self.store.is_over_budget(self.log.backlog_bytes(next..next + READ_AHEAD))
+    }
+
     async fn apply_payload(
         &self,
         at: LogId,
@@ -196,6 +204,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // then lost it in a crash, its local reads would go back in time.
             if !is_planted(Bug::ShownBeforeDurable) {
                 self.log.until_durable(at.index).await?;
+            }
+            // A leader has waited before it proposed the entry.
+            if responder.is_none() && self.store.is_over_budget(0) {
+                self.report_durable();
+                self.store.flush().await?;
             }
             let replies = self.apply_payload(at, entry.payload, responder.is_some()).await?;
             self.applied.send_replace(Some(at));

@@ -48,14 +48,14 @@
 //! for.
 //!
 //! Callers decide which entries are committed, when a read may be served, and when to flush or to compact.
-//! The store accepts every committed entry, whatever its size. So callers must propose no writes while
-//! [`Store::tail_bytes`] is above a limit of theirs: the disk is then too slow.
+//! The store accepts every committed entry, whatever its size. So callers must keep to its `budget`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod alarms;
 mod apply;
 mod backend;
 mod backup;
+mod budget;
 mod check;
 mod checkpoint;
 mod compression;
@@ -504,11 +504,6 @@ impl Store {
             }
             before = now;
         }
-    }
-
-    /// The size of the changes that are applied but not yet in the database, without deletions.
-    pub fn tail_bytes(&self) -> u64 {
-        self.inner.shared.tail_bytes.load(Ordering::Relaxed)
     }
 
     pub fn stats(&self) -> StoreStats {

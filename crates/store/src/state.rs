@@ -214,6 +214,7 @@ pub(super) struct SharedStore {
     pub schedule: Schedule,
     /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
+    pub tail_budget: AtomicU64,
     /// True if an early flush was requested because the tail is long.
     pub early: AtomicBool,
     /// True while a checkpoint is being written.
@@ -246,6 +247,7 @@ impl SharedStore {
             log_durable_end: AtomicU64::new(0),
             schedule: Schedule::default(),
             tail_bytes: AtomicU64::new(0),
+            tail_budget: AtomicU64::new(u64::MAX),
             early: AtomicBool::new(false),
             checkpointing: AtomicBool::new(false),
             rebuilding: AtomicBool::new(false),

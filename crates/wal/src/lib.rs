@@ -285,6 +285,16 @@ impl Log {
         self.0.state.lock().failure.as_ref().map(Failure::to_error)
     }
 
+    /// The bytes that wait for the disk, and those of the committed entries in this range. Both shrink without any
+    /// further append, so an append may wait for that.
+    #[doc(hidden)]
+    pub fn backlog_bytes(&self, unapplied: Range<LogIndex>) -> u64 {
+        let state = self.0.state.lock();
+        let end = state.contents.committed().map_or(0, |last| last.index + 1).min(unapplied.end);
+        let slots = (unapplied.start..end).filter_map(|index| state.contents.slot(index));
+        state.pending_bytes() + slots.map(|slot| u64::from(slot.payload_bytes)).sum::<u64>()
+    }
+
     /// The time since the disk last finished a write, if it has one to do.
     pub fn stalled_for(&self) -> Duration {
         self.0.state.lock().busy_since().map_or(Duration::ZERO, |since| since.elapsed())

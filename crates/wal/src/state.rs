@@ -349,6 +349,10 @@ impl LogState {
         Work::Nothing
     }
 
+    pub fn pending_bytes(&self) -> u64 {
+        self.pending.iter().map(|batch| batch.buffer.len() as u64).sum()
+    }
+
     /// Notes that a batch is durable, and adds the callbacks that wait for its frame to its waiters. Returns the
     /// segments that can be removed, by their numbers.
     pub fn finish(&mut self, batch: &mut LogBatch, location: Option<FrameLocation>) -> Vec<(u64, Segment)> {

@@ -64,7 +64,6 @@ impl Node {
             clocks: clocks.clone(),
             name: config.name.clone(),
             store: store.clone(),
-            tail_bytes: config.memory.tail_bytes as u64,
             write_log: write_log.clone(),
             versions: versions.clone(),
             health: health.clone(),

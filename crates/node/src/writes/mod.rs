@@ -61,8 +61,6 @@ pub struct Writes {
     /// The name of this node.
     pub name: MemberName,
     pub store: Store,
-    /// Above this size of the store's tail, the disk is too slow, and writes wait.
-    pub tail_bytes: u64,
     pub write_log: WriteLog,
     pub unused_leases: UnusedLeases,
     pub versions: Arc<Versions>,
@@ -190,7 +188,7 @@ impl Writes {
     /// behind. Returns false if the wait took too long.
     async fn wait_for_disk(&self) -> bool {
         let began = Instant::now();
-        while self.store.tail_bytes() > self.tail_bytes && self.consensus.role() == Role::Leader {
+        while self.store.is_over_budget(0) && self.consensus.role() == Role::Leader {
             if began.elapsed() > MAX_DISK_WAIT {
                 return false;
             }

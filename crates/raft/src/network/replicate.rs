@@ -26,6 +26,9 @@ use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
 /// The longest time for which the report of a commit waits for an upcoming write. The timer adds up to 1 ms.
 const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
 
+/// The pause of a follower that is over its budget. Its disk writes about a message in this time.
+const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The messages of one stream that wait for their responses.
 #[derive(Default)]
 struct Unanswered {
@@ -190,6 +193,17 @@ impl RaftServer {
     where
         S: Stream<Item = Result<pb::AppendRequest, Status>> + Send + 'static,
     {
+        // While a message waits, flow control holds the leader back. Its heartbeats have another connection.
+        let machine = self.consensus.inner.machine.clone();
+        let messages = async_stream::stream! {
+            for await message in messages {
+                while machine.is_over_budget() {
+                    tokio::time::sleep(BUDGET_POLL_INTERVAL).await;
+                }
+                yield message;
+            }
+        };
+
         let election = self.consensus.inner.election.clone();
         // A broken stream ends the input. If the leader is alive, it opens another one.
         let (checker, refused) = (self.clone(), Arc::<Mutex<Option<Status>>>::default());

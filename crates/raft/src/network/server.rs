@@ -124,7 +124,8 @@ impl RaftServer {
             return Err(self.refuse_for_disk(&vote));
         }
         // Confirming nothing tells the leader that its entries wait for the disk, and are not lost.
-        let is_writing = self.consensus.inner.log.stalled_for() >= BUSY_DISK_TIMEOUT;
+        let is_writing = self.consensus.inner.log.stalled_for() >= BUSY_DISK_TIMEOUT
+            || self.consensus.inner.machine.is_over_budget();
         Ok(reply_to_pb(Ok(matched.filter(|_| !is_writing)), self.declines()))
     }
 

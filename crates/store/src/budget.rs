@@ -1,0 +1,24 @@
+//! What changes cost until the database has them, for callers that must stay within their memory and their disk.
+
+use std::sync::atomic::Ordering;
+
+use super::Store;
+
+impl Store {
+    /// The size of the changes that are applied but not yet in the database, without deletions.
+    pub fn tail_bytes(&self) -> u64 {
+        self.inner.shared.tail_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Sets the memory for changes that are not in the database yet. It is unlimited until then.
+    #[doc(hidden)]
+    pub fn set_budget(&self, bytes: u64) {
+        self.inner.shared.tail_budget.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Whether further changes must wait for the disk, if so many bytes are on their way to the store already.
+    #[doc(hidden)]
+    pub fn is_over_budget(&self, coming_bytes: u64) -> bool {
+        self.tail_bytes() + coming_bytes > self.inner.shared.tail_budget.load(Ordering::Relaxed)
+    }
+}
