@@ -3,8 +3,10 @@
 //! The log keeps `LOG_KEEP_ENTRIES` before the last snapshot. A follower that receives a snapshot needs all
 //! entries after it, however long the transfer takes. Otherwise it would need the next snapshot as soon as it
 //! has installed this one, and on a busy cluster it would never catch up. So the leader keeps these entries,
-//! too, unless the log exceeds `LOG_MAX_BYTES`. The engine's own policy knows nothing of that, and is off.
+//! too, and those that a slow follower has yet to take, unless the log exceeds `LOG_MAX_BYTES`. The engine's own
+//! policy knows nothing of that, and is off.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -12,6 +14,8 @@ use openraft::async_runtime::WatchReceiver;
 use bellwether_base::types::LogIndex;
 
 use super::Consensus;
+use super::network::pool::Peer;
+use super::view::View;
 
 /// A follower that has not answered for this time is not catching up. It is as long as a transfer may stall.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -33,36 +37,34 @@ impl Consensus {
         }
     }
 
-    /// Deletes log entries that the database holds, even if there are few. Large values can make such a log large.
-    /// Each call deletes the entries that the previous call has written to the database. Entries that were kept for
-    /// a follower go last.
+    /// Deletes all entries that the database holds, although a follower lacks some and will need a snapshot. Each call
+    /// deletes the entries that the previous call has written to the database.
     pub async fn trim_log(&self) {
         let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
         if let Some(snapshot) = snapshot {
-            let purged = self.inner.log.last_purged().map(|last| last.index);
-            match self.kept_for_followers(snapshot.index) {
-                Some(kept_after) if Some(kept_after) > purged => self.purge(kept_after).await,
-                Some(_) => {
-                    tracing::warn!(
-                        "the log exceeds BELLWETHER_LOG_MAX_BYTES, so it loses entries that a member needs after its snapshot. If that member never catches up, raise BELLWETHER_LOG_MAX_BYTES"
-                    );
-                    self.purge(snapshot.index).await;
-                }
-                None => self.purge(snapshot.index).await,
+            self.purge(snapshot.index).await;
+            for (peer, _) in self.needs_of_followers().filter(|(_, after)| *after < snapshot.index) {
+                tracing::warn!(
+                    "the log exceeds BELLWETHER_LOG_MAX_BYTES, so it loses entries that the member at {} still needs. If that member never catches up, raise BELLWETHER_LOG_MAX_BYTES",
+                    peer.url()
+                );
+                // The engine purges nothing that an open stream has yet to send.
+                peer.end_stream();
             }
         }
         // An error means that the engine has stopped, which is handled elsewhere.
         let _ = self.inner.raft.trigger().snapshot().await;
     }
 
-    /// Deletes the entries up to this one, unless a follower needs them after its snapshot. If the database lacks
-    /// some of them, that takes a second call.
+    /// Deletes the entries up to this one, except those that are kept for followers. If the database lacks some of
+    /// them, those take a second call.
     #[doc(hidden)]
     pub async fn trim_log_upto(&self, upto: LogIndex) {
-        let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
-        if snapshot.is_some_and(|last| last.index >= upto) {
+        let snapshot = self.inner.raft.metrics().borrow_watched().snapshot.map(|last| last.index);
+        if let Some(upto) = snapshot.min(Some(upto)) {
             self.purge(self.kept_for_followers(upto).unwrap_or(upto)).await;
-        } else {
+        }
+        if snapshot < Some(upto) {
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().snapshot().await;
         }
@@ -77,18 +79,24 @@ impl Consensus {
     }
 
     /// The entry after which a follower needs the log, if that is before `upto`.
-    fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
-        let view = self.view();
-        let needs = view.members.iter().filter(|member| member.id != self.me()).filter_map(|member| {
+    #[doc(hidden)]
+    pub fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
+        self.needs_of_followers().map(|(_, after)| after).min().filter(|index| *index < upto)
+    }
+
+    /// The followers that receive entries or a snapshot, each with the entry after which it needs the log.
+    fn needs_of_followers(&self) -> impl Iterator<Item = (Arc<Peer>, LogIndex)> {
+        let View { members, term, .. } = self.view();
+        members.into_iter().filter(|member| member.id != self.me()).filter_map(move |member| {
             let peer = self.peer(member.id)?;
-            let snapshot = peer.sent_snapshot(view.term)?;
             // An install can take minutes. Meanwhile the follower confirms no heartbeat, because it cannot take
             // entries.
             let is_there =
                 member.answered_within(CATCH_UP_TIMEOUT) || peer.took_snapshot_within(CATCH_UP_TIMEOUT);
-            is_there.then(|| member.matched.map_or(snapshot, |matched| matched.max(snapshot)))
-        });
-        needs.min().filter(|index| *index < upto)
+            let snapshot = peer.sent_snapshot(term).filter(|_| is_there);
+            let after = member.matched.max(snapshot).filter(|_| snapshot.is_some() || peer.has_stream())?;
+            Some((peer, after))
+        })
     }
 
     async fn purge(&self, upto: LogIndex) {

@@ -69,7 +69,11 @@ impl DiskSpace {
             self.consensus.report_durable();
             let log_bytes = self.log.disk_bytes();
             if log_bytes > max_bytes {
-                self.consensus.trim_log().await;
+                let excess = self.log.end_of_oldest_segments(log_bytes - max_bytes);
+                match excess.and_then(|end| self.consensus.kept_for_followers(end)) {
+                    Some(_) => self.consensus.trim_log().await,
+                    None => self.consensus.trim_log_upto(LogIndex::MAX).await,
+                }
             } else if let Some(end) = self.end_of_spare_log(log_bytes).max(self.end_of_costly_log(log_bytes))
             {
                 self.consensus.trim_log_upto(end).await;

@@ -10,7 +10,7 @@ pub(super) mod tests;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -93,6 +93,8 @@ pub struct Peer {
     header: Header,
     /// The connections, each with the address to which it was made.
     lanes: [Mutex<Option<(String, Dial)>>; LANES.len()],
+    /// The connection of the stream of entries, while one is open.
+    stream: Mutex<Weak<Arc<Connection>>>,
     confirmations: Semaphore,
     /// The time of the peer's last response that accepted this node as the leader of this term.
     followed: Mutex<Option<(Term, Instant)>>,
@@ -426,6 +428,21 @@ impl Peer {
         self.sent_snapshot.lock().filter(|(led, _)| *led == term).map(|(_, last)| last)
     }
 
+    /// The stream of entries counts as open until the result is dropped.
+    pub(super) fn note_stream(&self, connection: Arc<Connection>) -> impl Send + use<> {
+        let stream = Arc::new(connection);
+        *self.stream.lock() = Arc::downgrade(&stream);
+        stream
+    }
+
+    pub(crate) fn has_stream(&self) -> bool {
+        self.stream.lock().strong_count() > 0
+    }
+
+    pub(crate) fn end_stream(&self) {
+        self.stream.lock().upgrade().inspect(|connection| connection.close());
+    }
+
     pub(super) fn note_heard_in_transfer(&self) {
         *self.heard_in_transfer.lock() = Some(Instant::now());
     }
@@ -541,6 +558,7 @@ impl PeerPool {
                 common: self.common.clone(),
                 header: Header { to: id.0, ..self.header.clone() },
                 lanes: Default::default(),
+                stream: Mutex::default(),
                 confirmations: Semaphore::new(MAX_CONFIRMATIONS),
                 followed: Mutex::default(),
                 voted_with: Mutex::default(),

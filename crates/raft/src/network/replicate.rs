@@ -158,6 +158,7 @@ where
         let opened = opening.await.and_then(Result::ok).ok_or_else(silent)?;
         let replies = opened.map_err(|status| unreachable(peer.failed(&bulk, &status)))?.into_inner();
 
+        let _open = peer.note_stream(bulk.clone());
         let replies = through(peer.link().cloned(), |link| &link.receive, Lane::Control, replies);
         let mut replies = pin!(replies.take_until(bulk.closed()));
         let mut stalled = false;
