@@ -50,6 +50,7 @@ mod event_log;
 mod file_corruption;
 mod footprint;
 mod forwarding;
+mod full_machines;
 mod grade;
 mod guarantees;
 mod hostile;

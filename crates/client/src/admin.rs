@@ -50,10 +50,11 @@ pub enum Admin<'a> {
         recovers: bool,
     },
     RotateKey,
-    /// These three have a message of etcd's API. The first names a call of the service, such as `user/add`.
+    /// These four have a message of etcd's API. The first names a call of the service, such as `user/add`.
     Auth(&'a str, &'a Json),
     Alarm(&'a Json),
     Txn(&'a Json),
+    CompactInEtcd(&'a Json),
 }
 
 impl Admin<'_> {
@@ -63,7 +64,10 @@ impl Admin<'_> {
         let target =
             if matches!(self, Self::Usage { .. }) { client.with_consistency(target) } else { target };
         let body = match self {
-            Self::Auth(_, message) | Self::Alarm(message) | Self::Txn(message) => message.to_string(),
+            Self::Auth(_, message)
+            | Self::Alarm(message)
+            | Self::Txn(message)
+            | Self::CompactInEtcd(message) => message.to_string(),
             _ => String::new(),
         };
 
@@ -121,6 +125,7 @@ impl Admin<'_> {
             Self::Auth(call, _) => (Method::POST, at(&format!("/v3/auth/{call}"))),
             Self::Alarm(_) => (Method::POST, at("/v3/maintenance/alarm")),
             Self::Txn(_) => (Method::POST, at("/v3/kv/txn")),
+            Self::CompactInEtcd(_) => (Method::POST, at("/v3/kv/compaction")),
         })
     }
 }

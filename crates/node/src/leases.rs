@@ -37,7 +37,7 @@ use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
 use bellwether_raft::Consensus;
-use bellwether_store::{Reply, Store};
+use bellwether_store::{Deletion, Reply, Store};
 
 /// How often a leader reads its clock and checks for expired leases. A lease expires late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no
@@ -144,11 +144,12 @@ impl Leases {
     /// Returns true if there may be more to do at once.
     async fn propose_next_action(&self) -> bool {
         let Some(clock_ms) = self.clock_if_responsible() else { return false };
-        let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
         let written_ms = self.store.lease_clock_ms();
         // The response to a keep-alive can be in flight for that long without the election of another leader.
         let grace = self.consensus.timing().lease();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
+        let first = self.postpone_without_room(first, clock_ms.saturating_sub(grace_ms)).await;
         let action = LeaseAction::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&action, LeaseAction::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = action.command() else { return false };
@@ -159,6 +160,25 @@ impl Leases {
         }
         // If the write fails, the next poll finds the same work.
         written.is_ok() && full
+    }
+
+    /// Postpones the expired leases for whose tombstones the disk has no room, so that they do not hold up the others.
+    async fn postpone_without_room(&self, mut leases: Vec<(i64, u64)>, until_ms: u64) -> Vec<(i64, u64)> {
+        let (mut reservations, mut outcome) = (Vec::new(), Ok(()));
+        for (id, deadline_ms) in leases.iter_mut().filter(|(_, deadline_ms)| *deadline_ms <= until_ms) {
+            match self.writes.deletion_room.reserve(vec![Deletion::Lease(*id)]).await {
+                Ok(reservation) => reservations.push(reservation),
+                Err(error) => {
+                    *deadline_ms = u64::MAX;
+                    outcome = outcome.and(Err(format!("lease {id:016x}: {error}")));
+                }
+            }
+        }
+        if let Err(error) = &outcome {
+            tracing::error!("cannot delete the keys of the expired {error}");
+        }
+        self.writes.metrics.background.note("delete the keys of an expired lease", &outcome);
+        leases
     }
 
     /// An expiry deletes keys without a client, so the audit log must explain it, too.

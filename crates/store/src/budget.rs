@@ -1,4 +1,4 @@
-//! What changes cost until the database has them, for callers that must stay within their memory and their disk.
+//! The memory for changes that the database does not have yet. The store only counts it, and its callers wait.
 
 use std::sync::atomic::Ordering;
 

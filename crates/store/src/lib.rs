@@ -96,6 +96,7 @@ mod sweep;
 mod tail;
 mod timeline;
 mod times;
+mod tombstones;
 mod txn;
 mod types;
 mod users;
@@ -133,6 +134,7 @@ pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
 pub use timeline::{MAX_CLOCK_SKEW_MS, NoRevision, TimelineContext};
 pub use times::Times;
+pub use tombstones::Deletion;
 pub use types::{
     AppliedMembership, AppliedState, Change, HistoryPage, HistoryRow, KeyHistory, KeyRange, KeyValue,
     KeyVersion, Lease, PageLimit, RangeQuery, RangeResult, ReadError, RevisionBounds, Sort, SortBy,

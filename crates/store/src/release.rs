@@ -55,8 +55,7 @@ impl Flusher {
     /// the repack.
     pub(super) fn release_space(&mut self) -> io::Result<bool> {
         // While an older view is open, the pages that a commit replaces stay in use, so it would only take space.
-        let has_room = self.shared.disk.free_bytes().is_none_or(|free| free >= STEP_ROOM_BYTES);
-        let may_commit = has_room && self.database.view_count() == 1;
+        let may_commit = self.has_room_for_step() && self.database.view_count() == 1;
         if may_commit {
             self.guarded(Self::advance_repack)?;
         }
@@ -76,6 +75,10 @@ impl Flusher {
         })?;
         self.reclaimable.may_have_free_pages = !(is_released && frees_all);
         Ok(frees_all && self.reclaimable.repack_from.is_some())
+    }
+
+    pub(super) fn has_room_for_step(&self) -> bool {
+        self.shared.disk.free_bytes().is_none_or(|free| free >= STEP_ROOM_BYTES)
     }
 
     fn advance_repack(&mut self) -> io::Result<()> {

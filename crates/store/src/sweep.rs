@@ -35,6 +35,7 @@ use redb::{ReadableTable as _, ReadableTableMetadata as _};
 use super::compression::{RowBytes, StoredRow};
 use super::database::{RowsWriter, redb_error};
 use super::meta::Meta;
+use super::pages::PAGE_BYTES;
 use super::row::RowId;
 use super::state::SharedStore;
 use bellwether_base::types::Revision;
@@ -45,6 +46,9 @@ const STEP_ROWS: usize = if cfg!(test) { 100 } else { 4_000 };
 /// In a large database, a step scans 1/`STEP_DIVISOR` of all rows. Each commit records the free pages of the whole
 /// file, so with steps of a fixed size, a pass would take quadratic time.
 const STEP_DIVISOR: u64 = 1_000;
+/// The free space that a step needs for each of its rows, in bytes. A scattered row costs a new page, and the old pages
+/// stay in use for two more steps.
+const ROOM_PER_ROW: u64 = 8 * PAGE_BYTES;
 /// The number of rows that are looked up in the index, or removed from it, under one lock of the state. The lock lasts
 /// about 40 µs, during which no entry is applied and no reader gets the lock.
 pub(super) const ROWS_PER_LOCK: usize = 100;
@@ -118,6 +122,8 @@ pub(super) fn step(
     let sweep = meta.sweep().toward(goal);
     let (start, end) = (sweep.next_row(), RowId::last_of(sweep.goal));
     let limit = STEP_ROWS.max((rows.len().map_err(redb_error)? / STEP_DIVISOR) as usize);
+    let affordable = shared.disk.free_bytes().map_or(usize::MAX, |free| (free / ROOM_PER_ROW) as usize);
+    let limit = limit.min(affordable.max(1));
     let scanned = read_rows(rows, start, end, limit)?;
     let reached = if scanned.len() < limit { end } else { scanned.last().map_or(end, |row| row.id) };
 

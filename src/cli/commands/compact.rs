@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::ranges::{is_compacted, revision_of_read};
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, FormatArgs};
 
@@ -110,19 +111,4 @@ async fn compact(client: &Client, revision: u64) -> Result<&'static str, Failure
         Err(Error::Invalid { .. }) if is_compacted(client, revision).await => Ok(ALREADY_GONE),
         Err(error) => Err(error.into()),
     }
-}
-
-/// The node refuses to compact the same history twice, which is no failure for this command.
-async fn is_compacted(client: &Client, revision: u64) -> bool {
-    let read = revision_of_read(client, Some(revision.saturating_sub(1).max(1))).await;
-    // Revision 1 has no history before it.
-    revision <= 1 || matches!(read, Err(Error::Compacted { .. }))
-}
-
-async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
-    #[derive(serde::Deserialize)]
-    struct Page {
-        revision: u64,
-    }
-    Ok(Admin::FirstKey { revision }.send::<Page>(client).await?.revision)
 }

@@ -1,8 +1,10 @@
 //! `bellwether del`: deletes a key, or all keys with a prefix. The exit code is 3 if a single key did not exist.
 
+mod in_parts;
+
 use std::io::{self, IsTerminal};
 
-use bellwether_client::{Client, Deleted, KeyRange, ReadOptions};
+use bellwether_client::{Client, Deleted, Error, KeyRange, ReadOptions};
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -14,7 +16,8 @@ use crate::cli::ui::{complete, input, output, pointers};
 const EXAMPLES: &str = "\
 Examples:
   bellwether del config/color               delete a key
-  bellwether del --prefix config/           delete all keys below config/";
+  bellwether del --prefix config/           delete all keys below config/
+  bellwether del --prefix jobs/ --compact   delete very many keys from a full disk";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -34,6 +37,11 @@ pub struct Del {
     /// List the keys, and delete nothing
     #[arg(long, conflicts_with = "if_match")]
     dry_run: bool,
+
+    /// Delete the keys in parts instead of at once, and delete the history of the whole store after each part. This
+    /// needs hardly any free disk space, and cannot be undone
+    #[arg(long, requires = "prefix")]
+    compact: bool,
 
     /// Delete every key of the store: --prefix '' --all
     #[arg(long, requires = "prefix")]
@@ -80,9 +88,14 @@ impl Del {
         let options = self.write.options();
         let deleted = endpoints::block_on(async {
             if !self.yes && io::stdin().is_terminal() {
-                endpoints::until_signal(Call::Read, confirm(client, range)).await?;
+                endpoints::until_signal(Call::Read, self.confirm(client, range)).await?;
             }
-            let delete = async { Ok(client.delete_range(range, &options).await?) };
+            let delete = async {
+                match self.compact {
+                    true => in_parts::delete(client, range, &options).await,
+                    false => client.delete_range(range, &options).await.map_err(explain),
+                }
+            };
             endpoints::until_signal(Call::Write, delete).await
         })?;
         if deleted.deleted == 0 {
@@ -104,16 +117,25 @@ impl Del {
         let summary = format!("{} would be deleted", output::keys(preview.count()));
         preview.end(summary)
     }
+
+    /// Shows the number of keys, and fails unless the user agrees.
+    async fn confirm(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
+        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let keys = ranges::count(client, range, &options).await?;
+        let history = if self.compact { ", and the history of all keys" } else { "" };
+        if keys == 0 || input::confirm(&format!("Delete {}{history}?", output::keys(keys))).await? {
+            return Ok(());
+        }
+        Err(Failure::error("nothing was deleted"))
+    }
 }
 
-/// Shows the number of keys, and fails unless the user agrees.
-async fn confirm(client: &Client, range: &KeyRange) -> Result<(), Failure> {
-    let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
-    let keys = ranges::count(client, range, &options).await?;
-    if keys == 0 || input::confirm(&format!("Delete {}?", output::keys(keys))).await? {
-        return Ok(());
+fn explain(error: Error) -> Failure {
+    if !in_parts::is_disk_full(&error) {
+        return error.into();
     }
-    Err(Failure::error("nothing was deleted"))
+    Failure::error("the disk is too full to record the deletion of so many keys, so nothing was deleted")
+        .hint("add --compact, which deletes them in parts, and deletes the history of all keys in between")
 }
 
 fn shown(deleted: &Deleted) -> String {

@@ -1,6 +1,7 @@
-//! Reads of whole ranges.
+//! Reads of whole ranges, and of the revisions that are readable.
 
 use bellwether_base::limits::MAX_ROWS;
+use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
 
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
@@ -16,4 +17,19 @@ pub async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> 
 /// Whether the key is an entry in the queue of a lock or an election. Such a key is coordination state, not data.
 pub fn is_queue_entry(entry: &KeyValue) -> bool {
     entry.lease.is_some_and(|lease| bellwether_node::queue_of(entry.key.as_bytes(), lease.number()).is_some())
+}
+
+/// The node refuses to compact the same history twice, which is no failure for a command.
+pub async fn is_compacted(client: &Client, revision: u64) -> bool {
+    let read = revision_of_read(client, Some(revision.saturating_sub(1).max(1))).await;
+    // Revision 1 has no history before it.
+    revision <= 1 || matches!(read, Err(Error::Compacted { .. }))
+}
+
+pub async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
+    #[derive(serde::Deserialize)]
+    struct Page {
+        revision: u64,
+    }
+    Ok(Admin::FirstKey { revision }.send::<Page>(client).await?.revision)
 }

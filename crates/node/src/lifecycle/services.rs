@@ -25,7 +25,7 @@ use crate::reads::ClusterReads;
 use crate::vitals::applying;
 use crate::writes::batch::Clocks;
 use crate::writes::formats::Versions;
-use crate::writes::{WriteQueue, Writes};
+use crate::writes::{DeletionRoom, WriteQueue, Writes};
 use crate::{Node, Shared, event_log, watch};
 use bellwether_raft::election::Condition;
 use bellwether_raft::network::pool::PeerRefusal;
@@ -64,6 +64,7 @@ impl Node {
             clocks: clocks.clone(),
             name: config.name.clone(),
             store: store.clone(),
+            deletion_room: DeletionRoom::new(world.disk.clone(), store.clone(), config.min_free_bytes),
             write_log: write_log.clone(),
             versions: versions.clone(),
             health: health.clone(),
@@ -259,10 +260,10 @@ impl Node {
         let (log, store) = (log.clone(), store.clone());
         let workers = world.workers.clone();
         let space = Arc::new(DiskSpace { config, disk, workers, log, store, consensus, health });
-        tasks.spawn(compaction::compact(space.clone(), writes, lease));
+        tasks.spawn(compaction::compact(space.clone(), writes.clone(), lease));
         tasks.spawn(space.clone().limit_log());
         tasks.spawn(space.clone().release_space());
-        tasks.spawn(space.clone().watch_space());
+        tasks.spawn(space.clone().watch_space(writes));
         tasks.spawn(space.watch_stalls());
     }
 }

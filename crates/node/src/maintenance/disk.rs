@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::health::Health;
+use crate::writes::Writes;
 use bellwether_base::env::{Disk, Workers};
 use bellwether_base::types::LogIndex;
 use bellwether_raft::Consensus;
@@ -90,8 +91,9 @@ impl DiskSpace {
     /// The last of the entries for which a tight disk has no room. That is one segment at a time, and the newest entries
     /// stay, because a member on an equally tight disk has no room for a snapshot.
     fn end_of_costly_log(&self, log_bytes: u64) -> Option<LogIndex> {
-        let is_costly = log_bytes > self.config.min_free_bytes && self.is_tight();
-        if is_costly { self.log.end_of_oldest_segments(0) } else { None }
+        // Renewals and deletions go on below the reserve, so even a short log could take the rest.
+        let is_large = || log_bytes > self.config.min_free_bytes || self.has_less_free_than(log_bytes);
+        if self.is_tight() && is_large() { self.log.end_of_oldest_segments(0) } else { None }
     }
 
     fn is_tight(&self) -> bool {
@@ -118,12 +120,15 @@ impl DiskSpace {
 
     /// Refuses writes that grow the store while there is no space, and accepts them again by
     /// itself.
-    pub async fn watch_space(self: Arc<Self>) {
+    pub async fn watch_space(self: Arc<Self>, writes: Arc<Writes>) {
         let mut ticks = self.consensus.ticks(SPACE_CHECK_INTERVAL);
         let (mut was_low, mut was_full, mut last_low) = (false, false, None);
         loop {
             ticks.tick().await;
-            let low = self.has_less_free_than(self.config.min_free_bytes);
+            writes.deletion_room.refresh();
+            // The rows that wait for the database can be as large as the whole reserve.
+            let low =
+                self.has_less_free_than(self.config.min_free_bytes.saturating_add(self.store.tail_bytes()));
             match (std::mem::replace(&mut was_low, low), low) {
                 (false, true) => tracing::error!(
                     "the disk is nearly full: while this node is the leader, it refuses writes that grow the data. Free some space"

@@ -10,6 +10,7 @@
 //! *unknown*, and the write is never repeated. `formats` keeps entries out of the log that a member could not read.
 
 pub mod batch;
+mod deletions;
 pub mod formats;
 mod forward;
 mod queue;
@@ -43,6 +44,7 @@ use self::formats::{LogFormats, Versions};
 use self::queue::{QueuedWrite, RETRY_AFTER, Waiter, by_kind, split};
 use self::request::{WriteRequest, WritesDone};
 
+pub use self::deletions::DeletionRoom;
 pub use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
 pub use self::unused_leases::UnusedLeases;
@@ -61,6 +63,7 @@ pub struct Writes {
     /// The name of this node.
     pub name: MemberName,
     pub store: Store,
+    pub deletion_room: DeletionRoom,
     pub write_log: WriteLog,
     pub unused_leases: UnusedLeases,
     pub versions: Arc<Versions>,
@@ -127,7 +130,15 @@ impl Writes {
 
         self.versions.wait_for_reports(&request.commands, &self.store, &self.consensus, deadline).await;
         self.check_writable(&request).map_err(count_failure)?;
-        let reply = self.queue.submit(request).map_err(count_failure)?;
+        let room = match self.deletion_room.is_ample() || self.consensus.leader() != Some(self.consensus.me())
+        {
+            true => None,
+            // Boxed, because it is rare and would enlarge the future of every write.
+            false => {
+                Box::pin(self.deletion_room.reserve(request.deletions())).await.map_err(count_failure)?
+            }
+        };
+        let reply = self.queue.submit(request, room).map_err(count_failure)?;
 
         // The write may be in the log by now, so a missing response means an unknown outcome, not a failure.
         let done = match timeout_at(deadline, reply).await {

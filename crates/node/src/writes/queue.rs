@@ -27,6 +27,7 @@ use bellwether_base::types::{Ack, Role};
 use bellwether_raft::upcoming::{UpcomingWrite, UpcomingWrites};
 
 use super::Writes;
+use super::deletions::Reservation;
 use super::request::{WriteKind, WriteRequest, WritesDone};
 
 /// The largest batch: its commands, and its bytes of keys and values. The limits keep a follower's
@@ -70,13 +71,14 @@ struct Admission {
     load: Arc<Load>,
     writes: usize,
     bytes: usize,
+    _room: Option<Reservation>,
 }
 
 impl Admission {
-    fn try_new(load: &Arc<Load>, writes: usize, bytes: usize) -> Option<Self> {
+    fn try_new(load: &Arc<Load>, writes: usize, bytes: usize, room: Option<Reservation>) -> Option<Self> {
         let others = load.writes.fetch_add(writes, Ordering::Relaxed);
         let queued = load.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let admission = Self { load: load.clone(), writes, bytes };
+        let admission = Self { load: load.clone(), writes, bytes, _room: room };
         // A write that waits alone is admitted, whatever its size.
         let has_room = others == 0 || queued + bytes <= load.max_bytes;
         (others < MAX_QUEUED_WRITES && has_room).then_some(admission)
@@ -169,12 +171,16 @@ impl WriteQueue {
         all.await.map_err(|_| Error::Stopping)
     }
 
-    pub fn submit(&self, request: WriteRequest) -> Result<oneshot::Receiver<Result<WritesDone>>> {
+    pub fn submit(
+        &self,
+        request: WriteRequest,
+        room: Option<Reservation>,
+    ) -> Result<oneshot::Receiver<Result<WritesDone>>> {
         let overloaded =
             || Error::Overloaded { why: "too many writes are waiting".to_owned(), retry_after: RETRY_AFTER };
         let load = if request.only_renews() { &self.renewals } else { &self.load };
         let admission =
-            Admission::try_new(load, request.commands.len(), request.bytes()).ok_or_else(overloaded)?;
+            Admission::try_new(load, request.commands.len(), request.bytes(), room).ok_or_else(overloaded)?;
         let (asker, answered) = answer_channel();
         let queued = QueuedWrite { request, asker, admission, _upcoming: self.upcoming.announce() };
         // The permits come first, so that the batcher never takes a command that is not counted yet.
@@ -344,7 +350,7 @@ mod tests {
         let options = WriteOptions::committed(Duration::from_secs(1));
         for _ in 0..writes {
             let request = WriteRequest { commands: vec![Op::Put(Put::default()).into()], options };
-            queue.submit(request).expect("the queue has room");
+            queue.submit(request, None).expect("the queue has room");
         }
     }
 
@@ -354,8 +360,9 @@ mod tests {
         for (many, other) in [(&put, &renewal), (&renewal, &put)] {
             let (queue, _batcher) = WriteQueue::new(usize::MAX, UpcomingWrites::default());
             let options = WriteOptions::committed(Duration::from_secs(1));
-            let is_admitted =
-                |op: &Op| queue.submit(WriteRequest { commands: vec![op.clone().into()], options }).is_ok();
+            let is_admitted = |op: &Op| {
+                queue.submit(WriteRequest { commands: vec![op.clone().into()], options }, None).is_ok()
+            };
 
             assert!((0..MAX_QUEUED_WRITES).all(|_| is_admitted(many)));
             assert!(!is_admitted(many) && is_admitted(other));

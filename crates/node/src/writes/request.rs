@@ -10,7 +10,7 @@ use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{Command, command};
 use bellwether_base::types::{Ack, LogId, MemberName};
-use bellwether_store::{Reply, grows};
+use bellwether_store::{Deletion, KeyRange, Reply, grows};
 
 use super::formats::format_of;
 
@@ -88,6 +88,8 @@ pub struct WritesDone {
 pub struct WriteKind {
     ack: Ack,
     grows: bool,
+    /// `None` if the write deletes nothing.
+    deletes_many: Option<bool>,
     only_renews: bool,
     answered_early: bool,
     /// An older leader refuses a message if it cannot read one of the commands.
@@ -110,6 +112,10 @@ impl WriteRequest {
         self.commands.iter().any(grows)
     }
 
+    pub(super) fn deletions(&self) -> Vec<Deletion> {
+        self.commands.iter().filter_map(|command| command.op.as_ref()).flat_map(Deletion::all_of).collect()
+    }
+
     pub(super) fn only_renews(&self) -> bool {
         self.commands.iter().all(|command| matches!(command.op, Some(command::Op::LeaseRenew(_))))
     }
@@ -129,6 +135,11 @@ impl WriteRequest {
         WriteKind {
             ack: self.options.ack,
             grows: self.grows(),
+            deletes_many: self
+                .deletions()
+                .iter()
+                .map(|it| !matches!(it, Deletion::Range(KeyRange::One(_))))
+                .max(),
             only_renews: self.only_renews(),
             answered_early: self.may_be_answered_early(),
             format: format_of(&self.commands),

@@ -16,6 +16,7 @@ mod properties;
 mod queues;
 mod rebuild;
 mod snapshots;
+mod space;
 mod transactions;
 
 use std::sync::Arc;

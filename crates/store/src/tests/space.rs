@@ -1,0 +1,62 @@
+//! Work that must not take the last byte of the disk.
+
+use rand::Rng as _;
+
+use super::snapshots::{dump, offer};
+use super::*;
+
+impl Fixture {
+    fn leave_free(&self, bytes: u64) {
+        const HUGE: u64 = 1 << 40;
+        self.disk.set_capacity(Some(HUGE));
+        let used = HUGE - self.disk.free_bytes().expect("a capacity");
+        self.disk.set_capacity(Some(used + bytes));
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_that_runs_out_of_room_leaves_nothing_behind() {
+    // Each of these values takes a whole page, which is twice its size.
+    let (mut source, mut rng) = (Fixture::new(), SmallRng::seed_from_u64(1));
+    for n in 0..3000 {
+        let mut value = vec![0; 2100];
+        rng.fill_bytes(&mut value);
+        source.apply(vec![put(n.to_string(), value)]);
+    }
+    source.flush_all().await;
+    let bytes = dump(&source.store);
+
+    let fixture = Fixture::new();
+    fixture.leave_free(12 << 20);
+    let mut writer = fixture.store.receive().expect("receives");
+    writer.write(&bytes).expect("the stream fits");
+    assert_eq!(writer.finish().map(drop).expect_err("no room").kind(), io::ErrorKind::StorageFull);
+    assert_eq!(fixture.disk.list("").expect("lists"), ["state.redb"]);
+
+    // The engine drops a snapshot that comes too late.
+    fixture.disk.set_capacity(None);
+    drop(offer(&fixture.store, &bytes).expect("whole"));
+    assert_eq!(fixture.disk.list("").expect("lists"), ["state.redb"]);
+    assert!(fixture.store.failure().is_none());
+}
+
+#[tokio::test]
+async fn each_way_to_delete_keys_is_measured() {
+    let mut fixture = Fixture::new();
+    fixture.apply_one(Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 100 }).into());
+    let leased = |n| Op::Put(Put { key: format!("k{n:031}").into(), lease: 7, ..Put::default() }).into();
+    fixture.apply((0..10).map(leased).chain([put("other", "1")]).collect());
+
+    let range = Delete { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let txn = |op| Txn { failure: vec![TxnOp { op: Some(op) }], ..Txn::default() };
+    for op in [
+        Op::Delete(range.clone()),
+        Op::Txn(txn(txn_op::Op::Txn(txn(txn_op::Op::Delete(range))))),
+        Op::LeaseRevoke(LeaseRevoke { id: 7 }),
+        Op::LeaseExpire(LeaseExpire { ids: vec![7], until_ms: 0 }),
+    ] {
+        let [deletion] = &Deletion::all_of(&op)[..] else { panic!("not one deletion: {op:?}") };
+        assert_eq!(fixture.store.tombstone_bytes(deletion, u64::MAX).await, 10 * 64, "{op:?}");
+        assert_eq!(fixture.store.tombstone_bytes(deletion, 100).await, 3 * 64, "the count ends early");
+    }
+}

@@ -1,0 +1,101 @@
+//! Predicts the disk space that a deletion takes: one tombstone for each key, until a compaction removes it.
+
+use bytes::Bytes;
+
+use super::pages::PAGE_BYTES;
+use super::{KeyRange, Store};
+use bellwether_base::proto::log::{Delete, Txn, command::Op, txn_op};
+
+/// A tombstone's id, its numbers and its share of the inner pages, in bytes.
+const OVERHEAD_BYTES: u64 = 32;
+/// The keys that are measured under one lock, which takes some tens of microseconds.
+const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 1024 };
+
+/// Keys that an operation may delete.
+#[doc(hidden)]
+pub enum Deletion {
+    Range(KeyRange),
+    Lease(i64),
+}
+
+impl Deletion {
+    /// Both branches of a transaction count, because only apply chooses one.
+    pub fn all_of(op: &Op) -> Vec<Self> {
+        match op {
+            Op::Delete(delete) => vec![Self::of(delete)],
+            Op::Txn(txn) => Self::in_txn(txn),
+            Op::LeaseRevoke(revoke) => vec![Self::Lease(revoke.id)],
+            Op::LeaseExpire(expire) => expire.ids.iter().copied().map(Self::Lease).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn of(delete: &Delete) -> Self {
+        Self::Range(KeyRange::of_request(&delete.key, &delete.range_end))
+    }
+
+    fn in_txn(txn: &Txn) -> Vec<Self> {
+        let mut all = Vec::new();
+        for operation in txn.success.iter().chain(&txn.failure) {
+            match &operation.op {
+                Some(txn_op::Op::Delete(delete)) => all.push(Self::of(delete)),
+                Some(txn_op::Op::Txn(nested)) => all.append(&mut Self::in_txn(nested)),
+                Some(txn_op::Op::Put(_) | txn_op::Op::Range(_)) | None => {}
+            }
+        }
+        all
+    }
+}
+
+/// The space of one tombstone, including its share of the page's unused end.
+fn cost(key: &[u8]) -> u64 {
+    let bytes = key.len() as u64 + OVERHEAD_BYTES;
+    PAGE_BYTES.checked_div(PAGE_BYTES / bytes).unwrap_or(bytes.next_power_of_two())
+}
+
+/// The cost of the first keys, and the last of them if more may follow.
+fn step<'a>(keys: impl Iterator<Item = &'a [u8]>) -> (u64, Option<&'a [u8]>) {
+    let (mut bytes, mut last) = (0, None);
+    for (number, key) in (1..=KEYS_PER_STEP).zip(keys) {
+        bytes += cost(key);
+        last = (number == KEYS_PER_STEP).then_some(key);
+    }
+    (bytes, last)
+}
+
+impl Store {
+    /// No deletion can take more space than this.
+    #[doc(hidden)]
+    pub fn max_tombstone_bytes(&self) -> u64 {
+        let stats = self.stats();
+        2 * (stats.row_bytes + stats.keys * OVERHEAD_BYTES)
+    }
+
+    /// The space that this deletion would take now. The count ends early once it has passed `limit`.
+    #[doc(hidden)]
+    pub async fn tombstone_bytes(&self, deletion: &Deletion, limit: u64) -> u64 {
+        let (mut total, mut after) = (0, None);
+        loop {
+            let (bytes, last) = self.measure_keys(deletion, after.as_ref());
+            total += bytes;
+            if last.is_none() || total > limit {
+                return total;
+            }
+            after = last;
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn measure_keys(&self, deletion: &Deletion, after: Option<&Bytes>) -> (u64, Option<Bytes>) {
+        let state = self.inner.shared.state.read();
+        let owned = |(bytes, last): (u64, Option<&[u8]>)| (bytes, last.map(Bytes::copy_from_slice));
+        match deletion {
+            Deletion::Lease(id) => owned(step(state.leases.keys_after(*id, after).map(|key| &key[..]))),
+            Deletion::Range(range) => {
+                let (first, end) = range.clone().into_request();
+                let next = after.map_or(first, |key| [key, &[0][..]].concat().into());
+                owned(step(state.index.live_keys(&KeyRange::of_request(&next, &end))))
+            }
+        }
+    }
+}
