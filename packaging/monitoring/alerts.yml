@@ -74,7 +74,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is close to its quota, or to a full disk."
+          summary: "{{ $labels.instance }} is close to its quota, or its disk may soon have no room for a snapshot."
 
       - alert: BellwetherDiskFillsUp
         expr: predict_linear(bellwether_disk_free_bytes[6h], 86400) < 0

@@ -385,3 +385,17 @@ fn failures_that_ended_with_an_election_have_a_known_cause() {
     assert_eq!(first_with(3), (Severity::Warning, false));
     assert_eq!(first_with(15), (Severity::Serious, true));
 }
+
+#[test]
+fn a_member_is_warned_while_a_snapshot_still_fits() {
+    for (size, free_mib, is_warned) in [(3, 1500, false), (3, 1200, true), (1, 1200, false)] {
+        let mut survey = healthy(size);
+        let facts = &mut survey.facts[0];
+        (facts.store_bytes, facts.disk_bytes) = (1000 << 20, Some(1400 << 20));
+        facts.free_disk_bytes = Some(free_mib << 20);
+
+        let findings = diagnose(&survey, &[]).findings;
+        let warns = |it: &Finding| it.cause == Cause::DiskSpace && it.evidence.contains("for a snapshot");
+        assert_eq!(findings.iter().any(warns), is_warned, "{size} nodes, {free_mib} MiB");
+    }
+}

@@ -107,22 +107,34 @@ pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
+/// The most space that the database of a snapshot takes: no more than the node's files now, and no more than its rows
+/// in half-empty pages. A single node gets no snapshots.
+fn snapshot_bytes(facts: &Facts) -> u64 {
+    /// The id of a row, and its place in a page.
+    const ROW_BYTES: u64 = 16;
+    let ids = facts.keys.saturating_add(facts.old_versions).saturating_mul(ROW_BYTES);
+    let in_pages = facts.store_bytes.saturating_mul(2).saturating_add(ids);
+    if facts.members.len() > 1 { in_pages.min(facts.disk_bytes.unwrap_or(0)) } else { 0 }
+}
+
 pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let stored = facts.store_bytes;
-        let wanted = facts.min_free_bytes.saturating_add(MIN_ROOM_BYTES.max(stored / 2));
+        let snapshot = snapshot_bytes(facts);
+        let wanted = facts.min_free_bytes.saturating_add(MIN_ROOM_BYTES.max(stored / 2).max(snapshot));
         let is_near = |quota: &u64| facts.lacks_room || stored as f64 >= *quota as f64 * QUOTA_SHARE;
 
         // A full disk is reported first. If neither the disk nor the quota is nearly full, `?` ends the rule.
         let (evidence, advice) = match facts.free_disk_bytes.filter(|free| *free < wanted) {
             Some(free) => {
-                let free = words::size(free);
-                let reserve = words::size(facts.min_free_bytes);
-                (
-                    format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}."),
-                    "Enlarge the disk",
-                )
+                let risk = (free.saturating_sub(facts.min_free_bytes) < snapshot).then(|| {
+                    let size = words::size(snapshot);
+                    format!("To catch up or repair itself, it may need up to {size} for a snapshot.")
+                });
+                let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
+                let state = format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}.");
+                (words::sentences([Some(state), risk]), "Enlarge the disk")
             }
             None => {
                 let stored = words::size(stored);
