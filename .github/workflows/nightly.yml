@@ -27,7 +27,7 @@ jobs:
           - {name: simulation, steps: simulation}
           - {name: processes, steps: volumes long tours queue}
           - {name: grader, steps: grader}
-          - {name: load, steps: benches overload soak health}
+          - {name: load, steps: benches sizing overload soak health}
           - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}
           - {name: network, steps: network}
