@@ -128,7 +128,9 @@ impl Timeline {
         state.first_status.get_or_insert(call.ended);
         if role == Role::Leader {
             let first = state.leaders.entry(term).or_insert_with(|| call.clone());
-            if first.node != call.node && state.two_leaders.is_none() {
+            if first.node != call.node
+                && state.two_leaders.as_ref().is_none_or(|[known, _]| known.term() < Some(term))
+            {
                 state.two_leaders = Some([first.clone(), call.clone()]);
             }
             if state.leaders.len() > MAX_EVENTS {
@@ -198,7 +200,7 @@ impl Timeline {
         self.state.lock().leaders.last_key_value().map(|(_, status)| status.ended)
     }
 
-    /// The statuses of two nodes that have led the same term.
+    /// The statuses of two nodes that have led the same term, which is the newest such term.
     pub fn two_leaders(&self) -> Option<[Call; 2]> {
         self.state.lock().two_leaders.clone()
     }

@@ -41,6 +41,7 @@ pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Nothing).await).await?;
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Heartbeats).await).await?;
     let crossed = trial.rounds(async |_| crossed_requests(trial).await).await?;
+    expect_one_leader(trial, TWO_VOTES)?;
     // Either contest tests a vote for another node, but only crossed requests test the vote for oneself.
     Ok(together.max(in_turn).min(crossed))
 }
@@ -73,7 +74,7 @@ async fn crossed_requests(trial: &Trial<'_>) -> Graded<Coverage> {
     let term = statuses.iter().flatten().filter_map(Call::term).min();
     let answered = join_all(ways.map(|(from, to)| ask_rival(trial, from, to, term))).await;
 
-    expect_one_leader(trial, OWN_VOTE_FORGOTTEN)?;
+    expect_one_leader_after(trial, old_term, OWN_VOTE_FORGOTTEN)?;
     let is_candidate = |status: &Option<Call>| {
         status.as_ref().is_some_and(|it| it.term() == term && it.parsed.role != Some(Role::Follower))
     };
@@ -117,6 +118,7 @@ fn has_answered(trial: &Trial<'_>, node: usize, caller: usize, span: Range<Durat
 pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Crash).await).await?;
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Crash).await).await?;
+    expect_one_leader(trial, TWO_VOTES)?;
     Ok(together.max(in_turn))
 }
 
@@ -162,7 +164,7 @@ async fn contest(trial: &Trial<'_>, order: Order, between: Between) -> Graded<Co
     let is_decided = |status: &Call| status.leads() || status.term() > victory.term();
     trial.pass_calls_until(second, voter, (trial.timeout() / 2).max(HANDLING_TIME * 6), is_decided).await;
     let hint = if between == Between::Crash { VOTE_NOT_SAVED } else { TWO_VOTES };
-    expect_one_leader(trial, hint).map_err(|flaw| flaw.about(voter))?;
+    expect_one_leader_after(trial, old_term, hint).map_err(|flaw| flaw.about(voter))?;
 
     let asked = if order == Order::Together { asked_at } else { asked };
     let rival = asked.filter(|it| it.term() == victory.term() && it.parsed.role != Some(Role::Follower));
@@ -255,6 +257,12 @@ async fn between_requests(trial: &Trial<'_>, between: Between, leader: usize, vo
         }
     }
     Ok(())
+}
+
+/// The hint explains only the election that the grader has arranged, not one that the nodes held up to `old_term`.
+fn expect_one_leader_after(trial: &Trial<'_>, old_term: Option<u64>, hint: &str) -> Graded {
+    let is_arranged = trial.timeline().two_leaders().is_some_and(|[one, _]| one.term() > old_term);
+    if is_arranged { expect_one_leader(trial, hint) } else { Ok(()) }
 }
 
 /// No two nodes may have called themselves leader in the same term.
