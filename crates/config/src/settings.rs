@@ -60,8 +60,8 @@ pub struct Settings {
     /// if other members use others, for example behind tunnels. It no longer finds them if they move
     #[arg(long, env = "BELLWETHER_PEER_IDS", value_name = "NAMES", default_value = "")]
     pub peer_ids: String,
-    /// URLs of members of a running cluster, comma separated: this node joins the cluster as a new member.
-    /// A member only checks that no other cluster answers there
+    /// URLs of members of a running cluster, comma separated: a node without data joins there instead of at
+    /// PEERS, and never bootstraps a cluster. The list may contain the node itself
     #[arg(long, env = "BELLWETHER_JOIN", value_name = "URLS", default_value = "")]
     pub join: String,
 

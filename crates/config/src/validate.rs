@@ -124,17 +124,12 @@ impl Settings {
         let default_ip = if self.secret_file().is_some() { "::" } else { "127.0.0.1" };
         let listen = self.listen.as_deref().filter(|ip| !ip.is_empty()).unwrap_or(default_ip);
         let listen = check.value("LISTEN", listen_address(listen));
-        let peers = match (self.peers.is_empty(), self.joins()) {
-            (_, false) => check.value("PEERS", peer_urls(&self.peers)),
-            (true, true) => check.value("JOIN", peer_urls(&self.join)),
-            (false, true) => {
-                let why =
-                    "PEERS is for a new cluster and BELLWETHER_JOIN for a running one: set only one of them";
-                check.value("JOIN", Err(why.to_owned()))
-            }
-        };
+        let listed = check.value("PEERS", peer_urls(&self.peers));
+        // `JOIN` replaces `PEERS`, which may be outdated, and then may lead to another cluster.
+        let peers = if self.joins() { check.value("JOIN", peer_urls(&self.join)) } else { listed.clone() };
+        let named = if self.peers.is_empty() { &peers } else { &listed };
         let fixed_peers =
-            peers.as_ref().and_then(|urls| check.value("PEER_IDS", named_peers(&self.peer_ids, urls)));
+            named.as_ref().and_then(|urls| check.value("PEER_IDS", named_peers(&self.peer_ids, urls)));
         let advertise = self.advertise_url.as_deref().filter(|url| !url.is_empty());
         let advertise_url = check.value("ADVERTISE_URL", advertise.map(parse_node_url).transpose());
         // All nodes may have the same list, which then contains the node itself.
@@ -302,7 +297,7 @@ impl Settings {
         match self.node_id.as_deref() {
             Some(name) => node_name(name),
             // Another name could already be taken in a cluster that this node does not know yet.
-            None if self.joins() => {
+            None if self.joins() && self.peers.is_empty() => {
                 let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
                 node_name(&format!("{machine}-{}", self.port))
             }
@@ -505,7 +500,6 @@ mod tests {
             (["--peers", "http://node-2:99999"], "PEERS", "http://host:port"),
             (["--peers", "http://a:1,http://A:1/"], "PEERS", "once"),
             (["--join", "node-2:4000"], "JOIN", "http://host:port"),
-            (["--join=http://a:1", "--peers=http://b:1"], "JOIN", "one of them"),
             (["--advertise-url", "node-1"], "ADVERTISE_URL", "http://host:port"),
             (["--heartbeat-ms", "400"], "HEARTBEAT_MS", "a quarter"),
             (["--heartbeat-ms", "201"], "HEARTBEAT_MS", "a quarter"),
@@ -559,6 +553,13 @@ mod tests {
     fn a_joining_node_gets_a_unique_name() {
         let config = settings(&["--join", "http://a:1", "--port", "4009"]).validate().expect("valid");
         assert!(config.joins && config.name.as_str().ends_with("-4009"), "{}", config.name);
+        assert_eq!(config.peers, ["http://a:1"]);
+    }
+
+    #[test]
+    fn join_replaces_peers_but_keeps_the_default_name() {
+        let config = settings(&["--join=http://a:1", "--peers=http://b:1"]).validate().expect("valid");
+        assert_eq!((config.joins, config.name.as_str()), (true, "node-1"));
         assert_eq!(config.peers, ["http://a:1"]);
     }
 

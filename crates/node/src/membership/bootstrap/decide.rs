@@ -89,6 +89,8 @@ pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
     let responded: Vec<(&str, &PeerResponse)> = responses
         .iter()
         .filter_map(|(url, response)| Some((url.as_str(), response.as_ref().ok()?)))
+        // All nodes may have the same `JOIN`, whether or not they know their own addresses.
+        .filter(|(_, response)| !me.joins || response.incarnation != me.incarnation)
         .collect();
     if let Some(mistake) = find_name_conflict(me, &responded) {
         return Step::Fail(mistake);
