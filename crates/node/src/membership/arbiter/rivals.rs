@@ -222,7 +222,6 @@ impl<'a> Rivals<'a> {
             // A single node with nothing of its own follows its settings, like one with an empty directory.
             let follows = me.members.len() == 1
                 && strength.is_contained_in(&other.strength)
-                && (round.may_be_new || !strength.has_data)
                 && (other.strength.is_serving || !other.strength.is_contained_in(&strength));
             if is_named && (other.names_us || follows) {
                 all.push(other);
@@ -256,7 +255,9 @@ impl<'a> Rivals<'a> {
             let is_one_restore = self.strength.backup.is_some() && rival.nodes[0].members.len() == 1;
             let is_meant = rival.links.iter().any(Link::is_configured)
                 || (!me.has_peers && (is_expected || is_one_restore));
-            let is_invited = (rival.names_us || may_be_new) && is_meant && is_name_free;
+            // Data that the rival contains comes from the same backup.
+            let is_invited =
+                (rival.names_us || may_be_new || self.strength.has_data) && is_meant && is_name_free;
             return match is_settled && is_invited {
                 true => Contest::Depart(Departure {
                     urls: rival.nodes.iter().map(|node| node.url.clone()).collect(),
