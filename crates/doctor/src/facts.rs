@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::conflict::Conflict;
+use crate::stale::StaleSettings;
 
 /// The responses of all nodes that a client has queried.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -56,6 +57,7 @@ pub struct Facts {
     pub conflict: Option<Conflict>,
     /// The addresses in `PEERS`, if the node was restored and none of them has joined it yet.
     pub absent_peers: Vec<String>,
+    pub stale_settings: Option<StaleSettings>,
     /// Variables of this node's environment that look like settings, but lack the prefix and have no effect.
     pub ignored_variables: Vec<String>,
     /// This node has replaced a corrupt database file, and its directory still has that file.

@@ -19,6 +19,7 @@ mod conflict;
 mod facts;
 mod report;
 mod rules;
+mod stale;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -32,6 +33,7 @@ pub use facts::{
     Member, Probe, Refusal, Responses, StatefulSet, Survey, Unanswered,
 };
 pub use report::{Cause, Finding, Report, Severity, Verdict};
+pub use stale::StaleSettings;
 
 /// The summary mentions an RTT of at least this length, because it explains the latency of writes.
 const HIGH_RTT_MS: f64 = 20.0;

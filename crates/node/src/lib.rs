@@ -88,6 +88,7 @@ pub use self::lifecycle::scaling::VoterState;
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::directory::restore::{REVISIONS_AHEAD, bootstrap_from};
 pub use self::membership::directory::survivors::Survivor;
+pub use self::membership::discovery::roster::Roster;
 pub use self::membership::takeover;
 pub use self::peers::still_opening;
 pub use self::relay::{RelayError, RelayHandler, RelayedBody};

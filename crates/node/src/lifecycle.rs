@@ -34,7 +34,7 @@ use super::requests::Requests;
 use super::session::{Backups, LeaseOwners, Logins};
 use super::vitals::Vitals;
 use super::watch::WatchEndReason;
-use super::{Node, Shared, watch};
+use super::{Node, Roster, Shared, watch};
 use crate::data_dir::{clean_shutdown, delete_log_and_database};
 use bellwether_base::advice::FREE_SPACE;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
@@ -135,7 +135,7 @@ impl Node {
     /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
     /// has the data of a member.
     pub fn check_directory(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<bool> {
-        Directory::inspect(disk, name, workers).usable().map(|found| found.identity.member_ids().is_some())
+        Roster::read(disk, name, workers).map(|roster| roster.is_some())
     }
 
     /// Reads the directory, and refuses it unchanged unless its parts belong together. Then the workers of the

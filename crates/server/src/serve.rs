@@ -40,7 +40,7 @@ use bellwether_node::config::{Config, ListenAddress, ListenUrl, Listeners, Memor
 use bellwether_node::{Exit, Node};
 
 pub use self::check::check_host;
-pub use self::credentials::{certificate_warnings, check_files};
+pub use self::credentials::{certificate_warnings, check_files, net_of_member};
 pub use self::stateful_set::{RestorePlan, RestoreRecord, plan_restore};
 use self::systemd::Notifier;
 

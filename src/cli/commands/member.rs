@@ -1,5 +1,7 @@
 //! `bellwether member`: lists the members, and changes them while clients write.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -94,6 +96,15 @@ impl MembersResponse {
         self.members.iter().filter(|member| member.voter).count()
     }
 
+    fn advice_on_settings(&self, replaced: &str) -> String {
+        let staying = self.members.iter().filter(|it| it.node_id != replaced && it.member_id != replaced);
+        let urls = BTreeSet::from_iter(staying.map(|it| it.peer_url.as_deref().unwrap_or(&it.url)));
+        format!(
+            "note: so that each node of `bellwether serve` finds this cluster after a lost disk, give it its --node-id and `--join {}` from its next start on",
+            output::shell::word(&Vec::from_iter(urls).join(","))
+        )
+    }
+
     /// The number of voters that may fail while the others continue.
     fn fault_tolerance(&self) -> String {
         let voters = self.voters();
@@ -139,7 +150,10 @@ impl Member {
             }
             MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
         };
-        self.format.done(done, json!({"memberId": response.member_id, "members": response.members}))
+        self.format.done(done, json!({"memberId": response.member_id, "members": response.members}))?;
+        let replaced = if let MemberAction::Replace { member, .. } = &action { member.as_str() } else { "" };
+        output::note(response.advice_on_settings(replaced));
+        Ok(())
     }
 }
 

@@ -10,8 +10,8 @@ use crate::cli::{Failure, cannot};
 use bellwether_base::env::overlay::OverlayDisk;
 use bellwether_base::env::{Workers, etcd_around};
 use bellwether_config::Config;
-use bellwether_node::Node;
-use bellwether_server::serve::{certificate_warnings, check_files, check_host};
+use bellwether_node::Roster;
+use bellwether_server::serve::{certificate_warnings, check_files, check_host, net_of_member};
 
 /// `needs_addresses` is false for settings that may be those of another machine.
 pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
@@ -22,22 +22,24 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
 
     let (name, dir) = (&config.name, config.data_dir.display());
     let mut is_running = false;
-    let is_member = match OverlayDisk::open(&config.data_dir, &std::env::temp_dir()) {
-        Ok(disk) => Node::check_directory(&disk, name, &Workers::Threads).map_err(Failure::error)?,
-        Err(error) if error.kind() == ErrorKind::NotFound => false,
+    let roster = match OverlayDisk::open(&config.data_dir, &std::env::temp_dir()) {
+        Ok(disk) => Roster::read(&disk, name, &Workers::Threads).map_err(Failure::error)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
         // New settings are checked before a restart, while the node still runs.
         Err(error) if error.kind() == ErrorKind::ResourceBusy => {
             output::note(format_args!("{dir} is in use, so its data was not checked"));
             is_running = true;
-            true
+            None
         }
         Err(error) => return Err(cannot("read", &config.data_dir)(error)),
     };
+    let is_member = is_running || roster.is_some();
     notes.iter().filter(|_| !is_running).for_each(output::note);
     if is_member && !is_running {
         check_ignored_etcd(config).map_err(Failure::error)?;
     }
     if is_member {
+        endpoints::runtime()?.block_on(note_stale_settings(config, roster));
         return output::line(format_args!("{name} would continue with its data in {dir}"));
     }
 
@@ -57,6 +59,24 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
         (false, others) => format!("found a cluster with {}", others.join(", ")),
     };
     output::line(format_args!("{name} would {start}, with its data in {dir}"))
+}
+
+/// `roster` is `None` if the node is running.
+async fn note_stale_settings(config: &Config, mut roster: Option<Roster>) {
+    let (net, name) = (net_of_member(config), config.name.as_str());
+    if roster.is_none() {
+        roster = Roster::ask(&net, config).await;
+    }
+    if let Some(roster) = roster
+        && let Some(stale) = roster.check(&net, config).await
+    {
+        output::note(format_args!(
+            "warning: {} {} {}",
+            stale.title(name),
+            stale.evidence(),
+            stale.advice(name)
+        ));
+    }
 }
 
 fn check_ignored_etcd(config: &Config) -> std::io::Result<()> {

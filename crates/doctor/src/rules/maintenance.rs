@@ -17,6 +17,22 @@ const BACKUP_WARNING_DAYS: u64 = 8;
 /// A certificate and its key are replaced one after the other, so a shorter failure is normal.
 const FAILING_SECONDS: u64 = 3;
 
+pub fn stale_settings(cluster: &Cluster<'_>) -> Vec<Finding> {
+    let finding = |facts: &&Facts| {
+        let (node, stale) = (&facts.node_id, facts.stale_settings.as_ref()?);
+        Some(Finding {
+            severity: if stale.names_a_member { Severity::Note } else { Severity::Warning },
+            cause: Cause::Settings,
+            nodes: vec![node.clone()],
+            title: stale.title(node),
+            evidence: stale.evidence(),
+            advice: stale.advice(node),
+            command: cluster.command("member list"),
+        })
+    };
+    cluster.nodes.iter().filter_map(finding).collect()
+}
+
 /// One rule for all work that no client waits for, so that new work needs no new rule.
 pub fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -82,6 +82,7 @@ fn independent_causes(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings.extend(maintenance::certificates(cluster));
     findings.extend(maintenance::background_work(cluster));
     findings.extend(maintenance::settings(cluster));
+    findings.extend(maintenance::stale_settings(cluster));
     findings.extend(maintenance::ignored_variables(cluster));
     findings.extend(maintenance::versions(cluster));
     findings.extend(maintenance::backup(cluster));

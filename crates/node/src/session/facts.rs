@@ -114,6 +114,7 @@ impl Session {
             not_ready: status.not_ready.clone(),
             conflict: node.guard.conflict(),
             absent_peers: self.absent_peers(),
+            stale_settings: node.guard.stale_settings.lock().clone(),
             ignored_variables: config.ignored_variables.clone(),
             warning: status.warning.clone(),
             in_alarm: status.in_alarm,

@@ -8,11 +8,12 @@
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use bellwether_base::env::{Jwt, Secret, Security, Tls, random, target, tls};
+use bellwether_base::env::{Jwt, Net, Secret, Security, Tls, random, target, tls};
 use bellwether_node::config::{AuthToken, Certificates, Config};
 
 /// An attacker could guess a shorter secret.
@@ -43,6 +44,14 @@ pub fn check_files(config: &Config) -> anyhow::Result<()> {
         Tls::load(&config.tls).map_err(anyhow::Error::msg)?;
     }
     tokens(config).map(drop)
+}
+
+/// The network as a member uses it, with the secret and the certificates that exist already.
+#[doc(hidden)]
+pub fn net_of_member(config: &Config) -> Arc<dyn Net> {
+    let secret = config.cluster_secret_file.as_deref().filter(|file| file.exists());
+    let secret = secret.and_then(|file| secret_in(file).ok());
+    Security { secret, tls: Tls::load(&config.tls).ok().flatten(), ..Security::default() }.real_net()
 }
 
 /// The reasons for which clients or members will refuse this node's certificates.

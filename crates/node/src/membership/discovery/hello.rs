@@ -107,7 +107,7 @@ fn decode(url: &str, reply: pb::HelloReply) -> io::Result<Hello> {
 }
 
 /// The members, with the addresses at which they are reached.
-fn membership(consensus: &Consensus) -> Membership {
+pub fn membership(consensus: &Consensus) -> Membership {
     let mut membership = consensus.membership_message();
     for member in &mut membership.members {
         member.url = consensus.addresses().find(MemberId(member.id), &member.url);

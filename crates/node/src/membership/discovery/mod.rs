@@ -2,8 +2,10 @@
 //!
 //! With `hello`, nodes exchange their identities, and `hello_times` decides how long they wait for the response.
 //! `refused` finds out why a peer does not respond, and `addresses` finds members that have moved.
+//! `roster` notices settings that no longer lead to the members.
 
 pub mod addresses;
 pub mod hello;
 mod hello_times;
 pub mod refused;
+pub mod roster;

@@ -28,7 +28,7 @@ use bellwether_base::proto::data::Departure;
 use bellwether_base::proto::log::Membership as MembershipMessage;
 use bellwether_base::proto::peer as pb;
 use bellwether_base::types::{ClusterId, LogIndex, MemberId};
-use bellwether_doctor::Conflict;
+use bellwether_doctor::{Conflict, StaleSettings};
 use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
 use bellwether_raft::view::first_http;
@@ -44,7 +44,8 @@ use super::directory::identity::{Identity, Membership};
 use super::directory::removed;
 use super::directory::small_files::SmallFiles;
 use super::discovery::addresses::SenderAddress;
-use super::discovery::hello::LocalNode;
+use super::discovery::hello::{LocalNode, membership};
+use super::discovery::roster::Roster;
 use crate::health::{Exit, Gate, Health};
 
 /// The pause between two rounds, and after a round that has changed something, to which other nodes now react.
@@ -68,6 +69,7 @@ pub struct Guard {
     /// Held from a decision until it is carried out.
     deciding: tokio::sync::Mutex<()>,
     conflicts: Mutex<Conflicts>,
+    pub stale_settings: Mutex<Option<StaleSettings>>,
     inbox: Mutex<Inbox>,
     news: Notify,
     is_cleared: watch::Sender<bool>,
@@ -83,6 +85,7 @@ impl Guard {
             arbiter: Mutex::new(Arbiter::new(record)),
             deciding: tokio::sync::Mutex::default(),
             conflicts: Mutex::default(),
+            stale_settings: Mutex::default(),
             inbox: Mutex::default(),
             news: Notify::new(),
             is_cleared: watch::Sender::new(false),
@@ -246,12 +249,24 @@ impl Guard {
                 && self.health.is_open()
                 && self.conflict().is_none()
                 && consensus.leader().is_some();
+            // While a member is down, a silent address may be another name for it.
+            let roster = Roster { me: consensus.me(), membership: membership(consensus) };
+            let all_respond = || {
+                let mut others =
+                    roster.membership.members.iter().map(|it| MemberId(it.id)).filter(|id| *id != roster.me);
+                !others.any(|id| rounds::is_failing(consensus, id))
+            };
+            let was_complete = self.health.is_open() && all_respond();
+
             let mut is_changing = false;
             if !is_quiet || self.has_news(consensus, &confirmed).await {
                 match self.decide(Some(consensus)).await {
                     Ok(result) => (is_changing, confirmed) = result,
                     Err(exit) => return exit,
                 }
+            }
+            if was_complete && all_respond() {
+                *self.stale_settings.lock() = roster.compare(&self.local.config, &confirmed);
             }
             consensus.set_condition(Condition::Held, self.health.is_held());
             self.save_evidence(consensus);
