@@ -6,7 +6,11 @@ use super::{is_explained, stateful_set};
 use crate::cluster::Cluster;
 use crate::facts::{Facts, Member};
 use crate::report::{Cause, Finding, Severity};
+use crate::stale::join_flags;
 use crate::words;
+
+/// An empty node whose settings lead to its cluster has joined it by then.
+const JOIN_SECONDS: u64 = 5;
 
 pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     if cluster.members.is_empty() || cluster.has_quorum() {
@@ -105,20 +109,34 @@ pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
     down.filter(|member| !is_restarting(member) && !has_old_incarnation(member)).map(finding).collect()
 }
 
-/// Wiped nodes that are catching up. Without a quorum they cannot, and [`no_quorum`] says what to do.
+/// Wiped nodes. Without a quorum they cannot rejoin, and [`no_quorum`] says what to do.
 pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
         let node = &member.node_id;
         let state = cluster.nodes.iter().find(|facts| facts.node_id == *node);
+        // A node that finds its cluster is listed a second time within a moment.
+        let is_accepted =
+            cluster.members.iter().any(|it| it.node_id == *node && it.member_id != member.member_id);
+        let is_starting =
+            state.is_some_and(|facts| facts.member_id.is_some() || facts.uptime_seconds < JOIN_SECONDS);
+        let (title, advice) =
+            if is_accepted || is_starting || cluster.nodes.iter().any(|it| it.stateful_set.is_some()) {
+                ("is catching up", "Leave it running, and stop no other node until it is ready.".to_owned())
+            } else {
+                let others = cluster.members.iter().filter(|it| it.voter && it.node_id != *node);
+                let flags = join_flags(node, &Vec::from_iter(others.map(|it| it.peer_url.clone())));
+                ("has not rejoined", format!("Unless it has only just started, start it again with {flags}."))
+            };
+
         let state = state.and_then(|facts| Some(format!("It reports: {}.", facts.not_ready.as_ref()?)));
         let lost = "It has started on an empty directory, and does not vote until it has all data.";
         Finding {
             severity: if member.voter { Severity::Serious } else { Severity::Warning },
             cause: Cause::Refilling,
             nodes: vec![node.clone()],
-            title: format!("{node} has lost its data, and is catching up."),
+            title: format!("{node} has lost its data, and {title}."),
             evidence: words::sentences([Some(lost.to_owned()), state]),
-            advice: "Leave it running, and stop no other node until it is ready.".to_owned(),
+            advice,
             command: cluster.command("status --watch"),
         }
     };
@@ -220,7 +238,10 @@ pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
         let why = facts.not_ready.as_ref()?;
         let is_learner = cluster.members.iter().any(|member| facts.is(member) && !member.voter);
         let (advice, command) = stateful_set::pod_waits(facts).unwrap_or_else(|| {
-            let advice = "If this lasts, look the message up on the troubleshooting page.";
+            let advice = match facts.member_id.is_none() && why.contains("--join") {
+                true => "It belongs to no cluster. Do what it reports.",
+                false => "If this lasts, look the message up on the troubleshooting page.",
+            };
             (advice.to_owned(), cluster.command("status --watch"))
         });
         (!has_no_quorum && !is_explained(findings, &facts.node_id, &causes)).then(|| Finding {

@@ -89,7 +89,9 @@ impl Arbiter {
             found.iter().filter(|it| !me.joins || !is_inside(it, found)).find_map(describe_caller),
         ) {
             (Some(why), ..) => Step::Wait(why),
-            (None, Step::Wait(why), Some(caller)) => Step::Wait(format!("{why}. Note that {caller}")),
+            (None, Step::Wait(why), Some(caller)) => Step::Wait(format!(
+                "{why}. If its settings are out of date, this node needs an operator: {caller}"
+            )),
             (None, step, _) => step,
         }
     }
@@ -184,7 +186,7 @@ fn describe_caller(found: &ProbeResult) -> Option<String> {
     let (name, url, endpoint) = (&caller.name, &found.url, &caller.client_url);
     Some(match found.link.expected_by(caller) {
         Some(member) => format!(
-            "the cluster of {name} at {url} has data, and its member {member} had this address. For a separate cluster, use another port, or run `bellwether member remove {member} --endpoint {endpoint}`. To take its place, start this node with NODE_ID={member} and --join {url}"
+            "the cluster of {name} at {url} has data, and its member {member} had this address. To take its place, start this node with NODE_ID={member} and --join {url}. For a separate cluster, use another port, or run `bellwether member remove {member} --endpoint {endpoint}`"
         ),
         None => format!(
             "{name} at {url} has data, and has this address in its settings. To join it, start this node with --join {url}. For a separate cluster, use another port, or take this address out of PEERS or BELLWETHER_JOIN of {name}"
