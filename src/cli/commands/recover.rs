@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::cli::connect::endpoints;
-use crate::cli::local::restore::Restore;
+use crate::cli::local::restore::{Restore, advice_for_others};
 use crate::cli::local::stopped;
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
@@ -79,10 +79,17 @@ impl Recover {
         ))?;
         if !self.apply {
             output::line(format_args!(
-                "With --apply, the first node of a new cluster is created in {}, with this data",
-                config.data_dir.display()
+                "With --apply, the first node of a new cluster is created in {}, with this data. {}",
+                config.data_dir.display(),
+                advice_for_others(&config)
             ))?;
             return stopped::require_no_gaps(newest);
+        }
+        if config.peers.len() + 1 < all {
+            output::note(format_args!(
+                "warning: the cluster had {all} voters, but these settings name only {} of the others. If theirs are as incomplete, the cluster splits unless they start with --join",
+                config.peers.len()
+            ));
         }
         let file = tempfile::tempfile_in(&temporary);
         let mut file = file.map_err(cannot("create a temporary file in", &temporary))?;

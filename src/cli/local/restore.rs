@@ -132,12 +132,7 @@ impl Restore {
                 "warning: clients in Lua, such as APISIX, round revisions of this size and miss changes. For them, restore with --lower-revisions",
             );
         }
-        let others = match config.peers.is_empty() || config.joins {
-            true => "Other nodes join with `bellwether serve --join URL`",
-            false => {
-                "Its peers join it from an empty directory, with `--join URL`. After a restore, you can instead restore the same backup on each of them"
-            }
-        };
+        let others = advice_for_others(config);
         output::done(format_args!(
             "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. {others}",
             dir.display(),
@@ -145,6 +140,18 @@ impl Restore {
             settings::serve_command(&self.written(), dir)
         ))
     }
+}
+
+/// The settings of the other nodes are unknown here, and may never have named this one.
+pub fn advice_for_others(config: &Config) -> String {
+    let mut advice = format!(
+        "Start each other node on an empty directory, with its usual settings, its --node-id and `--join {}`. Without that flag, nodes whose PEERS lack this address may form a second cluster, without data and authentication",
+        output::shell::word(&config.own_url())
+    );
+    if config.advertise_url.is_none() {
+        advice += ". If they reach this node at another URL, use that, and set it as ADVERTISE_URL here";
+    }
+    advice
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {
