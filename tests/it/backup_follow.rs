@@ -368,3 +368,28 @@ async fn a_follower_s_clock_does_not_shift_a_time() {
     cluster.put(leader, "/key/k/0", "2").await.expect(200);
     assert_eq!(wait_read(&cluster, dir.path(), &format!("get k/0 --at {between}")).await, "1\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_stays_with_its_cluster_if_another_takes_a_retired_address() {
+    let (cluster, dir) =
+        (Cluster::new(3, &[LONGER_ELECTION_TIMEOUT]), tempfile::tempdir().expect("a directory"));
+    cluster.start_alone(0).await;
+    cluster.start_with(2, &cluster.env_to_join(2, 0)).await;
+    cluster.wait_leader_among(&[0, 2]).await;
+    cluster.put(0, "/key/k/0?forward=true", "1").await.expect(200);
+    let _archiver = follow(&cluster, dir.path(), &[]);
+    caught_up(&cluster, dir.path()).await;
+
+    // The stranger is next in the list when the first node restarts.
+    cluster.start_with(1, &cluster.env_alone(1)).await;
+    cluster.wait_leader_among(&[1]).await;
+    cluster.stop(0).await;
+    cluster.wait_text(1, "/metrics", "/v1/snapshot/changes").await;
+    cluster.start_with(0, &cluster.env_alone(0)).await;
+
+    let written = cluster.ask_until(0, Request::put("/key/k/0?forward=true", "2"), 200).await.json();
+    assert_eq!(
+        wait_read(&cluster, dir.path(), &format!("get k/0 --at {}", written["revision"])).await,
+        "2\n"
+    );
+}

@@ -181,7 +181,7 @@ impl Client {
         self.request(Method::POST, path, body).await
     }
 
-    /// Sends a request with any method. Unless that is `GET`, tries another node only if a node accepts no connection.
+    /// Sends a request with any method. Unless that is `GET`, tries another node only if nothing can have changed.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
         let request = RawRequest::json(method, path, body);
         self.check_endpoints().await?;
@@ -189,7 +189,10 @@ impl Client {
         let (mut unanswered, mut unready) = (None, None);
         for endpoint in self.responsive_first() {
             match self.send(endpoint, &request, CALL_TIMEOUT).await.inspect_err(|_| self.ask_last(endpoint)) {
-                Ok(response) if response.status() == 503 && request.method == Method::GET => {
+                Ok(response)
+                    if response.status() == 503
+                        && (request.method == Method::GET || reply::has_changed_nothing(&response)) =>
+                {
                     unready.get_or_insert(response);
                 }
                 Ok(response) => return reply::call_result(&response),

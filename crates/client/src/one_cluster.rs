@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::lock;
+use crate::download::Download;
 use crate::reply::CLUSTER;
 use crate::transport::{RawRequest, SendError};
 use crate::{Client, Error};
@@ -60,8 +61,10 @@ impl Client {
             });
         }
         // If no endpoint responds, the call itself reports the error.
-        if let Some(first) = self.inner.endpoints.iter().position(|endpoint| survey.contains_key(endpoint)) {
-            // A paused node would cost each kind of request its timeout.
+        let responding =
+            self.inner.endpoints.iter().enumerate().filter_map(|(i, it)| Some((i, survey.get(it)?)));
+        if let Some((first, _)) = responding.min_by_key(|(_, cluster)| cluster.is_none()) {
+            // A paused node, or one that waits for its cluster, would cost each kind of request its timeout.
             self.inner.reader.store(first, Ordering::Relaxed);
             let home = clusters
                 .into_iter()
@@ -70,6 +73,16 @@ impl Client {
             *lock(&self.inner.home) = Some(home.unwrap_or_default());
         }
         Ok(())
+    }
+
+    /// Begins a backup at this endpoint, unless another cluster has taken that address.
+    #[doc(hidden)]
+    pub async fn download_at(&self, endpoint: &str, path: &str) -> Result<Download, Error> {
+        let download = self.of([endpoint])?.download_with_receipt(path).await?;
+        match self.accepts(download.cluster()).await {
+            true => Ok(download),
+            false => Err(Error::Unreachable { why: format!("{endpoint}: {ANOTHER_CLUSTER}") }),
+        }
     }
 
     /// Sends a request with `send`, unless `node` belongs to another cluster.

@@ -247,6 +247,17 @@ struct CallError {
 const INVALID_ARGUMENT: i32 = 3;
 const PERMISSION_DENIED: i32 = 7;
 const UNAUTHENTICATED: i32 = 16;
+const UNAVAILABLE: i32 = 14;
+/// The beginnings of the messages with that code after which nothing has changed.
+const REFUSALS: [&str; 3] = ["not ready", "no login now", "there is no connection available"];
+
+/// Whether a node has refused an operator's call without acting on it.
+pub(crate) fn has_changed_nothing(response: &Response<Bytes>) -> bool {
+    match serde_json::from_slice::<CallError>(response.body()) {
+        Ok(_) => matches!(call_result(response), Err(Error::NoLeader { .. } | Error::Refused { .. })),
+        Err(_) => matches!(classify(response, true), ReplyKind::Retryable(_)),
+    }
+}
 
 /// The reply to an operator's call, through etcd's gateway or under `/v1`.
 pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
@@ -269,6 +280,13 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
     let says_nobody = code == INVALID_ARGUMENT && message == "user name is empty";
     Err(match code {
         PERMISSION_DENIED | UNAUTHENTICATED => Error::Unauthenticated { message },
+        UNAVAILABLE if says_no_leader(&message) || message == "leader changed" => {
+            Error::NoLeader { why: message }
+        }
+        UNAVAILABLE if REFUSALS.iter().any(|start| message.starts_with(start)) => {
+            Error::Refused { message, hint: None }
+        }
+        UNAVAILABLE if message != "unhealthy cluster" => Error::Unknown { why: message },
         _ if says_nobody => Error::Unauthenticated {
             message: "authentication is on, and this request names no user".to_owned(),
         },

@@ -92,7 +92,7 @@ async fn begin(client: &Client) -> Result<Download, Failure> {
         if response.is_err() && newest.is_some() {
             break;
         }
-        match client.of([endpoint])?.download_with_receipt("/v1/snapshot").await {
+        match client.download_at(&endpoint, "/v1/snapshot").await {
             Ok(download) if !download.may_be_older() => return Ok(download),
             Ok(download) => newest = newest.into_iter().chain([download]).max_by_key(Download::revision),
             Err(error @ Error::Unauthenticated { .. }) if newest.is_none() => return Err(error.into()),

@@ -116,9 +116,8 @@ impl<'a> Feed<'a> {
         path.extend(since.map(|since| format!("&since={since}")));
 
         let requested_at = Instant::now();
-        let mut download = timeout(idle_timeout, self.client.of([endpoint])?.download_with_receipt(&path))
-            .await
-            .map_err(silent)??;
+        let mut download =
+            timeout(idle_timeout, self.client.download_at(endpoint, &path)).await.map_err(silent)??;
         let mut body = Vec::new();
         while let Some(part) = timeout(idle_timeout, download.next()).await.map_err(silent)?? {
             body.extend_from_slice(&part);
