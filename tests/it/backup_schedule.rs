@@ -96,6 +96,16 @@ async fn a_directory_gives_its_newest_state_unless_its_clusters_are_unrelated() 
     write("4").await;
     save(&node, dir, 2).await;
     assert_eq!(out(&node, &from), "4\n");
+
+    // A small bump does not show that, but only this cluster has the revision.
+    node.stop(0).await;
+    node.wipe(0);
+    out(&node, &format!("snapshot restore {} {place} --bump-revision 100", good.display()));
+    node.start(0).await;
+    write("5").await;
+    let revision = node.status(0).await.expect("a status")["revision"].clone();
+    save(&node, dir, 2).await;
+    assert_eq!(out(&node, &format!("{from} --at {revision}")), "5\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,8 @@
 //!
 //! A directory may have series, files of `--every`, or both, and they may be of several clusters. A restored cluster
 //! continues the earlier ones, which shows in its higher revisions. Any other cluster is unrelated, and is most often a
-//! node that came back empty. Its backups are the newest but rarely the wanted ones, so the user must choose.
+//! node that came back empty. Its backups are the newest but rarely the wanted ones, so the user must choose,
+//! by a name or by a point that only one cluster has.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -60,7 +61,8 @@ fn related_span(
     let span = coverage.span_at(point, history, note)?;
     let earlier = coverage.spans.iter().take_while(|it| !std::ptr::eq(*it, span));
     let others = other_clusters(coverage, span.series.cluster(), earlier, saved_at(span));
-    require_related(&coverage.dir, Latest::of_span(span), others)?;
+    let related = require_related(&coverage.dir, Latest::of_span(span), others);
+    related.or_else(|problem| unless_unique(problem, coverage, Some(span.series.cluster()), point, note))?;
     Ok(span)
 }
 
@@ -113,7 +115,8 @@ fn from_file(
     let earlier = coverage.spans.iter().filter(|span| span.fulls[0].time <= file.time);
     let others = cluster.map(|it| other_clusters(coverage, it, earlier, file.time));
     if let Some(others) = others.filter(|others| !others.is_empty()) {
-        require_related(&coverage.dir, Latest::of_file(file)?, others)?;
+        let related = require_related(&coverage.dir, Latest::of_file(file)?, others);
+        related.or_else(|problem| unless_unique(problem, coverage, cluster, point, note))?;
     }
     let backup = open_at(&file.path, point, false, note)?;
     note(format!("note: reading {}", file.path.display()));
@@ -157,10 +160,36 @@ fn require_related<'a>(dir: &Path, chosen: Latest<'a>, mut others: Vec<Latest<'a
     let named =
         others.iter().map(|it| format!("{} ({})", shell::word(&it.path.to_string_lossy()), it.content));
     let message = format!(
-        "{} has backups of unrelated clusters, for example because a node came back empty",
+        "{} has backups of unrelated clusters, for example because a node came back empty, or a restore has lowered the revisions",
         dir.display()
     );
     Err(Problem::usage(message).hint(format!("name one of them: {}", Vec::from_iter(named).join(" or "))))
+}
+
+/// Unrelated clusters are only worth a warning if the point is in no other than `cluster`. A point in two series was
+/// refused before, and the clusters of one directory follow each other in time.
+fn unless_unique(
+    problem: Problem,
+    coverage: &Coverage,
+    cluster: Option<&str>,
+    point: RestorePoint,
+    note: Note,
+) -> Result<(), Problem> {
+    let mut others = coverage.scheduled.iter().filter(|file| file.cluster.as_deref() != cluster);
+    // A cluster that is much further has skipped the revision in a restore.
+    let may_have = |file, revision: Revision| {
+        Latest::of_file(file).is_ok_and(|last| {
+            (revision..revision.saturating_add(RESTORED_REVISION / 2)).contains(&last.revision)
+        })
+    };
+    match point {
+        RestorePoint::Newest => Err(problem),
+        RestorePoint::Revision(revision) if others.any(|file| may_have(file, revision)) => Err(problem),
+        RestorePoint::Revision(_) | RestorePoint::Time(_) => {
+            note(format!("warning: {}. Only one of them has the state of --at", problem.message));
+            Ok(())
+        }
+    }
 }
 
 impl<'a> Latest<'a> {
