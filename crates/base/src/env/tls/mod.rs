@@ -97,7 +97,11 @@ impl Tls {
         let is_member = is_member(&start.client_hello());
         let setup = self.setup.now();
         let Some(config) = setup.accepting(is_member) else { return Ok(Err(start.io)) };
-        let stream = start.into_stream(config.clone()).await?;
+        // A member may try an address that the certificate lacks. The kind keeps that apart from a client's failure.
+        let stream = start.into_stream(config.clone()).await.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData if is_member => io::Error::new(io::ErrorKind::PermissionDenied, error),
+            _ => error,
+        })?;
         let shown = stream.get_ref().1.peer_certificates();
         let certificate = shown.map(|chain| Certificate::new(chain, is_member)).transpose()?;
         // rustls verifies nothing when a session is resumed, which a client can do for ever.
