@@ -6,6 +6,7 @@
 
 mod access_control;
 mod address_changes;
+mod aged_clusters;
 mod alarms;
 mod audit;
 mod backup_faults;
