@@ -1,7 +1,7 @@
 //! `.env` files, as shells, containers and many libraries read them.
 //!
-//! A name has only capital letters, digits and `_`, so the key `db/host` becomes `DB_HOST`. An import cannot recover
-//! the key from that, and creates the key `DB_HOST`. Quotes distinguish the string `'5'` from the number `5`.
+//! A name has only capital letters, digits and `_`, so the key `db/host` becomes `DB_HOST`. An import finds the key
+//! again only if it exists. Quotes distinguish the string `'5'` from the number `5`.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,8 @@ impl Names {
     }
 }
 
-fn name_of(key: &str) -> String {
+/// The name of the variable for a key.
+pub fn name_of(key: &str) -> String {
     let fit = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
     let name: String = key.chars().map(fit).collect();
     if name.starts_with(|first: char| !first.is_ascii_digit()) { name } else { format!("_{name}") }

@@ -7,7 +7,7 @@
 
 use bellwether_client::{Key, Value};
 
-use super::{FileFormat, Writer, read};
+use super::{FileFormat, Writer, json, read, typed};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Kinds {
@@ -18,15 +18,42 @@ pub struct Kinds {
 }
 
 impl Kinds {
-    /// The value to store for one that was read from the file.
-    pub fn resolve(self, in_file: Value, present: Option<&Value>) -> Value {
-        let (value, stays_text) = match self.format.zip(present) {
-            Some((format, present)) if is_unedited(format, &in_file, present) => (present.clone(), false),
-            Some((_, present)) => (in_file, is_plain_text(present)),
-            None => (in_file, false),
+    /// The value to store for one that was read from the file. Once the key has the result, the result stays the same.
+    pub fn resolve(self, in_file: &Value, present: Option<&Value>) -> Value {
+        let as_wanted = |value: &Value| if self.is_raw { without_quotes(value) } else { value.clone() };
+        let Some(present) = present else { return as_wanted(in_file) };
+
+        let bare = without_quotes(in_file);
+        let value = match self.format {
+            // Plain text that was edited to `1.20` is a number from then on, but the file still has a string.
+            Some(_) if reads_as(&bare, present) => bare,
+            Some(format) if is_unedited(format, in_file, present) => as_wanted(present),
+            Some(format) if is_plain_text(present) || is_edited_json(format, &bare, present) => bare,
+            _ => as_wanted(in_file),
         };
-        if self.is_raw || stays_text { without_quotes(value) } else { value }
+        if reads_as(&value, present) { present.clone() } else { value }
     }
+
+    /// Whether the file has put quotes around the present value, which [`Self::resolve`] does not store.
+    pub fn drops_quotes(self, in_file: &Value, present: &Value) -> bool {
+        !self.is_raw
+            && !is_plain_text(present)
+            && reads_as(&without_quotes(in_file), present)
+            && self.format.is_some_and(|format| !is_unedited(format, in_file, present))
+    }
+}
+
+/// A read leaves out the white space around JSON.
+fn reads_as(written: &Value, read: &Value) -> bool {
+    let bytes = written.as_bytes();
+    read.as_bytes() == if matches!(read, Value::Json(_)) { bytes.trim_ascii() } else { bytes }
+}
+
+/// A format without types has only strings for objects, arrays and numbers such as `1.20`.
+fn is_edited_json(format: FileFormat, bare: &Value, present: &Value) -> bool {
+    let is_json = |text| Value::json(text).is_ok_and(|json| !is_json_string(&json));
+    let is_string_in_file = !is_json_string(present) && is_json_string(&typed(&present.to_json().0));
+    !format.is_nested() && is_string_in_file && str::from_utf8(bare.as_bytes()).is_ok_and(is_json)
 }
 
 /// Whether the value is text that is not JSON, such as `shop`.
@@ -40,7 +67,8 @@ pub fn is_json_string(value: &Value) -> bool {
 }
 
 fn is_unedited(format: FileFormat, in_file: &Value, present: &Value) -> bool {
-    if in_file.as_bytes() == present.as_bytes() {
+    // An editor or `jq` may have changed the layout of the whole file.
+    if matches!((in_file, present), (Value::Json(one), Value::Json(other)) if json::is_same(one, other)) {
         return true;
     }
     let (mut writer, mut text) = (Writer::new(format, true), String::new());
@@ -50,7 +78,7 @@ fn is_unedited(format: FileFormat, in_file: &Value, present: &Value) -> bool {
     entries.is_some_and(|entries| matches!(&entries[..], [entry] if entry.value == *in_file))
 }
 
-fn without_quotes(value: Value) -> Value {
+fn without_quotes(value: &Value) -> Value {
     let plain = value.plain();
     if *plain == *value.as_bytes() { value.clone() } else { Value::bytes(plain.into_owned()) }
 }
@@ -77,7 +105,7 @@ mod tests {
                 writer.end(&mut text);
                 let in_file = read(format, &text, false).expect("read").remove(0).value;
                 assert_eq!(
-                    Kinds { format: Some(format), is_raw: false }.resolve(in_file, Some(&value)),
+                    Kinds { format: Some(format), is_raw: false }.resolve(&in_file, Some(&value)),
                     value,
                     "{text}"
                 );
@@ -88,7 +116,7 @@ mod tests {
     #[test]
     fn a_string_is_plain_text_if_its_key_has_that_or_the_user_wants_it() {
         let resolve = |format, is_raw, present: Option<Value>| {
-            Kinds { format, is_raw }.resolve(json("\"b\""), present.as_ref())
+            Kinds { format, is_raw }.resolve(&json("\"b\""), present.as_ref())
         };
         let (yaml, text, string) = (Some(FileFormat::Yaml), Value::bytes("b"), json("\"b\""));
         assert_eq!(resolve(yaml, false, Some(Value::bytes("a"))), text);

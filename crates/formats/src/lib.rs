@@ -36,6 +36,7 @@ use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
+pub use self::env::name_of as variable_name;
 pub use self::kinds::{Kinds, is_json_string, is_plain_text};
 pub use self::losses::Losses;
 use self::nested::Lines;
@@ -150,23 +151,24 @@ pub enum Objects {
 }
 
 pub fn read_with(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
-    read_document(format, text, objects, None)
+    read_document(format, text, objects, None, &mut |_| false)
 }
 
-/// `document` chooses a part of a file that has several, from 1.
+/// `document` chooses a part of a file that has several, from 1. `is_value` can keep an object whole, by its name.
 pub fn read_document(
     format: FileFormat,
     text: &str,
     objects: Objects,
     document: Option<usize>,
+    is_value: &mut dyn FnMut(&str) -> bool,
 ) -> Result<Vec<Entry>, String> {
     match format {
         FileFormat::Properties => properties::read(text, document),
-        FileFormat::Json => nested::read(text, &Lines::of(text), objects),
+        FileFormat::Json => nested::read(text, &Lines::of(text), objects, is_value),
         FileFormat::Yaml => yaml_documents::to_json(text, document)
-            .and_then(|(json, lines)| nested::read(&json, &lines, objects)),
+            .and_then(|(json, lines)| nested::read(&json, &lines, objects, is_value)),
         FileFormat::Toml => {
-            toml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects))
+            toml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects, is_value))
         }
         FileFormat::Env => env::read(&with_line_feeds(text)),
         FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),

@@ -1,4 +1,4 @@
-//! Finds the information that is lost when an export is imported again.
+//! Finds the information that is lost when an export is imported where its keys do not exist.
 //!
 //! No list of cases decides that, because it would miss one. Instead, each key is written to a file of its own, which
 //! the code of `import` then reads. For example, `db/host` comes back from `.env` as `DB_HOST`, so its name is lost.
@@ -87,9 +87,11 @@ impl Losses {
                     "an import will refuse this file because of {keys}: a name or a value is too long, is not \
                      text, or has a field twice. `bellwether snapshot save` keeps everything"
                 ),
-                Loss::Name => format!("an import will not restore the names of {keys}. {EXACT} them"),
+                Loss::Name => format!(
+                    "where they do not exist, an import will not restore the names of {keys}. {EXACT} them"
+                ),
                 Loss::Split => format!(
-                    "{count} values are objects, and an import makes a key of each of their fields. \
+                    "{count} values are objects. Where these keys do not exist, an import makes a key of each of their fields. \
                      To keep them, export and import with --flat"
                 ),
                 Loss::SplitName => {

@@ -169,8 +169,14 @@ pub fn duplicate_name(name: &str, first_line: usize) -> String {
     )
 }
 
-/// Reads the keys of an object. An empty object is a value. `inner` says which other objects are.
-pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, String> {
+/// Reads the keys of an object. An empty object is a value. `inner` says which other objects are, and `is_value` is
+/// asked about the name of each remaining one.
+pub fn read(
+    json: &str,
+    lines: &Lines,
+    inner: Objects,
+    is_value: &mut dyn FnMut(&str) -> bool,
+) -> Result<Vec<Entry>, String> {
     let (mut entries, mut objects) = (Vec::new(), vec![(String::new(), super::json::check(json)?)]);
     let mut add = |key: String, value: &str, line: usize| {
         entries.push(Entry::new(key, Value::Json(value.to_owned()), line));
@@ -184,7 +190,7 @@ pub fn read(json: &str, lines: &Lines, inner: Objects) -> Result<Vec<Entry>, Str
             serde_json::from_str::<String>(name.get()).is_ok_and(|name| name.contains('/'))
         };
         let stays_whole = fields.is_empty() || (inner == Objects::KeepNames && fields.iter().any(has_slash));
-        if let (true, Some(key)) = (stays_whole, prefix.strip_suffix('/')) {
+        if let Some(key) = prefix.strip_suffix('/').filter(|key| stays_whole || is_value(key)) {
             add(key.to_owned(), if fields.is_empty() { "{}" } else { object.get() }, line);
             continue;
         }
@@ -213,7 +219,12 @@ mod tests {
     use super::*;
 
     fn read(json: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
-        super::read(json, &Lines::of(json), if is_flat { Objects::Whole } else { Objects::Split })
+        super::read(
+            json,
+            &Lines::of(json),
+            if is_flat { Objects::Whole } else { Objects::Split },
+            &mut |_| false,
+        )
     }
 
     fn keys(json: &str, is_flat: bool) -> Vec<(String, String)> {

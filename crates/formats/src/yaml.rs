@@ -146,7 +146,9 @@ pub fn ambiguity(text: &str) -> Option<&'static str> {
         text.len() > 1 && text.starts_with('0') && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'));
     // `1.0` is no id.
     if is_inexact(&plain(text)) && !text.trim_end_matches('0').ends_with('.') {
-        Some("is a number in YAML, and programs may read other digits. Put quotes around a version or an id")
+        Some(
+            "is a number in YAML, and programs may read other digits. Put quotes around a version or an id, and correct a key that has the number already with `bellwether put --string`",
+        )
     } else if ["yes", "no", "on", "off"].iter().any(|word| word.eq_ignore_ascii_case(text)) {
         Some("is stored as text, although Helm and PyYAML read a boolean. Write true or false, or use quotes")
     } else if is_octal {

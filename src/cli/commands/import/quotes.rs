@@ -15,6 +15,7 @@ pub struct AddedQuotes {
     first: Option<String>,
     /// Whether a key of the file has plain text, or one of these had another value without quotes.
     is_suspicious: bool,
+    has_dropped: bool,
 }
 
 impl AddedQuotes {
@@ -24,6 +25,15 @@ impl AddedQuotes {
             self.count += 1;
             self.first.get_or_insert_with(|| key.to_owned());
             self.is_suspicious |= before.is_some();
+        }
+    }
+
+    pub fn note_dropped(&mut self, key: &str) {
+        if !std::mem::replace(&mut self.has_dropped, true) {
+            output::note(format_args!(
+                "note: a value that only gains quotes stays as it is, because it may be plain text, such as that of \
+                 {key:?}. `bellwether put --string` makes it a JSON string"
+            ));
         }
     }
 

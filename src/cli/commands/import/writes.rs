@@ -158,7 +158,10 @@ impl Writes<'_> {
         let mut changes = Vec::new();
         for (Entry { key, value, .. }, before) in entries.into_iter().zip(before) {
             let present = before.as_ref().map(|before| &before.value);
-            let after = self.kinds.resolve(value, present);
+            let after = self.kinds.resolve(&value, present);
+            if present.is_some_and(|present| self.kinds.drops_quotes(&value, present)) {
+                self.bar.suspend(|| self.quotes.borrow_mut().note_dropped(&key));
+            }
             if self.kinds.format.is_some() {
                 self.quotes.borrow_mut().add(&key, present, &after);
             }
