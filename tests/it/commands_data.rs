@@ -2,6 +2,7 @@
 
 mod etcd;
 mod files;
+mod laws;
 
 use std::path::Path;
 use std::process::Stdio;

@@ -134,6 +134,10 @@ pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
     }
 }
 
+pub fn begins_like_json(bytes: &[u8]) -> bool {
+    decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'))
+}
+
 /// Reads all keys of a file. An error names the line.
 pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
     read_with(format, text, if is_flat { Objects::Whole } else { Objects::Split })

@@ -21,7 +21,7 @@ use crate::cli::ui::{output, pointers};
 use crate::cli::{Failure, cannot};
 use bellwether_backup::KeyFilter;
 use bellwether_base::env::target::Target;
-use bellwether_formats::{FileFormat, Losses, Writer};
+use bellwether_formats::{FileFormat, Losses, Writer, begins_like_json};
 
 /// The time for one page. A node may have to read it from a slow disk.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -85,7 +85,15 @@ fn written_format() -> impl TypedValueParser<Value = FileFormat> {
 
 impl Export {
     pub fn run(self) -> Result<(), Failure> {
-        if self.format.is_none() && self.file.as_deref().map(FileFormat::of) == Some(FileFormat::Toml) {
+        if let Some(file) =
+            self.file.as_deref().filter(|it| self.format.is_none() && FileFormat::of(it) == FileFormat::Toml)
+        {
+            let has_toml = |bytes: Vec<u8>| !bytes.is_empty() && !begins_like_json(&bytes);
+            if file.is_file() && std::fs::read(file).is_ok_and(has_toml) {
+                let why =
+                    format!("an export cannot write TOML, and would replace {} with JSON", file.display());
+                return Err(Failure::usage(why).hint("export to a .yaml or .json file, or add --output json"));
+            }
             output::note("note: an export cannot write TOML, so the file gets JSON");
         }
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };

@@ -1,6 +1,7 @@
 //! `bellwether import`: writes the keys of a file, or of a running etcd.
 
 mod etcd;
+mod existing;
 mod quotes;
 mod source;
 mod writes;
@@ -41,7 +42,8 @@ Examples:
   bellwether import app.toml --into app/ --raw                store strings as plain text
   bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
 
-In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port, and an array is one value. A .env file has complete names, without `/`. \
+In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port, unless the key db exists and has an object. An array is one \
+value. In a .env file, DB_PORT stands for db/port if that key exists. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4.
@@ -140,15 +142,10 @@ impl Import {
             (_, true) => Objects::KeepNames,
             _ => Objects::Split,
         };
-        let source =
+        let mut source =
             Source::open(&self.file, self.format, objects, self.document.map(usize::from), self.prefix())?;
-        let names = source.names()?;
-        if self.delete && names.count() == 0 {
-            let failure = Failure::usage("the file has no keys, so --delete would remove all");
-            return Err(failure.hint("`bellwether del --prefix` removes all keys with a prefix"));
-        }
         let call = if self.dry_run { Call::Read } else { Call::Write };
-        let tally = endpoints::run(call, self.import(&client, &source, &names));
+        let tally = endpoints::run(call, self.import(&client, &mut source));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         if tally.ephemeral > 0 {
             output::note(format_args!(
@@ -207,7 +204,14 @@ impl Import {
         self.into.as_deref().unwrap_or_default()
     }
 
-    async fn import(&self, client: &Client, source: &Source, names: &Names) -> Result<Tally, Failure> {
+    async fn import(&self, client: &Client, source: &mut Source) -> Result<Tally, Failure> {
+        source.match_existing(client).await?;
+        let names = &source.names()?;
+        if self.delete && names.count() == 0 {
+            let failure = Failure::usage("the file has no keys, so --delete would remove all");
+            return Err(failure.hint("`bellwether del --prefix` removes all keys with a prefix"));
+        }
+
         let bar = if self.dry_run { ProgressBar::hidden() } else { output::progress(names.count() as u64) };
         let options = WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() };
         let writes = Writes {
@@ -215,7 +219,7 @@ impl Import {
             options,
             since: self.since,
             preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format()))),
-            kinds: Kinds { format: source.inexact_format, is_raw: self.raw },
+            kinds: Kinds { format: source.inexact_format(), is_raw: self.raw },
             quotes: RefCell::default(),
             includes_leased: self.permanent,
             bar,

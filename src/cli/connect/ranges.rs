@@ -33,3 +33,11 @@ pub async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<
     }
     Ok(Admin::FirstKey { revision }.send::<Page>(client).await?.revision)
 }
+
+/// `None` if the user has no permission for the keys.
+pub fn unless_denied<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Unauthenticated { message }) if message.contains("permission denied") => Ok(None),
+        result => result.map(Some),
+    }
+}

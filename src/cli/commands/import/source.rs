@@ -10,10 +10,12 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufReader, Read, Seek};
 use std::path::Path;
 
+use super::existing::Existing;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text::strip_bom;
+use bellwether_client::Client;
 use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
 
 pub struct Source {
@@ -21,8 +23,8 @@ pub struct Source {
     name: String,
     prefix: String,
     content: Content,
-    /// `None` if the file gives the exact bytes of each value.
-    pub inexact_format: Option<FileFormat>,
+    /// `None` if the file gives each key and the bytes of its value exactly.
+    document: Option<Document>,
 }
 
 enum Content {
@@ -51,22 +53,51 @@ impl Source {
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error: io::Error| Failure::error(format!("cannot read {name}: {error}"));
         let mut file = if is_stdin { copy(io::stdin().lock()) } else { open(path) }.map_err(unreadable)?;
-        let (content, inexact_format) = if format == FileFormat::Jsonl {
+        let (content, document) = if format == FileFormat::Jsonl {
             (Content::Lines(file), None)
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
             // Exports have written JSON under such names.
             let may_be_json = matches!(format, FileFormat::Properties | FileFormat::Toml) && chosen.is_none();
-            let format = if may_be_json && begins_like_json(&bytes) { FileFormat::Json } else { format };
+            let format =
+                if may_be_json && formats::begins_like_json(&bytes) { FileFormat::Json } else { format };
             match read_dump(&bytes, format) {
                 Some(entries) => {
                     (Content::Entries(entries.map_err(|why| Failure::usage(format!("{name}: {why}")))?), None)
                 }
-                None => (Content::Entries(read(&name, &bytes, format, objects, document)?), Some(format)),
+                None => {
+                    let (document, entries) = Document::open(&name, &bytes, format, objects, document)?;
+                    (Content::Entries(entries), Some(document))
+                }
             }
         };
-        Ok(Self { name, prefix: prefix.to_owned(), content, inexact_format })
+        Ok(Self { name, prefix: prefix.to_owned(), content, document })
+    }
+
+    pub fn inexact_format(&self) -> Option<FileFormat> {
+        self.document.as_ref().map(|document| document.format)
+    }
+
+    /// Lets the names in the file stand for the keys that the cluster has.
+    pub async fn match_existing(&mut self, client: &Client) -> Result<(), Failure> {
+        let (Some(document), Content::Entries(entries)) = (&self.document, &mut self.content) else {
+            return Ok(());
+        };
+        let existing = Existing { client, prefix: &self.prefix };
+        if matches!(document.format, FileFormat::Env | FileFormat::DockerEnv) {
+            return existing.rename_variables(entries).await;
+        }
+
+        let values = existing.values_among(&document.parents).await?;
+        let read = |objects| document.read(&self.name, objects, &mut |name| values.contains(name));
+        if !values.is_empty() {
+            *entries = read(document.objects)?;
+        }
+        if document.objects == Objects::Split && !document.parents.is_empty() {
+            note_split_names(entries, &read(Objects::KeepNames)?);
+        }
+        Ok(())
     }
 
     /// All keys of the file, each with the prefix.
@@ -119,50 +150,73 @@ impl Source {
     }
 }
 
-fn begins_like_json(bytes: &[u8]) -> bool {
-    formats::decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'))
-}
-
 /// `None` if the file is no dump of another store.
 fn read_dump(bytes: &[u8], format: FileFormat) -> Option<Result<Vec<Entry>, String>> {
     formats::dumps::read(formats::decode(bytes).ok().filter(|_| format == FileFormat::Json)?, output::note)
 }
 
-fn read(
-    name: &str,
-    bytes: &[u8],
+struct Document {
+    text: String,
     format: FileFormat,
     objects: Objects,
-    document: Option<usize>,
-) -> Result<Vec<Entry>, Failure> {
-    let refused = |why: String| Failure::usage(format!("{name}: {why}"));
-    let misread = |why| {
-        refused(why).hint(format!("the file was read as {}; --format chooses another format", format.name()))
-    };
-    if format == FileFormat::Properties {
-        let text = formats::properties::decode(bytes).map_err(refused)?;
-        return formats::properties::read(&text, document).map_err(refused);
-    }
-    let text = formats::decode_file(bytes).map_err(refused)?;
-    let entries = formats::read_document(format, text, objects, document).map_err(misread)?;
-    if format == FileFormat::Yaml {
-        formats::notes_on_yaml(text, document)
-            .iter()
-            .for_each(|note| output::note(format_args!("note: {note}")));
-    }
-    if objects == Objects::Split && format.is_nested() {
-        let kept = formats::read_document(format, text, Objects::KeepNames, document).map_err(misread)?;
-        if let Some(object) =
-            kept.iter().find(|it| entries.binary_search_by(|split| split.key.cmp(&it.key)).is_err())
-        {
-            output::note(format_args!(
-                "note: a name with a / is split, such as in {:?}, so an export has another shape. With --keep-names, such \
-                 objects stay whole",
-                output::excerpt(&object.key)
-            ));
+    number: Option<usize>,
+    /// The names of the objects whose fields are keys, unless the cluster has them as values.
+    parents: Vec<String>,
+}
+
+impl Document {
+    /// Returns also the keys that an empty cluster would get.
+    fn open(
+        name: &str,
+        bytes: &[u8],
+        format: FileFormat,
+        objects: Objects,
+        number: Option<usize>,
+    ) -> Result<(Self, Vec<Entry>), Failure> {
+        let text = match format {
+            FileFormat::Properties => formats::properties::decode(bytes).map(String::from),
+            _ => formats::decode_file(bytes).map(String::from),
+        };
+        let text = text.map_err(|why| Failure::usage(format!("{name}: {why}")))?;
+        let document = Self { text, format, objects, number, parents: Vec::new() };
+
+        let mut parents = Vec::new();
+        let entries = document.read(name, objects, &mut |parent| {
+            parents.push(parent.to_owned());
+            false
+        })?;
+        if format == FileFormat::Yaml {
+            for note in formats::notes_on_yaml(&document.text, number) {
+                output::note(format_args!("note: {note}"));
+            }
         }
+        Ok((Self { parents, ..document }, entries))
     }
-    Ok(entries)
+
+    fn read(
+        &self,
+        name: &str,
+        objects: Objects,
+        is_value: &mut dyn FnMut(&str) -> bool,
+    ) -> Result<Vec<Entry>, Failure> {
+        formats::read_document(self.format, &self.text, objects, self.number, is_value).map_err(|why| {
+            let hint =
+                format!("the file was read as {}; --format chooses another format", self.format.name());
+            Failure::usage(format!("{name}: {why}")).hint(hint)
+        })
+    }
+}
+
+fn note_split_names(split: &[Entry], kept: &[Entry]) {
+    if let Some(object) =
+        kept.iter().find(|it| split.binary_search_by(|split| split.key.cmp(&it.key)).is_err())
+    {
+        output::note(format_args!(
+            "note: a name with a / is split, such as in {:?}, so an export has another shape. With --keep-names, such \
+             objects stay whole",
+            output::excerpt(&object.key)
+        ));
+    }
 }
 
 fn at_line(entry: &Entry, why: &str) -> String {
