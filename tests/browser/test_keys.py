@@ -2,6 +2,8 @@
 
 import base64
 import datetime
+import json
+import pathlib
 import re
 import urllib.parse
 
@@ -452,3 +454,28 @@ def test_an_import_keeps_plain_text_and_makes_no_lock_or_ttl_permanent(page, clu
     expect(page.get_by_text("1 key imported.")).to_be_visible()
     assert [stored_bytes(cluster, f"moved/{name}") for name in ("rule", "url")] == [b"web", b"http://app:81"]
     assert cluster.run("ls", "moved/", "--count") == "2\n"
+
+
+IMPORTS = pathlib.Path("tests/it/commands_data/imports.jsonl").read_text().splitlines()
+
+
+@pytest.mark.parametrize("example", [json.loads(line) for line in IMPORTS], ids=lambda example: example["name"])
+def test_an_import_does_what_the_command_line_does(page, cluster, tmp_path, example):
+    prefix = f"imports/{example['name'].replace(' ', '-')}/"
+    for name, value in example["stored"].items():
+        cluster.run("put", prefix + name, "--raw", value)
+    file = tmp_path / example.get("file", "keys.json")
+    file.write_text(example["text"], encoding=example.get("encoding", "utf-8"))
+    page.goto(f"{cluster.url}/#keys?prefix={prefix}")
+    expect(page.get_by_label("Prefix")).to_have_value(prefix)
+
+    if changes := example.get("changes", {}):
+        page.get_by_label("File to import").set_input_files(file)
+        answer(page, f"Import {len(changes)} key{'s' * (len(changes) > 1)}")
+        expect(page.get_by_text("imported.")).to_be_visible()
+    page.get_by_label("File to import").set_input_files(file)
+    expect(page.get_by_text(example.get("refusal", "Nothing to import."))).to_be_visible()
+
+    rows = cluster.ask("GET", f"/v1/keys?prefix={prefix}&consistency=linearizable")[1]["keys"]
+    found = {row["key"]: stored_bytes(cluster, row["key"]).decode() for row in rows}
+    assert found == {prefix + name: value for name, value in (example["stored"] | changes).items()}

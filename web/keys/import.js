@@ -4,7 +4,8 @@
 import { askFirst, tell } from "../shared/dialog.js";
 import { el, number, plural, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
-import { rawItems, rawMember, rawMembers } from "./text.js";
+import { fieldsOf, readFile, readRow } from "./import-file.js";
+import { rawItems } from "./text.js";
 
 /** The most operations that one request may have, and bytes enough for the largest value. */
 const MAX_OPERATIONS = 128;
@@ -24,20 +25,12 @@ export async function importFile(file, folder, desk) {
     });
   let entries;
   try {
-    entries = readEntries(await file.text(), file.name, folder);
+    entries = await matchExisting(await readFile(file, folder), txn, desk);
   } catch (error) {
-    return tell(`Cannot read ${file.name}: ${error.message}`, false);
+    return tell(`Cannot import ${file.name}: ${error.message}`, false);
   }
 
   const lasting = entries.filter(({ key, lease }) => !lease && !QUEUE_ENTRY.test(key));
-  for (const batch of batches(lasting)) {
-    const reply = await txn(JSON.stringify({ then: batch.map(({ key }) => ({ get: key })) }));
-    if (!reply.ok) return tell(`Cannot read the present keys: ${why(reply)}`, false);
-    for (const [index, text] of rawItems(reply.text, "results").entries()) {
-      if (reply.json.results[index].exists) batch[index].before = readRow(text);
-    }
-  }
-
   const isUnchanged = (entry, asText) => entry.before && isSame(entry.before, stored(entry, asText));
   const changes = (asText) => lasting.filter((entry) => !isUnchanged(entry, asText));
   const notes = [
@@ -45,6 +38,7 @@ export async function importFile(file, folder, desk) {
     entries.length > lasting.length &&
       `Left out, because they were meant to end with a lease: ${plural(entries.length - lasting.length, "key")}.`,
     changes(false).some(({ before }) => before?.lease) && "Keys that get a new value lose their time to live.",
+    lasting.some(gainsOnlyQuotes) && "A value that only gains quotes stays as it is, because it may be plain text.",
   ].filter(Boolean);
   const hasStrings = lasting.some((entry) => !isSame(stored(entry, true), stored(entry, false)));
   if (changes(false).length === 0) return tell(["Nothing to import.", ...notes].join(" "));
@@ -62,6 +56,46 @@ export async function importFile(file, folder, desk) {
     button: `Import ${planned}`,
   });
   if (sure) await write(changes(asText.checked), asText.checked, txn);
+}
+
+/** Gives each entry its present row. {"db":{"port":1}} stands for the key db/port, unless the key db has an object. */
+async function matchExisting(outermost, txn, desk) {
+  const entries = new Map();
+  for (let level = outermost; level.length > 0; ) {
+    for (const batch of batches(level.filter((entry) => entry.key || !hasFields(entry)))) {
+      const reply = await txn(JSON.stringify({ then: batch.map(({ key }) => ({ get: key })) }));
+      if (!reply.ok) throw new Error(why(reply));
+      for (const [index, text] of rawItems(reply.text, "results").entries()) {
+        if (reply.json.results[index].exists) batch[index].before = readRow(text);
+      }
+    }
+
+    const parents = [];
+    for (const entry of level) {
+      if (hasFields(entry) && !(await isOneKey(entry, desk))) parents.push(entry);
+      else if (entries.has(entry.key)) throw new Error(`the key ${JSON.stringify(entry.key)} appears twice`);
+      else entries.set(entry.key, entry);
+    }
+    level = parents.flatMap(({ key, value }) => fieldsOf(value, `${key}/`));
+  }
+  return [...entries.keys()].sort().map((key) => entries.get(key));
+}
+
+function hasFields({ value, isExact }) {
+  return !isExact && /^\{\s*"/.test(value);
+}
+
+async function isOneKey({ key, before }, desk) {
+  if (!before || !hasFields(before)) return false;
+  const query = new URLSearchParams({ prefix: `${key}/`, limit: 1, keys_only: true, consistency: "linearizable" });
+  const reply = await ask(desk.node(), `/v1/keys?${query}`);
+  if (!reply.ok) throw new Error(why(reply));
+
+  const [child] = reply.json.keys;
+  if (child) {
+    throw new Error(`an object could stand for ${key} or for ${child.key}, and both keys exist. Delete the unused one`);
+  }
+  return true;
 }
 
 async function write(changes, asText, txn) {
@@ -84,15 +118,28 @@ async function write(changes, asText, txn) {
 }
 
 /** Only JSON Lines tell plain text from a JSON string. In another file, the present value decides. */
-function stored({ value, encoding, isExact, before }, asText) {
-  const isText = !encoding && value.startsWith('"') && (asText || (!isExact && before?.encoding === "text"));
-  return { value, encoding: isText ? "text" : encoding };
+function stored(entry, asText) {
+  const { value, encoding, isExact, before } = entry;
+  const staysText = (!isExact && before?.encoding === "text") || gainsOnlyQuotes(entry);
+  if (!encoding && value.startsWith('"') && (asText || staysText)) return { value, encoding: "text" };
+  const isUnedited = !isExact && before && !before.encoding && withoutLayout(value) === withoutLayout(before.value);
+  return isUnedited ? before : entry;
 }
 
-/** The same bytes may be written as JSON, or as a text. */
-function isSame(one, other) {
+/** Plain text that was edited to 1.20 is a number from then on, but the file still has a string. */
+function gainsOnlyQuotes({ value, isExact, before }) {
+  return !isExact && before && !before.encoding && value.startsWith('"') && isSame(before, { value, encoding: "text" });
+}
+
+function withoutLayout(json) {
+  return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|\s+/g, (_, text) => (text ? JSON.stringify(JSON.parse(text)) : ""));
+}
+
+/** The same bytes may be written as JSON, or as a text. A read leaves out the white space around JSON. */
+function isSame(read, written) {
   const content = ({ value, encoding }) => (encoding ? JSON.parse(value) : value);
-  return (one.encoding === "base64") === (other.encoding === "base64") && content(one) === content(other);
+  const asRead = read.encoding ? content(written) : content(written).trim();
+  return (read.encoding === "base64") === (written.encoding === "base64") && content(read) === asRead;
 }
 
 function lines(changes, asText) {
@@ -107,42 +154,6 @@ function lines(changes, asText) {
     return el("span", { class: entry.before ? "same" : "added" }, visible(line));
   });
   return changes.length > SHOWN ? [...shown, el("span", {}, `and ${number(changes.length - SHOWN)} more`)] : shown;
-}
-
-/** A key in JSON, with its value as it is written there. */
-function readRow(text) {
-  return { ...JSON.parse(text), value: rawMember(text, "value") };
-}
-
-/** A key that the file has twice is an error. */
-function readEntries(text, name, folder) {
-  const entries = new Map();
-  const add = ({ key, value, encoding, lease }, isExact) => {
-    if (entries.has(key)) throw new Error(`the key ${JSON.stringify(key)} appears twice`);
-    entries.set(key, { key: folder + key, value, encoding, lease, isExact });
-  };
-  if (/\.(jsonl|ndjson)$/i.test(name)) {
-    for (const line of text.split("\n").filter((one) => one.trim())) {
-      const row = readRow(line);
-      const hasValue = row.encoding ? row.value?.startsWith('"') : row.value !== undefined;
-      if (typeof row.key !== "string" || !hasValue) throw new Error(`no key and value in ${line.slice(0, 40)}`);
-      if (row.keyEncoding) throw new Error("only clients of etcd can write a key that is not text");
-      add(row, true);
-    }
-  } else {
-    if (!text.trim().startsWith("{")) throw new Error("it is no JSON object");
-    JSON.parse(text);
-    addMembers(text, "", (key, value) => add({ key, value }, false));
-  }
-  return [...entries.values()];
-}
-
-/** {"db":{"port":1}} stands for the key db/port. */
-function addMembers(object, path, add) {
-  for (const [name, value] of rawMembers(object)) {
-    if (/^\{\s*"/.test(value)) addMembers(value, `${path}${name}/`, add);
-    else add(path + name, value);
-  }
 }
 
 function batches(entries) {
