@@ -12,6 +12,8 @@ from testkit import eventually, free_ports
 
 BELLWETHER = os.environ["BELLWETHER"]
 NODES = 3
+# What the browser logs when a node asks the page for a login.
+LOGIN_REQUEST = "status of 403"
 # On a busy machine a node that gets no CPU time for a second is not a lost leader.
 ELECTION_TIMEOUT_MS = 3000
 

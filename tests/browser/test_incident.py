@@ -8,7 +8,7 @@ import subprocess
 import pytest
 from conftest import PICTURES
 from playwright.sync_api import expect
-from support import BELLWETHER, Cluster, log_in
+from support import BELLWETHER, LOGIN_REQUEST, Cluster, log_in
 from testkit import eventually
 
 PHONE = {"width": 390, "height": 844}
@@ -30,7 +30,7 @@ def outage(tmp_path):
     cluster.stop()
 
 
-@pytest.mark.expects("status of 401", "status of 50", "net::ERR_")
+@pytest.mark.expects(LOGIN_REQUEST, "status of 50", "net::ERR_")
 def test_without_a_quorum_an_operator_logs_in_finds_the_dead_nodes_and_copies_a_command(page, outage, tmp_path):
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto(outage.url)

@@ -2,9 +2,9 @@
 
 import pytest
 from playwright.sync_api import expect
-from support import log_in
+from support import LOGIN_REQUEST, log_in
 
-pytestmark = pytest.mark.expects("status of 401")
+pytestmark = pytest.mark.expects(LOGIN_REQUEST)
 LONG_USER = "x" * 200
 
 
@@ -25,6 +25,10 @@ def secured(plain):
     plain.run("auth", "enable", text="change-me")
     yield plain
     plain.run("auth", "disable", "--user", "root", "--password-file", "-", text="change-me")
+
+
+def is_denial(reply):
+    return reply.status == 403 and "www-authenticate" not in reply.headers
 
 
 def store(page, value):
@@ -80,7 +84,7 @@ def test_root_writes_and_sees_the_users(page, secured):
 
 def test_a_reader_gets_explanations_instead_of_denied_requests(page, secured):
     denied = []
-    page.on("response", lambda reply: reply.status == 403 and denied.append(reply.url))
+    page.on("response", lambda reply: is_denial(reply) and denied.append(reply.url))
     page.goto(secured.url)
     log_in(page, "carol", "rabbit")
     expect(page.locator(".health .badge")).to_have_text("Healthy")

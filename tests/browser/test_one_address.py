@@ -9,7 +9,7 @@ import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
-from support import log_in
+from support import LOGIN_REQUEST, log_in
 from testkit import eventually
 
 
@@ -127,7 +127,7 @@ def test_the_console_works_through_one_port(page, plain, forward, members):
     assert plain.get("tunnelled") == "through one port"
 
 
-@pytest.mark.expects("status of 401")
+@pytest.mark.expects(LOGIN_REQUEST)
 def test_the_console_works_through_one_port_with_a_login(page, plain, forward, request):
     plain.put("tunnelled", "before")
     request.getfixturevalue("secured")
@@ -216,7 +216,7 @@ def test_the_others_are_heard_directly_although_the_origin_once_knew_no_members(
     expect(page.get_by_role("img", name=re.compile("node-1 is unreachable.*: leader"))).to_be_visible()
 
 
-@pytest.mark.expects("status of 401")
+@pytest.mark.expects(LOGIN_REQUEST)
 def test_a_login_goes_to_no_other_port_of_this_machine(page, secured, requests):
     # The page cannot tell this from `ssh -L` with the same port on both ends.
     page.goto(secured.url)

@@ -4,7 +4,7 @@ import { actionButton, fromBase64, group, perform } from "../shared/action.js";
 import { anyMember, newestRevision } from "../shared/cluster.js";
 import { tell } from "../shared/dialog.js";
 import { bytes, el, number, plural, saveFile } from "../shared/dom.js";
-import { ask, authorization, call, routeTo, why } from "../shared/http.js";
+import { ask, call, HOME, routeTo, user, why } from "../shared/http.js";
 import { areRightsKnown, hasRootRole } from "../shared/rights.js";
 import { makeMembers } from "./members.js";
 import { makeUsers } from "./users.js";
@@ -67,8 +67,8 @@ async function saveSnapshot() {
   const name = `bellwether-${new Date().toISOString().slice(0, 10)}.db`;
   const path = "/v1/snapshot";
   // A link takes no memory, but it cannot send a login, and only its own member may name the file.
-  if (!authorization().Authorization && routeTo(anyMember()).base === location.origin) {
-    return el("a", { href: path, download: name }).click();
+  if (!user() && routeTo(anyMember()).base === HOME) {
+    return el("a", { href: HOME + path, download: name }).click();
   }
   const reply = await ask(anyMember(), path, { blob: true });
   if (!reply.ok) return tell(`The backup failed: ${why(reply)}`, false);

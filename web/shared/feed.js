@@ -9,7 +9,7 @@
 // So an address must first name the expected member in a request without a login, and http.js never sends a login
 // to another loopback address. A member that is not heard directly is heard through the relay.
 
-import { ask, isOwnOrigin, logIn, mayGoDirect } from "./http.js";
+import { ask, HOME, isOwnOrigin, logIn, mayGoDirect } from "./http.js";
 import { readStream } from "./stream.js";
 import { isPaused, onPause, untilActive } from "./tabs.js";
 
@@ -58,7 +58,7 @@ export async function listen(onStranger) {
     let mayAskAgain = true;
     const status =
       (await identifyHome()) &&
-      (await readStream(`${location.origin}/v1/events?members=all`, relay, (_, { nodeId, event, data }) => {
+      (await readStream(`${HOME}/v1/events?members=all`, relay, (_, { nodeId, event, data }) => {
         relayStatus = 200;
         // A member that starts or joins does not list itself yet. It is asked again when it does, but only once,
         // because a member with authentication never tells.

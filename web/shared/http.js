@@ -3,6 +3,9 @@
 
 import { askFirst } from "./dialog.js";
 
+/** The URL of the page, without its last slash. A proxy may serve it below a path. */
+export const HOME = location.origin + location.pathname.replace(/\/[^/]*$/, "");
+
 const TOKEN = "bellwether.token";
 const USER = "bellwether.user";
 
@@ -32,9 +35,16 @@ export function logOut() {
   sessionStorage.removeItem(USER);
 }
 
-export function authorization() {
-  const token = sessionStorage.getItem(TOKEN);
+/** The header with the login. At the page's own origin, the browser may need `Authorization` for a proxy. */
+export function authorization(url, isAnonymous = false) {
+  const token = !isAnonymous && sessionStorage.getItem(TOKEN);
+  if (url.startsWith(`${HOME}/`)) return { "X-Bellwether-Authorization": token ? `Bearer ${token}` : "none" };
   return token ? { Authorization: `Bearer ${token}` } : {};
+}
+
+/** A member asks for that header with 403, because 401 would open the browser's own dialog. */
+export function statusOf({ status, headers }) {
+  return status === 403 && headers.get("WWW-Authenticate") === "Bearer" ? 401 : status;
 }
 
 /**
@@ -42,9 +52,9 @@ export function authorization() {
  * member at its own address. For null, whichever member is behind the origin answers.
  */
 export function routeTo(node, hasLogin = user() !== null) {
-  if (node?.isDirect && isOwnOrigin(node.url)) return { base: location.origin, headers: {} };
+  if (node?.isDirect && isOwnOrigin(node.url)) return { base: HOME, headers: {} };
   if (node?.isDirect && mayGoDirect(node.url, hasLogin)) return { base: node.url, headers: {} };
-  return { base: location.origin, headers: node?.name ? { "X-Bellwether-Member": node.name } : {} };
+  return { base: HOME, headers: node?.name ? { "X-Bellwether-Member": node.name } : {} };
 }
 
 export function isOwnOrigin(url) {
@@ -76,8 +86,8 @@ export async function ask(node, path, options = {}) {
 
 async function send(node, path, options) {
   const { method = "GET", headers = {}, body, blob = false, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
-  const credentials = options.anonymous ? {} : authorization();
-  const route = routeTo(node, "Authorization" in credentials);
+  const route = routeTo(node, !options.anonymous && user() !== null);
+  const credentials = authorization(route.base + path, options.anonymous);
   try {
     const response = await fetch(route.base + path, {
       method,
@@ -85,11 +95,9 @@ async function send(node, path, options) {
       keepalive,
       headers: { ...headers, ...route.headers, ...credentials },
       cache: "no-store",
-      // Otherwise browsers open their own login dialog.
-      credentials: "omit",
       signal: AbortSignal.timeout(timeoutMs),
     });
-    const { status, ok } = response;
+    const [status, ok] = [statusOf(response), response.ok];
     if (blob && ok) return { status, ok, blob: await response.blob(), headers: response.headers };
     const text = await response.text();
     return { status, ok, text, json: parse(text), headers: response.headers };

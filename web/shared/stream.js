@@ -1,6 +1,6 @@
 // Reads one stream of server-sent events. EventSource cannot send a login, so the stream is read by fetch.
 
-import { authorization } from "./http.js";
+import { authorization, statusOf } from "./http.js";
 
 /** A stream has an event every second. After this time without one, the connection is broken. */
 const SILENCE_MS = 10_000;
@@ -13,12 +13,11 @@ export async function readStream(url, connection, onEvent) {
   let alarm = setTimeout(() => connection.abort(), SILENCE_MS);
   try {
     const response = await fetch(url, {
-      headers: authorization(),
+      headers: authorization(url),
       cache: "no-store",
-      credentials: "omit",
       signal: connection.signal,
     });
-    if (!response.ok) return response.status;
+    if (!response.ok) return statusOf(response);
 
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = "";

@@ -10,6 +10,7 @@ use http::{Request, Response};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use crate::console_login;
 use crate::protocols::{Protocols, while_opening};
 use crate::routes;
 use crate::transport::Application;
@@ -98,12 +99,13 @@ impl MainApplication {
 impl Application for MainApplication {
     fn handle<B: RequestBody>(
         &self,
-        request: Request<B>,
+        mut request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
+        let is_console = console_login::adopt(request.headers_mut());
         let destination = self.classify(&request, remote);
         async move {
-            match destination {
+            let mut response = match destination {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),
                 // Boxed, because otherwise the future of every request would carry the state of a relay.
                 Destination::Member(api, member) => {
@@ -112,7 +114,11 @@ impl Application for MainApplication {
                 Destination::Key(api) => api.dispatch(request).await.map(ReplyBody::from),
                 Destination::Kv(kv) => kv.dispatch(request).await,
                 Destination::Router(router, remote) => router.handle(request, &remote).await,
+            };
+            if is_console {
+                console_login::hide_challenge(&mut response);
             }
+            response
         }
     }
 

@@ -12,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod application;
+mod console_login;
 pub mod protocols;
 pub mod routes;
 pub mod serve;

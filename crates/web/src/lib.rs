@@ -26,11 +26,11 @@ pub fn recording(events: &str) -> String {
     let index = text(INDEX);
     for line in index.lines() {
         let tag = line.trim();
-        if let Some(name) = between(tag, r#"<link rel="stylesheet" href="/ui/"#, r#"">"#) {
+        if let Some(name) = between(tag, r#"<link rel="stylesheet" href="ui/"#, r#"">"#) {
             page += &format!("<style>\n{}</style>", text(name));
-        } else if let Some(name) = between(tag, r#"<script src="/ui/"#, r#""></script>"#) {
+        } else if let Some(name) = between(tag, r#"<script src="ui/"#, r#""></script>"#) {
             page += &format!("<script>\n{}</script>", text(name));
-        } else if let Some(name) = between(tag, r#"<script type="module" src="/ui/"#, r#""></script>"#) {
+        } else if let Some(name) = between(tag, r#"<script type="module" src="ui/"#, r#""></script>"#) {
             // The text of an event must not end the element that contains it.
             let events = events.replace('<', r"\u003c");
             page += &format!(r#"<script type="text/plain" id="recording">{events}</script>"#);
@@ -100,7 +100,7 @@ mod tests {
     fn a_recording_needs_nothing_from_elsewhere() {
         let page = recording(r#"{"say":"</script><script>alert(1)"}"#);
         assert!(page.contains(r#"{"say":"\u003c/script>\u003cscript>alert(1)"}"#));
-        for missing in [r#"="/ui/"#, r#"from "./"#] {
+        for missing in [r#"="ui/"#, r#"from "./"#] {
             assert!(!page.contains(missing), "{missing}");
         }
         assert!(page.contains(r#"import "page/main.js""#));

@@ -1,0 +1,79 @@
+"""The manual's recipes for nginx, with the real program."""
+
+import pathlib
+import re
+import socket
+import subprocess
+
+import pytest
+from playwright.sync_api import expect
+from support import LOGIN_REQUEST, Cluster, log_in
+from testkit import eventually, free_ports
+
+
+def recipe(page, word, directory):
+    blocks = re.findall(r"```\w+\n(.*?)```", pathlib.Path("docs", page).read_text(), re.DOTALL)
+    return next(block for block in blocks if word in block).replace("/etc/nginx", str(directory))
+
+
+@pytest.fixture
+def etc(tmp_path):
+    """A configuration that needs nothing outside of the test's directory."""
+    etc = tmp_path / "nginx"
+    (etc / "conf.d").mkdir(parents=True)
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = "".join(f"{kind}_temp_path {tmp_path}/{kind};" for kind in kinds)
+    (etc / "nginx.conf").write_text(
+        f"daemon off; master_process off; pid {tmp_path}/pid; error_log stderr; events {{}}\n"
+        f"http {{ access_log off; {paths} include {etc}/conf.d/*.conf; }}\n"
+    )
+    return etc
+
+
+@pytest.fixture
+def own(tmp_path):
+    cluster = Cluster(tmp_path)
+    yield cluster
+    cluster.stop()
+
+
+@pytest.fixture
+def proxy(etc, own):
+    (port,) = free_ports(1)
+    server = recipe("reference/networking.md", "auth_basic", etc)
+    server = server.replace("node-1:4000", f"127.0.0.1:{own.port}").replace("listen 80", f"listen 127.0.0.1:{port}")
+    (etc / "conf.d/kv.conf").write_text(server)
+    (etc / "users").write_text("office:{PLAIN}door\n")
+    with subprocess.Popen(["nginx", "-c", etc / "nginx.conf"]) as nginx:
+        eventually(lambda: socket.create_connection(("127.0.0.1", port)), ignoring=(OSError,)).close()
+        yield f"127.0.0.1:{port}/kv"
+        nginx.terminate()
+
+
+@pytest.mark.expects(LOGIN_REQUEST, "favicon.ico")
+@pytest.mark.parametrize("has_users", [False, True])
+def test_the_console_works_below_a_path_behind_a_login(page, own, proxy, has_users):
+    key = "a//b%c"
+    own.run("put", key, "1")
+    if has_users:
+        own.run("auth", "enable", text="change-me")
+
+    # The browser remembers this password, and nobody would type it again.
+    page.goto(f"http://office:door@{proxy}/livez")
+    page.goto(f"http://{proxy}/#keys/a%2F%2Fb%25c")
+    if has_users:
+        log_in(page, "root", "change-me")
+    expect(page.get_by_label("Value")).to_have_value("1")
+    page.get_by_label("Value").fill("2")
+    page.get_by_role("button", name="Save", exact=True).click()
+    eventually(lambda: own.run("get", key, "--user", "root:change-me") == "2\n")
+
+
+@pytest.mark.expects("status of 403", "favicon.ico")
+def test_another_site_cannot_write_with_the_login_of_the_proxy(page, own, proxy, plain):
+    page.goto(f"http://office:door@{proxy}/livez")
+    page.goto(f"http://127.0.0.1:{plain.port}/livez")
+    options = {"method": "POST", "mode": "no-cors", "credentials": "include", "body": '{"then":[{"put":"a","value":1}]}'}
+    with page.expect_response("**/v1/txn*") as reply:
+        page.evaluate("([url, options]) => fetch(url, options)", [f"http://{proxy}/v1/txn?forward=true", options])
+    assert (reply.value.status, own.get("a")) == (403, None)
