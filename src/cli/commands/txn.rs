@@ -138,7 +138,7 @@ fn json_value(key: &str, text: &str) -> Result<Value, Failure> {
     Value::json(text).map_err(|error| {
         let example = format!("{key}=\"text\"");
         Failure::usage(format!("the value of {key:?} is {error}"))
-            .hint(format!("add --raw for plain text. A JSON string needs quotes: {}", shell::word(&example)))
+            .hint(format!("a string needs quotes: {}. For an application that reads plain text through etcd's API, add --raw", shell::word(&example)))
     })
 }
 

@@ -129,7 +129,11 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ("rev, revision", "watch", "use --start-revision"),
     ("rev", "get, ls", "use --revision"),
     ("rev, revision", "history, export, compact", "use --at"),
-    ("consistency, consistent, stale", "get, ls", "use --linearizable or --local"),
+    (
+        "consistency, consistent, stale",
+        "get, ls",
+        "use --linearizable or --local. If a node refuses both, try curl 'NODE/key/KEY?consistency=stale'",
+    ),
     ("recurse", "ls", "use --recursive"),
     ("recurse, recursive, r, R, from-key, all", "get, del, watch, revert", "use --prefix"),
     (

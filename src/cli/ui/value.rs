@@ -43,10 +43,10 @@ fn not_json(text: &str, why: &str) -> Failure {
     let as_string = if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
         "add --string".to_owned()
     } else {
-        format!("write '{}' or add --string", serde_json::Value::from(text))
+        format!("add --string or write '{}'", serde_json::Value::from(text))
     };
     let of_file = if text.starts_with('@') { ". To store the content of a file, write - < FILE" } else { "" };
     failure.hint(format!(
-        "to store it as plain text, as etcdctl does, add --raw. To store a JSON string, with quotes, {as_string}{of_file}"
+        "to store a string, {as_string}. For an application that reads plain text through etcd's API, add --raw{of_file}"
     ))
 }
