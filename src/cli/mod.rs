@@ -174,6 +174,7 @@ impl Cli {
             grammar::with_hyphenated_values(Self::command())
                 .try_get_matches_from(&arguments)
                 .map_err(|_| error)
+                .inspect(|_| grammar::note_stored_flag(&arguments))
         });
         matches.and_then(|matches| Self::from_arg_matches(&matches)).unwrap_or_else(|error| {
             pointers::for_usage_error(&program, &error, &arguments)

@@ -64,8 +64,9 @@ const DEPRECATED: [&str; 23] = [
 /// Settings of earlier versions that have another name now.
 const RENAMED: [(&str, &str); 1] = [("worker-threads", "serving-threads")];
 /// Variables that other commands read, or set for the commands that they run.
-const CLIENT_VARIABLES: [&str; 14] = [
+const CLIENT_VARIABLES: [&str; 15] = [
     "BELLWETHER_ENDPOINT",
+    "BELLWETHER_ENDPOINTS",
     "BELLWETHER_UP_DIR",
     "BELLWETHER_CONTEXT",
     "BELLWETHER_USER",

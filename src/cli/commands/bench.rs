@@ -129,8 +129,8 @@ struct TargetArgs {
 
 impl TargetArgs {
     fn access(&self) -> Result<Access, Failure> {
-        let named = self.etcd.as_ref().or(self.endpoints.endpoint.as_ref());
-        self.endpoints.identity.access(named.map(String::as_str), DEFAULT_ENDPOINTS)
+        let named = self.etcd.clone().or_else(|| self.endpoints.named());
+        self.endpoints.identity.access(named.as_deref(), DEFAULT_ENDPOINTS)
     }
 }
 

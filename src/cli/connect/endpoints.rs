@@ -137,12 +137,18 @@ impl Endpoints {
 
     pub fn access(&self) -> Result<Access, Failure> {
         suggestions::set_connection_flags(&findings::flags(self));
-        self.identity.access(self.endpoint.as_deref(), &default_endpoints())
+        self.identity.access(self.named().as_deref(), &default_endpoints())
+    }
+
+    /// The value of `--endpoint`. Like the flag, its variable also has etcdctl's spelling.
+    pub fn named(&self) -> Option<String> {
+        let plural = || std::env::var("BELLWETHER_ENDPOINTS").ok().filter(|urls| !urls.is_empty());
+        self.endpoint.clone().or_else(|| plural().filter(|_| self.identity.context.is_none()))
     }
 
     /// Whether the user has named the nodes, by a flag, a variable or a context.
     pub fn are_named(&self) -> Result<bool, Failure> {
-        if self.endpoint.is_some() {
+        if self.named().is_some() {
             return Ok(true);
         }
         let context = Context::find(self.identity.context.as_deref())?;
@@ -151,7 +157,7 @@ impl Endpoints {
 
     /// The URLs of the nodes. Asks for no password.
     pub fn urls(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.identity.nodes(self.endpoint.as_deref(), &default_endpoints())?.0)
+        Ok(self.identity.nodes(self.named().as_deref(), &default_endpoints())?.0)
     }
 }
 

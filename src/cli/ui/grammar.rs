@@ -74,6 +74,16 @@ pub fn with_hyphenated_values(program: Command) -> Command {
     })
 }
 
+/// For arguments that only [`with_hyphenated_values`] accepts. The user may have forgotten the value.
+pub fn note_stored_flag(arguments: &[OsString]) {
+    if arguments.iter().any(|word| word.as_encoded_bytes().starts_with(b"--endpoints")) {
+        super::output::note(
+            "warning: there is no VALUE, so --endpoints is stored as the value, and does not choose the cluster. If you \
+             mean that, write -- before it. To store standard input, give - as VALUE",
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;

@@ -132,3 +132,18 @@ async fn a_template_outlives_a_missing_key_a_rejected_value_and_a_failed_command
     assert!(watch.try_wait().expect("it ran").is_none());
     assert_eq!(user.run_ok("ls -A | grep -c bellwether-check || true").await.out, "0\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_spelling_of_the_endpoint_is_ignored_in_silence() {
+    let user = User::new().await;
+    user.run_ok("BELLWETHER_ENDPOINTS=$BELLWETHER_ENDPOINT env -u BELLWETHER_ENDPOINT bellwether put a 1")
+        .await;
+    assert_eq!(user.run_ok("bellwether get a").await.out, "1\n");
+    assert!(
+        user.run_ok("bellwether put b --raw --endpoints=other:1")
+            .await
+            .stderr
+            .contains("stored as the value")
+    );
+    assert_eq!(user.run_ok("bellwether put b --raw -- --endpoints=other:1").await.stderr, "");
+}

@@ -60,6 +60,8 @@ def resolve(
     # The login of a context is only for its own nodes, unless the user names the context.
     if endpoints is None:
         endpoints, context = (None, context) if context else (_variable("ENDPOINT"), _variable("CONTEXT"))
+    if endpoints is None and not context:
+        endpoints = _variable("ENDPOINTS")
     found = _contexts.find(context) if context or endpoints is None else {}
 
     cacert = cacert or _variable("CACERT") or found.get("cacert")
