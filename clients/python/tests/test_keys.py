@@ -11,6 +11,7 @@ import pytest
 from bellwether import Client, Compare, Op
 from bellwether.testing import Cluster
 from support import LossyProxy, kill_leader, leader_of
+from testkit import eventually, free_ports
 
 VALUES = [None, True, 2**70, 1.5, "", "é \n", {"value": 1}, [{"a": None}], b"\xff\x00", b"plain", b""]
 KEYS = ["a/b", "..", "a/../b", "a b?c=%2F#d", "/", "é", "a//"]
@@ -158,3 +159,24 @@ def test_a_forked_process_can_use_its_parents_client(client):
     assert [client.get("b") for _ in range(50)] == [None] * 50
     child.join()
     assert child.exitcode == 0
+
+
+def test_a_put_can_keep_the_time_to_live(client):
+    client.put("a", 1, ttl=2)
+    client.put("a", 2, ttl="keep")
+    eventually(lambda: client.get("a") is None)
+    with pytest.raises(ValueError, match="number of seconds"):
+        client.put("a", 3, ttl="30s")
+
+
+def test_a_single_node_is_found_by_its_port_or_by_the_plural_variable(cluster, client, monkeypatch, tmp_path):
+    client.put("a", 1)
+    url = cluster.env["BELLWETHER_ENDPOINT"].split(",")[0]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("BELLWETHER_ENDPOINT", raising=False)
+    monkeypatch.setattr("bellwether._contexts.UP_PORTS", tuple(free_ports(3)))
+    for port, plural in [(int(url.rpartition(":")[2]), ""), (free_ports(1)[0], url)]:
+        monkeypatch.setattr("bellwether._contexts.SERVE_PORT", port)
+        monkeypatch.setenv("BELLWETHER_ENDPOINTS", plural)
+        with Client() as found:
+            assert found.get("a") == 1

@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import sys
 from pathlib import Path
 
@@ -17,6 +18,8 @@ PATHS = ("password_file", "cacert", "cert", "key")
 # The directory of `bellwether up`, and its nodes without flags.
 UP_DIR = Path("bellwether-data/cluster")
 UP_DEFAULTS = {"port": 4001, "nodes": 3, "added": 0, "removed": []}
+UP_PORTS = (4001, 4002, 4003)
+SERVE_PORT = 4000
 
 
 def find(name: str | None) -> Json:
@@ -38,13 +41,21 @@ def find(name: str | None) -> Json:
 
 
 def nodes_of_up() -> list[str]:
-    """The nodes of the `bellwether up` of this directory, or else those that it would start."""
+    """The nodes of the `bellwether up` of this directory, or else the usual local ports."""
     try:
         shape: Json = UP_DEFAULTS | json.loads((UP_DIR / "cluster.json").read_bytes())
     except (OSError, ValueError):
-        shape = UP_DEFAULTS
+        # Beside a cluster that runs, a single node or another program on its port is not meant.
+        ports = UP_PORTS if any(map(_is_open, UP_PORTS)) else (*UP_PORTS, SERVE_PORT)
+        return [f"127.0.0.1:{port}" for port in ports]
     numbers = set(range(1, shape["nodes"] + shape["added"] + 1)) - set(shape["removed"])
     return [f"127.0.0.1:{shape['port'] + number - 1}" for number in sorted(numbers)]
+
+
+def _is_open(port: int) -> bool:
+    with socket.socket() as probe:
+        probe.settimeout(0.1)
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def _files() -> list[Path]:

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 import httpx
 
 from ._errors import RefusedError
 from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, parse
 from ._steps import Steps
-from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, value_of
+from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, ttl_field, value_of
 
 PAGE_ROWS = 1000
 BYTES = "application/octet-stream"
@@ -86,16 +86,22 @@ def row_of(session: Session, key: str) -> Steps[Json | None]:
 
 
 def put(
-    session: Session, key: str, value: object, *, ttl: float | None = None, if_revision: int | None = None
+    session: Session,
+    key: str,
+    value: object,
+    *,
+    ttl: float | Literal["keep"] | None = None,
+    if_revision: int | None = None,
 ) -> Steps[int]:
     """Stores a value, and returns its revision.
 
-    The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `if_revision`, the key must
-    have this revision, or not exist if it is 0; otherwise `ConditionFailedError` is raised.
+    The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `ttl="keep"`, it keeps its
+    lease. With `if_revision`, the key must have this revision, or not exist if it is 0; otherwise
+    `ConditionFailedError` is raised.
     """
     body, kind = (value, BYTES) if isinstance(value, bytes) else (to_json(value), "application/json")
     # The cluster's default may be to acknowledge a write before it has a revision.
-    params = {"ack": "quorum"} if ttl is None else {"ack": "quorum", "ttl": f"{ttl * 1000:.0f}ms"}
+    params = {"ack": "quorum", **({"ttl": "keep"} if ttl == "keep" else ttl_field(ttl))}
     headers = {"Content-Type": kind, **_condition(if_revision)}
     response = yield from session.call(Call("PUT", f"/key/{segment(key)}", params, body, headers, "once"))
     return int(parse(response)["revision"])

@@ -14,6 +14,12 @@ from urllib.parse import quote
 Json: TypeAlias = dict[str, Any]
 
 
+def ttl_field(ttl: float | None) -> dict[str, str]:
+    if isinstance(ttl, str):
+        raise ValueError(f"ttl must be a number of seconds, not {ttl!r}")  # noqa: TRY004 - callers catch this type
+    return {} if ttl is None else {"ttl": f"{ttl * 1000:.0f}ms"}
+
+
 def to_json(value: object) -> bytes:
     # A condition compares the stored text, so a value must always get the same one.
     return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
@@ -125,7 +131,7 @@ class Op:
     @staticmethod
     def put(key: str, value: object, *, ttl: float | None = None) -> Op:
         """With `ttl`, the key is deleted after that many seconds. Keys with the same one go together."""
-        life = {} if ttl is None else {"ttl": f"{ttl * 1000:.0f}ms"}
+        life = ttl_field(ttl)
         return Op({"put": key, **to_fields(value), **life})
 
     @staticmethod
