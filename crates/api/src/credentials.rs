@@ -130,8 +130,7 @@ async fn caller(session: &Session, head: Head<'_>) -> Result<Session> {
     if let Some(encoded) = strip_scheme(BASIC, sent) {
         let decoded = BASE64_STANDARD.decode(encoded).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let decoded = decoded.ok_or(Unauthorized::AuthenticationFailed)?;
-        let (name, password) = decoded.split_once(':').ok_or(Unauthorized::AuthenticationFailed)?;
-        return session.identified(Credentials::Password { name, password }).await;
+        return session.identified_by_pair(&decoded).await;
     }
     let token = str::from_utf8(sent).map_err(|_| Unauthorized::InvalidToken)?;
     session.identified(Credentials::Token(token)).await

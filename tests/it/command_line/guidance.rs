@@ -94,3 +94,21 @@ async fn a_plain_endpoint_of_a_tls_node_gets_a_hint_to_use_https() {
         assert!(text.contains("https://") && !text.contains("bellwether up"), "{command:?}: {text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_and_passwords_may_both_have_colons() {
+    let user = User::new().await;
+    let logins = [("system:master", "a:b"), ("system", "master:c")];
+    for (name, password) in logins {
+        user.run_ok(&format!(
+            "echo {password} | bellwether user add {name} && bellwether user grant-role {name} root"
+        ))
+        .await;
+    }
+    user.run_ok("echo secret | bellwether auth enable").await;
+    for (name, password) in logins {
+        let put = format!("bellwether put a 1 --user {name} --password-file -");
+        user.run_ok(&format!("echo {password} | {put}")).await;
+        assert_eq!(user.run(&format!("echo c:d | {put}")).await.code, Some(7));
+    }
+}

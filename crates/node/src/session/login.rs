@@ -244,6 +244,29 @@ impl Session {
         Ok(self.of(self.caller_with(credentials).await?))
     }
 
+    /// Returns a session for `NAME:PASSWORD`. Both may have colons, so the longest name of a user is tried first.
+    #[doc(hidden)]
+    pub async fn identified_by_pair(&self, pair: &str) -> Result<Session> {
+        const MAX_COLONS: usize = 16;
+        let first = pair.find(':').ok_or(Unauthorized::AuthenticationFailed)?;
+        let known_ends = || {
+            let (users, ends) = (self.store().users(), pair.match_indices(':').take(MAX_COLONS));
+            ends.map(|(end, _)| end).filter(move |end| users.user(&pair[..*end]).is_some())
+        };
+        let log_in = |end: usize| {
+            self.identified(Credentials::Password { name: &pair[..end], password: &pair[end + 1..] })
+        };
+
+        let tried = known_ends().last().unwrap_or(first);
+        let mut session = log_in(tried).await;
+        // A failed login has also fetched the newest users.
+        let mut others: Vec<usize> = known_ends().filter(|end| *end != tried).collect();
+        while let Some(end) = others.pop().filter(|_| session.is_err()) {
+            session = log_in(end).await;
+        }
+        session
+    }
+
     /// Returns a session for the user that a client certificate names.
     pub fn certified(&self, name: Arc<str>) -> Session {
         let revision = self.store().users().revision();
