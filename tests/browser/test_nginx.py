@@ -73,7 +73,32 @@ def test_the_console_works_below_a_path_behind_a_login(page, own, proxy, has_use
 def test_another_site_cannot_write_with_the_login_of_the_proxy(page, own, proxy, plain):
     page.goto(f"http://office:door@{proxy}/livez")
     page.goto(f"http://127.0.0.1:{plain.port}/livez")
-    options = {"method": "POST", "mode": "no-cors", "credentials": "include", "body": '{"then":[{"put":"a","value":1}]}'}
+    options = {
+        "method": "POST",
+        "mode": "no-cors",
+        "credentials": "include",
+        "body": '{"then":[{"put":"a","value":1}]}',
+    }
     with page.expect_response("**/v1/txn*") as reply:
         page.evaluate("([url, options]) => fetch(url, options)", [f"http://{proxy}/v1/txn?forward=true", options])
     assert (reply.value.status, own.get("a")) == (403, None)
+
+
+def test_the_check_of_a_file_in_conf_d_rejects_a_typo_and_accepts_its_correction(etc, plain, tmp_path):
+    check, template, installed = tmp_path / "check", tmp_path / "app.tmpl", etc / "conf.d/app.conf"
+    check.write_text(recipe("guides/command-line.md", "mktemp", etc))
+    check.chmod(0o755)
+    (etc / "conf.d/0.conf").write_text("log_format short $status;")
+    template.write_text("access_log /dev/null short; gzip {{ get('gzip') }};")
+
+    def render(value):
+        plain.put("gzip", value)
+        plain.run("template", template, "--file", installed, "--check", check)
+
+    render("on")
+    with pytest.raises(subprocess.CalledProcessError) as rejected:
+        render("of")
+    assert "invalid value" in rejected.value.stderr
+    assert "gzip on;" in installed.read_text()
+    render("off")
+    assert "gzip off;" in installed.read_text()

@@ -3,6 +3,7 @@
 mod etcd;
 mod files;
 mod laws;
+mod templates;
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,25 +1,26 @@
 //! `bellwether template`: makes a file from a template and keys, and again when the keys change.
 
+mod changes;
 mod check;
+mod numbers;
 mod pending;
 mod render;
 
 use std::ffi::OsString;
 use std::fs;
-use std::future::pending;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bellwether_client::internal::jittered;
-use bellwether_client::{Client, Error, Watch};
-use futures::future::{select_all, try_join_all};
+use bellwether_client::{Client, Error};
 use tokio::time::sleep;
 
+use self::changes::next_change;
 use self::pending::PendingMarker;
 use self::render::{Keys, RenderError, Renderer};
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
-use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER, StartArgs};
+use crate::cli::connect::follow::{DebounceArgs, StartArgs};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
@@ -41,7 +42,8 @@ Templates are written for MiniJinja, which has the syntax of Jinja and most of i
 
 get(KEY) is the value of a key, and an error if there is none and no second argument. list(PREFIX) has all keys \
 with a prefix: `key`, `name` (the key without the prefix) and `value`. All values are those of one revision. \
-Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
+A number such as 1.10 keeps its digits, so it is text except in arithmetic, comparisons, sort, min and max; `| float` \
+converts it. Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
 template's directory.
 
 If the command fails, `bellwether template` exits with its exit code, unless you add --keep-going. The next run \
@@ -165,6 +167,12 @@ impl Template {
             let checked = check::run(check, text, self.output_file.as_deref(), signals).await;
             if has_failed_by_itself(&checked, signals) {
                 output::note("the check has rejected the new version; the last version stays");
+                if !check.to_string_lossy().contains("BELLWETHER_NEW_FILE") {
+                    output::note(
+                        "note: if it also rejects a correct version, it may be reading the installed file instead of \
+                         $BELLWETHER_NEW_FILE",
+                    );
+                }
                 return if self.watch { Ok(false) } else { checked.map(|()| false) };
             }
             checked?;
@@ -217,23 +225,4 @@ fn report_once(error: RenderError, last: &mut String) {
         output::note(format_args!("{problem}; the last version stays"));
         *last = problem;
     }
-}
-
-/// Waits until one of the keys changes after the template has read them, and then for the debounce period.
-async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
-    let open = |range| async move { client.watch(&range, keys.revision).await };
-    let mut watches = try_join_all(keys.ranges().map(open)).await?;
-    if watches.is_empty() {
-        return pending().await;
-    }
-    watches.iter_mut().for_each(|watch| watch.set_reconnect_timeout(STALE_AFTER));
-
-    any_change(&mut watches).await?;
-    let Some(debounce) = debounce.begin() else { return Ok(()) };
-    while debounce.more(any_change(&mut watches)).await.transpose()?.is_some() {}
-    Ok(())
-}
-
-async fn any_change(watches: &mut [Watch]) -> Result<(), Error> {
-    select_all(watches.iter_mut().map(|watch| Box::pin(watch.next()))).await.0.map(drop)
 }

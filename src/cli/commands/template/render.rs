@@ -1,14 +1,13 @@
 //! Renders a template with the values of keys.
 //!
-//! The template library calls `get` and `list` while it renders, and they must return a value at once. If they do
-//! not know it yet, they end the rendering. Then the value is read, and the rendering begins again. The library needs
-//! some microseconds for a template, so this costs less than the reads.
+//! The template library calls `get` and `list` while it renders, and they must return a value at once. So it renders
+//! on a thread of its own, which waits while the key is read.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::io;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bellwether_base::env::disk::directory_of;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
@@ -16,13 +15,19 @@ use bellwether_formats as formats;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBehavior, escape_formatter};
+use tokio::sync::{mpsc, oneshot};
 
+use super::numbers::{self, Spellings};
 use crate::cli::{Exit, Failure};
 use bellwether_base::text::strip_bom;
 
 type TemplateValue = minijinja::Value;
 
+/// As much as the main thread has, for macros that call themselves.
+const STACK_BYTES: usize = 8 << 20;
+
 /// A template with its text.
+#[derive(Clone)]
 pub struct Renderer {
     pub file: PathBuf,
     pub source: String,
@@ -48,13 +53,25 @@ impl From<RenderError> for Failure {
 
 /// The call of a function of a template.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Call {
+pub enum Call {
     Get(String),
     List(String),
 }
 
 impl Call {
-    fn range(&self) -> KeyRange {
+    pub fn start(&self) -> &str {
+        let (Call::Get(start) | Call::List(start)) = self;
+        start
+    }
+
+    pub fn covers(&self, key: &[u8]) -> bool {
+        match self {
+            Call::Get(own) => key == own.as_bytes(),
+            Call::List(prefix) => key.starts_with(prefix.as_bytes()),
+        }
+    }
+
+    pub fn range(&self) -> KeyRange {
         match self {
             Call::Get(key) => KeyRange::key(key),
             Call::List(prefix) => KeyRange::prefix(prefix),
@@ -65,44 +82,57 @@ impl Call {
 /// The keys that a template uses.
 #[derive(Default)]
 pub struct Keys {
-    found: BTreeMap<Call, Vec<KeyValue>>,
-    /// The call that has ended the rendering.
-    wanted: Option<Call>,
+    pub found: BTreeMap<Call, Vec<KeyValue>>,
     /// The revision of all keys. `None` before the first one is read.
     pub revision: Option<u64>,
 }
 
 impl Keys {
-    pub fn ranges(&self) -> impl Iterator<Item = KeyRange> {
-        self.found.keys().map(Call::range)
-    }
-
-    fn find(&mut self, call: Call) -> Result<&[KeyValue], minijinja::Error> {
+    async fn read(&mut self, client: &Client, call: Call) -> Result<Vec<KeyValue>, Error> {
         if !self.found.contains_key(&call) {
-            self.wanted = Some(call);
-            return Err(minijinja::Error::new(ErrorKind::InvalidOperation, "a key must be read first"));
+            let options =
+                ReadOptions { linearizable: true, revision: self.revision, ..ReadOptions::default() };
+            let listing = client.list(&call.range(), &options).await?;
+            self.revision = Some(listing.revision);
+            self.found.insert(call.clone(), listing.entries);
         }
-        Ok(&self.found[&call])
+        Ok(self.found[&call].clone())
+    }
+}
+
+/// Returns `None` if the rendering was given up.
+type Lookup = dyn Fn(Call) -> Option<Vec<KeyValue>> + Send + Sync;
+
+/// The functions that a template calls.
+#[derive(Clone)]
+struct Functions {
+    lookup: Arc<Lookup>,
+    spellings: Spellings,
+}
+
+impl Functions {
+    fn find(&self, call: Call) -> Result<Vec<KeyValue>, minijinja::Error> {
+        (self.lookup)(call).ok_or_else(|| ErrorKind::InvalidOperation.into())
     }
 
-    fn get(&mut self, key: String, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
+    fn get(&self, key: String, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
         let missing = format!("the key {key:?} does not exist, and get has no second argument");
         match (self.find(Call::Get(key))?.first(), default.into_iter().next()) {
-            (Some(entry), _) => Ok(shown(&entry.value)),
+            (Some(entry), _) => Ok(shown(&entry.value, &self.spellings)),
             (None, Some(default)) => Ok(default),
             (None, None) => Err(minijinja::Error::new(ErrorKind::UndefinedError, missing)),
         }
     }
 
-    fn list(&mut self, prefix: String) -> Result<TemplateValue, minijinja::Error> {
+    fn list(&self, prefix: String) -> Result<TemplateValue, minijinja::Error> {
         let length = prefix.len();
-        let entries = self.find(Call::List(prefix))?.iter().map(|entry| {
+        let entries = self.find(Call::List(prefix))?.into_iter().map(|entry| {
             let name = String::from_utf8_lossy(&entry.key.as_bytes()[length..]).into_owned();
             let key = entry.key.to_string();
             TemplateValue::from_pairs([
                 ("key", key.into()),
                 ("name", name.into()),
-                ("value", shown(&entry.value)),
+                ("value", shown(&entry.value, &self.spellings)),
             ])
         });
         Ok(entries.collect())
@@ -112,27 +142,49 @@ impl Keys {
 impl Renderer {
     /// Returns also the keys that were read, because an error may be about one of them.
     pub async fn render(&self, client: &Client) -> (Result<String, RenderError>, Keys) {
-        let keys = Arc::new(Mutex::new(Keys::default()));
-        let environment = environment(&keys, directory_of(&self.file));
-        let text = loop {
-            let text = environment.render_named_str(&self.file.to_string_lossy(), &self.source, ());
-            let (call, revision) = {
-                let mut keys = lock(&keys);
-                (keys.wanted.take(), keys.revision)
-            };
-            let Some(call) = call else { break text.map_err(|error| self.failure(&error)) };
-            let options = ReadOptions { linearizable: true, revision, ..ReadOptions::default() };
-            match client.list(&call.range(), &options).await {
-                Ok(listing) => {
-                    let mut keys = lock(&keys);
-                    keys.revision = Some(listing.revision);
-                    keys.found.insert(call, listing.entries);
-                }
-                Err(error) => break Err(RenderError::Cluster(error)),
-            }
+        let (calls, mut called) = mpsc::unbounded_channel();
+        let lookup = move |call| {
+            let (reply, replied) = oneshot::channel();
+            calls.send((call, reply)).ok()?;
+            replied.blocking_recv().ok()
         };
-        let keys = std::mem::take(&mut *lock(&keys));
-        (text, keys)
+        let renderer = self.clone();
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        let thread = thread.spawn(move || renderer.render_with(Arc::new(lookup))).expect("a thread starts");
+
+        let mut keys = Keys::default();
+        while let Some((call, reply)) = called.recv().await {
+            match keys.read(client, call).await {
+                Ok(entries) => drop(reply.send(entries)),
+                Err(error) => return (Err(RenderError::Cluster(error)), keys),
+            }
+        }
+        // The channel has closed, so the thread is about to end.
+        (thread.join().expect("a template does not panic"), keys)
+    }
+
+    fn render_with(&self, lookup: Arc<Lookup>) -> Result<String, RenderError> {
+        let functions = Functions { lookup, spellings: Spellings::default() };
+        let (mut environment, name) = (environment(&functions), self.file.to_string_lossy());
+        let render = |environment: &mut Environment<'_>, prepare: fn(String) -> String| {
+            let dir = directory_of(&self.file).to_owned();
+            environment.clear_templates();
+            environment.set_loader(move |name| Ok(load(&dir, name)?.map(prepare)));
+            environment.render_named_str(&name, &prepare(self.source.clone()), ())
+        };
+
+        let mut text = render(&mut environment, |source| source);
+        if !functions.spellings.is_empty() {
+            functions.spellings.teach(&mut environment);
+            text = render(&mut environment, numbers::with_operators_as_filters).map_err(|error| {
+                // The library's own operators also name the variable.
+                let is_same = |first: &minijinja::Error| {
+                    error.detail().is_none() && (first.kind(), first.line()) == (error.kind(), error.line())
+                };
+                text.err().filter(is_same).unwrap_or(error)
+            });
+        }
+        text.map_err(|error| self.failure(&error))
     }
 
     /// Names the line, and ends with the exit code for missing keys if a key or a variable does not exist.
@@ -150,11 +202,6 @@ impl Renderer {
         let exit = if error.kind() == ErrorKind::UndefinedError { Exit::NotFound } else { Exit::Error };
         RenderError::Template(Failure::new(exit, format!("{}{line}: {why}", file.display())))
     }
-}
-
-/// No code can panic while it holds the lock.
-fn lock(keys: &Mutex<Keys>) -> MutexGuard<'_, Keys> {
-    keys.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads a template, also one that an editor has saved with a byte-order mark.
@@ -177,9 +224,8 @@ fn load(dir: &Path, name: &str) -> Result<Option<String>, minijinja::Error> {
     }
 }
 
-fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
-    let (mut environment, dir) = (Environment::new(), dir.to_owned());
-    environment.set_loader(move |name| load(&dir, name));
+fn environment(functions: &Functions) -> Environment<'static> {
+    let mut environment = Environment::new();
     environment.set_unknown_method_callback(minijinja_contrib::pycompat::unknown_method_callback);
     // Only then does an error name the field that is undefined.
     environment.set_debug(true);
@@ -190,10 +236,9 @@ fn environment(keys: &Arc<Mutex<Keys>>, dir: &Path) -> Environment<'static> {
     let syntax =
         SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
     environment.set_syntax(syntax.expect("the usual delimiters"));
-    let (get, list) = (keys.clone(), keys.clone());
-    environment
-        .add_function("get", move |key: String, default: Rest<TemplateValue>| lock(&get).get(key, default.0));
-    environment.add_function("list", move |prefix: String| lock(&list).list(prefix));
+    let (get, list) = (functions.clone(), functions.clone());
+    environment.add_function("get", move |key: String, default: Rest<TemplateValue>| get.get(key, default.0));
+    environment.add_function("list", move |prefix: String| list.list(prefix));
     environment
 }
 
@@ -207,9 +252,8 @@ fn write(out: &mut Output, state: &mut State, value: &TemplateValue) -> Result<(
     Ok(out.write_str(&json)?)
 }
 
-/// The value as templates use it. A number with more digits than the library keeps becomes a string. Bytes that are not
-/// UTF-8 are shown as `�`.
-fn shown(value: &Value) -> TemplateValue {
+/// The value as templates use it. Bytes that are not UTF-8 are shown as `�`.
+fn shown(value: &Value, spellings: &Spellings) -> TemplateValue {
     let text = String::from_utf8_lossy(value.as_bytes());
     let json = match value {
         Value::Json(json) => serde_json::from_str::<serde_json::Value>(json).ok(),
@@ -217,6 +261,7 @@ fn shown(value: &Value) -> TemplateValue {
     };
     match json {
         Some(json) if !json.is_number() || json.to_string() == text => TemplateValue::from(Serde(json)),
+        _ if matches!(value, Value::Json(_)) => spellings.add(&text),
         _ => TemplateValue::from(text.into_owned()),
     }
 }
@@ -231,7 +276,6 @@ mod tests {
             KeyValue::from_json(&format!("{{\"key\":\"{key}\",\"value\":{json}}}")).expect("an entry")
         });
         let entries: Vec<KeyValue> = entries.collect();
-        let keys = Arc::new(Mutex::new(Keys::default()));
         let dir = tempfile::tempdir().expect("a directory");
         for (name, text) in [
             ("part", "\u{feff}{{ get('x') }}"),
@@ -240,21 +284,11 @@ mod tests {
         ] {
             std::fs::write(dir.path().join(name), text).expect("written");
         }
-        let (environment, renderer) =
-            (environment(&keys, dir.path()), Renderer { file: "a.tmpl".into(), source: source.to_owned() });
-        loop {
-            let text = environment.render_named_str("a.tmpl", source, ());
-            let mut keys = lock(&keys);
-            let Some(call) = keys.wanted.take() else {
-                return text.map_err(|error| renderer.failure(&error).into());
-            };
-            let is_in = |entry: &&KeyValue| match &call {
-                Call::Get(key) => entry.key == key.as_str(),
-                Call::List(prefix) => entry.key.as_bytes().starts_with(prefix.as_bytes()),
-            };
-            let found = entries.iter().filter(is_in).cloned().collect();
-            keys.found.insert(call, found);
-        }
+        let lookup = move |call: Call| {
+            Some(entries.iter().filter(|entry| call.covers(entry.key.as_bytes())).cloned().collect())
+        };
+        let renderer = Renderer { file: dir.path().join("a.tmpl"), source: source.to_owned() };
+        Ok(renderer.render_with(Arc::new(lookup))?)
     }
 
     #[test]
