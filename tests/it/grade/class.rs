@@ -50,6 +50,13 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
     submit(dir, "with-starter/starter", "", "raise SystemExit('untouched')");
     submit(dir, "with-starter", "", &example);
     fs::remove_file(dir.join("in/with-starter/assignment.toml")).expect("removed");
+    submit(dir, "two/handout", "", "raise SystemExit('untouched')");
+    submit(dir, "two/mine", "", &example);
+    for solution in ["in/two/mine", "in/packed/hw3/store"] {
+        fs::remove_file(dir.join(solution).join("assignment.toml")).expect("removed");
+    }
+    fs::create_dir(dir.join("in/moodle")).expect("made");
+    fs::write(dir.join("in/moodle/hw3.zip"), "").expect("written");
     submit(dir, "floods", "", "while True: print('<script>' * 100)");
     submit(dir, "hangs", "sleep 600", &example);
     submit(dir, "wrong", "echo 'error: no semicolon'; false", &example);
@@ -58,17 +65,19 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
 
     let output = grade_class(dir).output().expect("it runs");
     let printed = output_text(&output);
-    assert!(output.status.code() == Some(1) && printed.contains("3 of 7 submissions passed"), "{printed}");
+    assert!(output.status.code() == Some(1) && printed.contains("3 of 9 submissions passed"), "{printed}");
     assert!(printed.contains("your permissions") && printed.contains("late.zip"), "{printed}");
     let rows = [
-        "\u{feff}submission,points,max_points,status,first_failure,untested,routes",
-        r#""'=1+1 <b> #?",2.5,2.5,passed,,,2.5"#,
-        r#""floods",0,2.5,did not start,routes,,0"#,
-        r#""hangs",0,2.5,did not start,routes,,0"#,
-        r#""kills",,2.5,not graded,,,"#,
-        r#""packed",2.5,2.5,passed,,,2.5"#,
-        r#""with-starter",2.5,2.5,passed,,,2.5"#,
-        r#""wrong",0,2.5,did not start,routes,,0"#,
+        "\u{feff}submission,points,max_points,status,first_failure,untested,routes,directory",
+        r#""'=1+1 <b> #?",2.5,2.5,passed,,,2.5,"'=1+1 <b> #?""#,
+        r#""floods",0,2.5,did not start,routes,,0,"floods""#,
+        r#""hangs",0,2.5,did not start,routes,,0,"hangs""#,
+        r#""kills",,2.5,not graded,,,,"#,
+        r#""moodle",,2.5,not graded,,,,"#,
+        r#""packed",2.5,2.5,passed,,,2.5,"packed/hw3/store""#,
+        r#""two",,2.5,not graded,,,,"#,
+        r#""with-starter",2.5,2.5,passed,,,2.5,"with-starter""#,
+        r#""wrong",0,2.5,did not start,routes,,0,"wrong""#,
     ];
     assert_eq!(text_of(dir, "grades/grades.csv").lines().collect::<Vec<_>>(), rows);
     assert!(!dir.join("in/=1+1 <b> #?/built").exists(), "the build has changed the original");
@@ -110,16 +119,16 @@ async fn a_later_run_grades_only_what_is_missing_or_has_changed() {
         (builds(), text_of(dir, "grades/grades.csv").lines().skip(1).collect::<Vec<_>>().join(" "))
     };
     fs::write(dir.join("builds.go"), "").expect("written");
-    assert_eq!(run(), (3, r#""a",2.5,2.5,passed,,,2.5 "b",2.5,2.5,passed,,,2.5"#.to_owned()));
+    assert_eq!(run(), (3, r#""a",2.5,2.5,passed,,,2.5,"a" "b",2.5,2.5,passed,,,2.5,"b""#.to_owned()));
 
     fs::write(dir.join("assignment.toml"), assignment.replace("2.5", "4")).expect("written");
     submit(dir, "b", "[ -e $BUILDS.tool ]", &example);
-    assert_eq!(run(), (4, r#""a",4,4,passed,,,4 "b",0,4,did not start,routes,,0"#.to_owned()));
+    assert_eq!(run(), (4, r#""a",4,4,passed,,,4,"a" "b",0,4,did not start,routes,,0,"b""#.to_owned()));
 
     // Neither a missing tool nor a run with another seed has a lasting effect.
     assert!(grade_class(dir).args(["--seed", "2"]).output().expect("it runs").status.success());
     fs::write(dir.join("builds.tool"), "").expect("written");
-    assert_eq!(run(), (7, r#""a",4,4,passed,,,4 "b",4,4,passed,,,4"#.to_owned()));
+    assert_eq!(run(), (7, r#""a",4,4,passed,,,4,"a" "b",4,4,passed,,,4,"b""#.to_owned()));
 
     fs::create_dir_all(dir.join("late/c")).expect("made");
     let late = Command::new(PROGRAM)

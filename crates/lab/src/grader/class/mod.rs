@@ -5,6 +5,7 @@
 //! what is missing or has changed. The `table` and the `page` are rewritten after each result.
 
 mod page;
+mod project;
 mod submission;
 mod table;
 
@@ -61,7 +62,8 @@ impl<'a> Class<'a> {
         let terms = format!("{} {seed} {}", env!("CARGO_PKG_VERSION"), assignment.essence);
         // The directory for the results may have been there, and empty.
         let is_submission = |directory: &&PathBuf| !directory.join(LOCK_FILE).exists();
-        let submission = |directory: &PathBuf| Submission::new(directory, &results.join(RESULTS_DIR), &terms);
+        let submission =
+            |directory: &PathBuf| Submission::new(directory, assignment, &results.join(RESULTS_DIR), &terms);
         let submissions: Vec<_> = directories.iter().filter(is_submission).map(submission).collect();
         let rows = submissions.iter().map(|it| Row::new(it, assignment, it.saved_grade().map(Ok))).collect();
         Ok(Self { assignment, seed, results, submissions, rows, left_out, _lock: lock })

@@ -75,6 +75,7 @@ fn line(row: &Row, stages: usize) -> String {
             cell.stage
         )
     });
+    let name = escape(&row.directory);
     let (points, marks) = (row.points(), marks.collect::<String>());
     format!(
         "<tr><th><a href=\"{link}\"><bdi>{name}</bdi></a><td class=\"points\">{points}{marks}<td class=\"note\">{note}\n"

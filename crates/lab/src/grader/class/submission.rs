@@ -18,15 +18,13 @@ use super::super::cluster::OUTPUT_DELAY;
 use super::super::output::Output;
 use super::super::process::Process;
 use super::super::report::Outcome;
-use super::{is_clutter, naming};
+use super::{naming, project};
 
 pub const DIAGRAM_FILE: &str = "grade.html";
 /// The directory with each result and its diagram, under their fingerprint. A run with a wrong flag destroys none.
 const SAVED_DIR: &str = ".results";
-/// The depth to which a starter's directory is searched.
-const MAX_NESTING: usize = 4;
 /// Limits of a submission, which leave room for installed dependencies.
-const MAX_ENTRIES: usize = 200_000;
+pub const MAX_ENTRIES: usize = 200_000;
 const MAX_BYTES: u64 = 1 << 30;
 /// After an interruption, the guards of the nodes have done their work within this time.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
@@ -66,6 +64,8 @@ pub struct Submission {
     pub name: String,
     pub file_name: OsString,
     source: PathBuf,
+    /// The directories that may have the program, relative to the submission.
+    projects: Vec<PathBuf>,
     /// The directory for its result.
     results: PathBuf,
     /// All that its grade depends on besides its files.
@@ -73,20 +73,28 @@ pub struct Submission {
 }
 
 impl Submission {
-    pub fn new(directory: &Path, all_results: &Path, terms: &str) -> Self {
+    pub fn new(directory: &Path, assignment: &Assignment, all_results: &Path, terms: &str) -> Self {
         let file_name = directory.file_name().expect("it is an entry of a directory").to_owned();
+        let projects = project::find(directory, assignment);
         Self {
             name: file_name.to_string_lossy().into_owned(),
-            source: project_in(directory),
+            source: projects.first().map_or(directory.to_owned(), |project| directory.join(project)),
+            projects,
             results: all_results.join(&file_name),
             terms: terms.to_owned(),
             file_name,
         }
     }
 
+    /// The directory that runs, relative to the folder of all submissions.
+    pub fn directory(&self) -> String {
+        let parts = self.projects.iter().take(1).flatten();
+        parts.fold(self.name.clone(), |path, part| format!("{path}/{}", part.display()))
+    }
+
     /// The result of an earlier run, if it still holds. Its diagram is then the present one again.
     pub fn saved_grade(&self) -> Option<Grade> {
-        fs::metadata(self.results.join(SAVED_DIR)).ok()?;
+        fs::metadata(self.results.join(SAVED_DIR)).ok().filter(|_| self.projects.len() <= 1)?;
         let saved = self.results.join(SAVED_DIR).join(self.fingerprint(&self.source).ok()?);
         let grade = serde_json::from_slice(&fs::read(saved.with_extension("json")).ok()?).ok()?;
         fs::copy(saved.with_extension("html"), self.results.join(DIAGRAM_FILE)).ok().and(Some(grade))
@@ -94,12 +102,23 @@ impl Submission {
 
     /// An error is not the node's fault, and gives no grade.
     pub async fn grade(&self, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
+        if let [one, other, ..] = &self.projects[..] {
+            return Err(io::Error::other(format!(
+                "both {one:?} and {other:?} have the program; remove the wrong one"
+            )));
+        }
+
         let private = Permissions::from_mode(0o700);
         let scratch = tempfile::Builder::new().prefix("bellwether-class-").permissions(private).tempdir()?;
         let guard = Guard::with_directory(CLEANUP_DELAY, scratch.path())?;
         let graded = self.grade_in(scratch.path(), assignment, seed).await;
         guard.dismiss();
-        graded
+        match graded {
+            Ok(grade) if self.projects.is_empty() && !grade.has_started() => Err(io::Error::other(
+                "it does not start, and has none of the files that the assignment names; unpack any archive in it",
+            )),
+            graded => graded,
+        }
     }
 
     async fn grade_in(&self, scratch: &Path, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
@@ -159,33 +178,6 @@ impl Submission {
         }
         Ok(hasher.finalize().to_hex().to_string())
     }
-}
-
-/// Students often pack the starter's directory, or one above it, instead of its files. Its assignment file marks it. None
-/// is chosen if several are equally near, or if the submission has its own version of that directory's program.
-fn project_in(directory: &Path) -> PathBuf {
-    let mut level = vec![directory.to_owned()];
-    for _ in 0..=MAX_NESTING {
-        match &level.iter().filter(|it| it.join(assignment::FILE_NAME).is_file()).collect::<Vec<_>>()[..] {
-            [] => {}
-            [only] if !shares_program(directory, only) => return (*only).clone(),
-            _ => break,
-        }
-        let entries = level.iter().flat_map(fs::read_dir).flatten().flatten().take(MAX_ENTRIES);
-        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        level = directories.map(|entry| entry.path()).filter(|path| !is_clutter(path)).collect();
-    }
-    directory.to_owned()
-}
-
-/// Whether both directories have an entry of the same name, apart from texts and from the way to the inner one.
-fn shares_program(outer: &Path, inner: &Path) -> bool {
-    let entries = fs::read_dir(inner).into_iter().flatten().flatten();
-    let mut twins = entries.map(|entry| outer.join(entry.file_name()));
-    twins.any(|twin| {
-        let is_text = twin.extension().is_some_and(|it| it == "md" || it == "txt" || it == "pdf");
-        twin.exists() && !is_clutter(&twin) && !is_text && !inner.starts_with(&twin)
-    })
 }
 
 /// All directories, files and links below `root`, in order. The history of git is left out, and so are pipes, which

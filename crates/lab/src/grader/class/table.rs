@@ -34,6 +34,8 @@ pub(super) struct Cell {
 pub struct Row {
     pub name: String,
     pub(super) file_name: OsString,
+    /// The directory that ran. Empty unless the submission is graded.
+    pub(super) directory: String,
     /// One for each stage that counts. Empty unless the submission is graded.
     pub(super) cells: Vec<Cell>,
     max_points: f64,
@@ -56,7 +58,8 @@ impl Row {
             Some(Ok(grade)) => (score(&grade, assignment), note(&grade, assignment)),
         };
         let Submission { name, file_name, .. } = submission.clone();
-        Self { name, file_name, cells, max_points: assignment.max_points(), has_started, note }
+        let directory = if cells.is_empty() { String::new() } else { submission.directory() };
+        Self { name, file_name, directory, cells, max_points: assignment.max_points(), has_started, note }
     }
 
     pub fn is_graded(&self) -> bool {
@@ -152,7 +155,7 @@ pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
     let stages: Vec<&str> = assignment.counting_stages().iter().map(|stage| stage.name).collect();
     // Without the byte-order mark, Excel garbles names outside of ASCII.
     let mut csv = format!(
-        "\u{feff}submission,points,max_points,status,first_failure,untested,{}\r\n",
+        "\u{feff}submission,points,max_points,status,first_failure,untested,{},directory\r\n",
         stages.join(",")
     );
     for row in rows {
@@ -166,6 +169,7 @@ pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
         ];
         let points = |place| row.cells.get(place).map(|cell: &Cell| Points(cell.points).to_string());
         fields.extend((0..stages.len()).map(|place| points(place).unwrap_or_default()));
+        fields.push(if row.is_graded() { text_field(&row.directory) } else { String::new() });
         csv += &(fields.join(",") + "\r\n");
     }
     csv
