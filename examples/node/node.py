@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import random
+import socket
 import threading
 import time
 import urllib.request
@@ -217,6 +218,8 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    # The server would look up its own name first, which takes half a minute on some Macs.
+    socket.getfqdn = lambda name="": name
     server = ThreadingHTTPServer(("127.0.0.1", int(os.environ.get("PORT", "4000"))), Handler)
     print(f"[{NAME}] Store Node listening on port {server.server_port}")
     threading.Thread(target=node.run, daemon=True).start()

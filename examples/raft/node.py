@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import random
+import socket
 import threading
 import time
 import urllib.request
@@ -288,6 +289,8 @@ class Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     ThreadingHTTPServer.request_queue_size = 128
+    # The server would look up its own name first, which takes half a minute on some Macs.
+    socket.getfqdn = lambda name="": name
     server = ThreadingHTTPServer(("127.0.0.1", int(os.environ.get("PORT", "4000"))), Handler)
     print(f"[{NAME}] Store Node listening on port {server.server_port}")
     spawn(node.run)

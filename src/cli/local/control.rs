@@ -37,7 +37,7 @@ pub fn open(dir: &Path) -> Result<UnixListener, Failure> {
 
 fn no_socket(path: &Path, error: &std::io::Error) -> Failure {
     Failure::error(format!("cannot create the control socket {}: {error}", path.display()))
-        .hint("choose another --data-dir, on a local disk")
+        .hint("choose another --data-dir, on a local disk. In WSL, a Windows drive such as /mnt/c has no sockets, so use --data-dir ~/bellwether-data, or run `cd ~` first")
 }
 
 /// Accepts requests until the supervisor is gone.

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use bellwether_base::env::open_files;
 use futures::future::try_join_all;
+use rustix::io::Errno;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -74,6 +76,8 @@ impl<'a> Cluster<'a> {
     ) -> io::Result<Self> {
         // Each node has a port, and so has each link.
         assert!(size * size < BLOCK.into(), "{size} nodes need more ports than a block has");
+        // A link that is cut holds each connection until its sender gives up.
+        open_files::raise_limit();
         let (block, _reservation) = reserve_block()?;
         let ports: Vec<u16> = (first_port.unwrap_or(block)..).take(size).collect();
 
@@ -216,6 +220,12 @@ impl<'a> Cluster<'a> {
         let started =
             Process::start(command, &self.directories.work(node), &self.environment(node), &this.output);
         let process = started.map_err(|error| {
+            if matches!(
+                Errno::from_io_error(&error),
+                Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM)
+            ) {
+                return self.give_up(error);
+            }
             let program = command[0].to_string_lossy();
             Flaw::new(
                 "the command starts",

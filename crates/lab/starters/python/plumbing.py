@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import socket
 import sys
 import threading
 import time
@@ -129,6 +130,8 @@ def serve(node: Handlers) -> None:
             """Heartbeats would fill the log."""
 
     ThreadingHTTPServer.request_queue_size = 128
+    # The server would look up its own name first, which takes half a minute on some Macs.
+    socket.getfqdn = lambda name="": name
     server = ThreadingHTTPServer(("127.0.0.1", PORT), Handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     print(f"[{NODE_ID}] Store Node listening on port {PORT}")

@@ -26,7 +26,7 @@ pub async fn routes(trial: &Trial<'_>) -> Graded {
 }
 
 async fn store_routes(trial: &Trial<'_>) -> Graded {
-    let hint = "PEERS is empty here, so this node alone is a majority, and must elect itself. Note that splitting an empty text at commas gives one empty peer.";
+    let hint = "PEERS is empty here, so this node alone is a majority, and must elect itself: that is task 1 of the starter. Note that splitting an empty text at commas gives one empty peer.";
     trial.leader_among(&[0], hint).await?;
 
     let key = trial.key("name");
