@@ -34,12 +34,14 @@ jobs:
     strategy:
       matrix:
         include:
-          - {step: package, path: target/debian/*.deb}
+          - {step: packages, path: target/debian/*.deb}
           - {step: chart, path: target/chart}
           - {step: wheel, path: target/wheel}
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/tools
+        with:
+          cache: ${{ matrix.step }}
       - run: .ci/full ${{ matrix.step }}
       - uses: actions/upload-artifact@v4
         with:
