@@ -20,7 +20,7 @@ impl Cluster {
     }
 
     pub fn heal(&self) {
-        for i in self.nodes() {
+        for i in self.running() {
             self.delete(i, "/v1/lab/network").expect(200);
         }
     }

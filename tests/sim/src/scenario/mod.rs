@@ -51,7 +51,7 @@ thread_local! {
 
 /// The cluster with which a script begins.
 pub struct Scenario {
-    /// Those of each node.
+    /// The flags of each node.
     flags: Vec<Vec<String>>,
     lab: bool,
 }
@@ -87,8 +87,9 @@ impl Scenario {
         assert!(seeds > 0, "TEST_SEEDS must be at least 1");
 
         for seed in (first..=u64::MAX).take(seeds as usize) {
-            let command =
-                format!("reproduce: TEST_SEED={seed} cargo test --workspace --test scenarios {test}");
+            let command = format!(
+                "reproduce: TEST_SEED={seed} cargo test --workspace --profile dev --test scenarios {test}"
+            );
             let (plan, script) = (self.plan(seed), script.clone());
             match runner::in_own_thread(&command, move || play(&plan, &*script)) {
                 Ok(hash) => println!("{test}, seed {seed}: trace {hash:016x}"),

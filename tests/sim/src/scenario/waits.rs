@@ -83,7 +83,7 @@ impl Cluster {
         self.eventually(|| self.leader_among(nodes))
     }
 
-    fn running(&self) -> Vec<usize> {
+    pub(super) fn running(&self) -> Vec<usize> {
         self.nodes().filter(|i| self.runs(*i)).collect()
     }
 

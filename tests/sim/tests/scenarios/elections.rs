@@ -123,3 +123,27 @@ fn without_a_closed_port_only_silence_counts() {
     let blind = Scenario::new(3).with("--early-election=false");
     blind.run(|cluster| assert_eq!(causes_of_election(cluster, Cluster::kill9), [false, true]));
 }
+
+/// A node that lacks a committed write cannot win, although it campaigns first and alone (section 5.4.1).
+#[test]
+fn a_node_with_a_stale_log_cannot_win() {
+    Scenario::new(3).run(|cluster| {
+        let old = cluster.wait_leader();
+        let [stale, current] = others(old);
+        cluster.put(old, "/key/a?ack=all", "1").expect(200);
+
+        cluster.kill9(stale);
+        cluster.put(old, "/key/a", "2").expect(200);
+        cluster.kill9(current);
+        cluster.kill9(old);
+
+        cluster.start(stale);
+        cluster.sleep(3 * SECOND);
+        cluster.start(current);
+        assert_eq!(cluster.wait_leader_among(&[stale, current]), current);
+        cluster.get(stale, "/key/a?consistency=linearizable").expect_json(200, json!({"value": 2}));
+
+        cluster.start(old);
+        cluster.expect_healthy();
+    });
+}

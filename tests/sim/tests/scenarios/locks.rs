@@ -26,7 +26,8 @@ fn a_lock_passes_on_when_its_holder_or_a_waiter_dies() {
 
         drop(gives_up);
         let next = next.wait().expect(200).json();
-        assert!(next["fencingToken"].as_u64() > dead["fencingToken"].as_u64());
+        let [earlier, later] = [&dead, &next].map(|it| it["fencingToken"].as_u64().expect("a token"));
+        assert!(later > earlier);
         cluster.get(0, JOBS).expect_json(200, json!({"lease": next["lease"]}));
     });
 }

@@ -105,12 +105,14 @@ fn the_highest_priority_takes_over_unless_an_operator_has_chosen_another_node() 
         // The lowest name would be next, but has priority 0.
         cluster.kill9(2);
         assert_eq!(cluster.wait_leader_other_than(2), 1);
+        let clients = cluster.start_clients(6);
         cluster.start(2);
         cluster.wait_until("n3 has taken over, without a failed write", || {
             cluster.put(0, "/key/a?forward=true", "1").expect(200);
             cluster.get(2, "/status").json()["leaderReason"] == "priority"
         });
         cluster.wait_logged(1, "Handing over to n3 because its BELLWETHER_LEADER_PRIORITY is 5");
+        clients.finish();
 
         cluster.post(2, "/v1/leader?to=n1", "").expect(200);
         // Longer than a higher priority must last before the leader gives way.
