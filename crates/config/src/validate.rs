@@ -130,6 +130,10 @@ impl Settings {
         let named = if self.peers.is_empty() { &peers } else { &listed };
         let fixed_peers =
             named.as_ref().and_then(|urls| check.value("PEER_IDS", named_peers(&self.peer_ids, urls)));
+        let fixed_peers = fixed_peers.map(|mut fixed| {
+            fixed.retain(|_, url| peers.as_ref().is_none_or(|peers| peers.contains(url)));
+            fixed
+        });
         let advertise = self.advertise_url.as_deref().filter(|url| !url.is_empty());
         let advertise_url = check.value("ADVERTISE_URL", advertise.map(parse_node_url).transpose());
         // All nodes may have the same list, which then contains the node itself.

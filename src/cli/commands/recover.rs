@@ -77,6 +77,12 @@ impl Recover {
             if lost.is_empty() { "other nodes".to_owned() } else { lost.join(" and ") },
             newest.revision
         ))?;
+        if !config.joins && config.peers.len() + 1 < all {
+            output::note(format_args!(
+                "warning: the cluster had {all} voters, but these settings name only {} of the others. If theirs are as incomplete, the cluster splits unless they start with --join",
+                config.peers.len()
+            ));
+        }
         if !self.apply {
             output::line(format_args!(
                 "With --apply, the first node of a new cluster is created in {}, with this data. {}",
@@ -84,12 +90,6 @@ impl Recover {
                 advice_for_others(&config)
             ))?;
             return stopped::require_no_gaps(newest);
-        }
-        if config.peers.len() + 1 < all {
-            output::note(format_args!(
-                "warning: the cluster had {all} voters, but these settings name only {} of the others. If theirs are as incomplete, the cluster splits unless they start with --join",
-                config.peers.len()
-            ));
         }
         let file = tempfile::tempfile_in(&temporary);
         let mut file = file.map_err(cannot("create a temporary file in", &temporary))?;

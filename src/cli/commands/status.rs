@@ -331,7 +331,9 @@ impl Row {
     }
 
     fn awaits_peers(&self) -> bool {
-        self.ready.as_ref().is_ok_and(|words| words.contains(AWAIT_PEERS))
+        // The advice after the colon differs between versions.
+        let (state, _) = AWAIT_PEERS.split_once(':').expect("it has advice");
+        self.ready.as_ref().is_ok_and(|words| words.contains(state))
     }
 
     /// The number of log entries that the node knows to be committed and has not applied yet.

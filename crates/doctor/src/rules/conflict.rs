@@ -186,8 +186,8 @@ fn restored_alone(cluster: &Cluster<'_>, facts: &Facts) -> Option<Finding> {
         cause: Cause::MemberDown,
         nodes: vec![facts.node_id.clone()],
         title: format!("{} serves alone since its restore.", facts.node_id),
-        evidence: format!("Its PEERS have {}, but no node has joined it.", words::list(&facts.absent_peers)),
-        advice: "Start those nodes with the same backup or an empty directory, and check that they reach each other. If it is meant to be alone, unset PEERS.".to_owned(),
+        evidence: format!("Its settings name {}, but no node has joined it.", words::list(&facts.absent_peers)),
+        advice: "Start the others on empty directories, with --join and this node's URL, or they may form an empty cluster. If it is meant to be alone, unset PEERS and BELLWETHER_JOIN.".to_owned(),
         command: cluster.command("status --ready"),
     })
 }

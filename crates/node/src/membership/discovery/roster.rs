@@ -69,20 +69,22 @@ impl Roster {
         self.compare(config, &aliases)
     }
 
+    /// Kubernetes, `up` and the tools for etcd supply the addresses themselves.
+    pub(crate) fn is_managed(config: &Config) -> bool {
+        config.pod.is_some() || config.supervisor.is_some() || ETCD_FLAGS_DATA_DIR.get().is_some()
+    }
+
     /// `aliases` has further addresses of members.
     pub(crate) fn compare(
         &self,
         config: &Config,
         aliases: &BTreeMap<String, MemberId>,
     ) -> Option<StaleSettings> {
-        // Kubernetes, `up` and the tools for etcd supply the addresses themselves. Without any, a node awaits a call.
-        let is_managed =
-            config.pod.is_some() || config.supervisor.is_some() || ETCD_FLAGS_DATA_DIR.get().is_some();
         let Membership { members, configs, .. } = &self.membership;
         let others = members.iter().filter(|it| it.name != config.name.as_str() && it.id != self.me.0);
         let voters =
             Vec::from_iter(others.clone().filter(|it| configs.iter().any(|set| set.voters.contains(&it.id))));
-        if is_managed || config.peers.is_empty() || voters.is_empty() {
+        if Self::is_managed(config) || voters.is_empty() {
             return None;
         }
 
@@ -95,7 +97,8 @@ impl Roster {
 
         let mut stale = StaleSettings::default();
         stale.setting = if config.joins { "BELLWETHER_JOIN" } else { "PEERS" }.to_owned();
-        stale.names_a_member = others.clone().any(is_named);
+        // A node without settings is called by its cluster, but bootstraps an empty one if that is down.
+        stale.names_a_member = (config.peers.is_empty() && !config.joins) || others.clone().any(is_named);
         stale.unknown_urls = unknown.cloned().collect();
         stale.unnamed_voters = BTreeSet::from_iter(unnamed.map(|it| it.name.clone())).into_iter().collect();
         stale.join = BTreeSet::from_iter(voters.iter().map(|it| it.url.clone())).into_iter().collect();

@@ -213,12 +213,13 @@ impl Guard {
         self.conflicts.lock().present.clone().filter(|_| !is_departing)
     }
 
-    /// The addresses in `PEERS`, if this node was restored and none of them has ever joined it.
+    /// The addresses in `PEERS` or `JOIN`, if this node was restored and none of them has ever joined it.
     pub fn absent_peers(&self) -> Vec<String> {
         let is_restored = self.local.identity.lock().restore.is_some_and(|restore| restore.revision > 0);
         let has_grown = self.store.applied().membership.at.is_some_and(|at| at.index > 0);
         let config = &self.local.config;
-        if is_restored && !has_grown && !config.joins { config.peers.clone() } else { Vec::new() }
+        let expects_them = !config.joins || !Roster::is_managed(config);
+        if is_restored && !has_grown && expects_them { config.peers.clone() } else { Vec::new() }
     }
 
     /// Opens both gates for a node that has just bootstrapped or joined its cluster.
@@ -249,11 +250,16 @@ impl Guard {
                 && self.health.is_open()
                 && self.conflict().is_none()
                 && consensus.leader().is_some();
-            // While a member is down, a silent address may be another name for it.
+            // While a voter is down, a silent address may be another name for it.
             let roster = Roster { me: consensus.me(), membership: membership(consensus) };
             let all_respond = || {
-                let mut others =
-                    roster.membership.members.iter().map(|it| MemberId(it.id)).filter(|id| *id != roster.me);
+                let mut others = roster
+                    .membership
+                    .configs
+                    .iter()
+                    .flat_map(|set| &set.voters)
+                    .map(|id| MemberId(*id))
+                    .filter(|id| *id != roster.me);
                 !others.any(|id| rounds::is_failing(consensus, id))
             };
             let was_complete = self.health.is_open() && all_respond();
