@@ -374,8 +374,6 @@ async fn a_backup_stays_with_its_cluster_if_another_takes_a_retired_address() {
     let (cluster, dir) =
         (Cluster::new(3, &[LONGER_ELECTION_TIMEOUT]), tempfile::tempdir().expect("a directory"));
     cluster.start_alone(0).await;
-    cluster.start_with(2, &cluster.env_to_join(2, 0)).await;
-    cluster.wait_leader_among(&[0, 2]).await;
     cluster.put(0, "/key/k/0?forward=true", "1").await.expect(200);
     let _archiver = follow(&cluster, dir.path(), &[]);
     caught_up(&cluster, dir.path()).await;

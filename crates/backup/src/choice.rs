@@ -186,7 +186,11 @@ fn unless_unique(
         RestorePoint::Newest => Err(problem),
         RestorePoint::Revision(revision) if others.any(|file| may_have(file, revision)) => Err(problem),
         RestorePoint::Revision(_) | RestorePoint::Time(_) => {
-            note(format!("warning: {}. Only one of them has the state of --at", problem.message));
+            note(format!(
+                "warning: {}. --at chooses among them. To choose yourself, {}",
+                problem.message,
+                problem.hint.unwrap_or_default()
+            ));
             Ok(())
         }
     }

@@ -29,8 +29,8 @@ const REJOIN_TIME: Duration = Duration::from_millis(500);
 pub(crate) struct HomeCluster {
     /// `None` if its nodes report no cluster id, as before their first election.
     id: Option<String>,
-    /// The number of endpoints that belonged to it.
-    endpoints: usize,
+    /// The endpoints that belonged to it.
+    endpoints: Vec<String>,
 }
 
 /// The cluster of each endpoint that answers, if it names one.
@@ -69,7 +69,7 @@ impl Client {
             let home = clusters
                 .into_iter()
                 .next()
-                .map(|(id, at)| HomeCluster { id: Some(id.clone()), endpoints: at.len() });
+                .map(|(id, at)| HomeCluster { id: Some(id.clone()), endpoints: at });
             *lock(&self.inner.home) = Some(home.unwrap_or_default());
         }
         Ok(())
@@ -81,7 +81,9 @@ impl Client {
         let download = self.of([endpoint])?.download_with_receipt(path).await?;
         match self.accepts(download.cluster()).await {
             true => Ok(download),
-            false => Err(Error::Unreachable { why: format!("{endpoint}: {ANOTHER_CLUSTER}") }),
+            false => Err(Error::Unreachable {
+                why: format!("{endpoint}: {ANOTHER_CLUSTER}. To back that one up, start this command again"),
+            }),
         }
     }
 
@@ -121,8 +123,13 @@ impl Client {
         // moment.
         let survey = self.survey().await;
         let clusters = clusters(&survey);
-        let endpoints = clusters.iter().find(|(other, _)| **other == id).map_or(0, |(_, at)| at.len());
-        let has_replaced = clusters.len() == 1 && endpoints > home.endpoints / 2;
+        let endpoints =
+            clusters.iter().find(|(other, _)| **other == id).map_or(Vec::new(), |(_, at)| at.clone());
+        let has_most_of =
+            |all: &[String]| all.iter().filter(|it| endpoints.contains(it)).count() > all.len() / 2;
+        let is_first = home.id.is_none() && !endpoints.is_empty();
+        let has_replaced = clusters.len() == 1
+            && (is_first || has_most_of(&home.endpoints) || has_most_of(&self.inner.endpoints));
         if has_replaced {
             *lock(&self.inner.home) = Some(HomeCluster { id: Some(id.to_owned()), endpoints });
         }
@@ -159,10 +166,10 @@ impl Client {
 pub(crate) const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
 
 /// The endpoints of each cluster.
-fn clusters(survey: &EndpointClusters) -> BTreeMap<&String, Vec<&str>> {
-    let mut clusters: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
+fn clusters(survey: &EndpointClusters) -> BTreeMap<&String, Vec<String>> {
+    let mut clusters: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for (endpoint, id) in survey {
-        id.iter().for_each(|id| clusters.entry(id).or_default().push(endpoint));
+        id.iter().for_each(|id| clusters.entry(id).or_default().push(endpoint.clone()));
     }
     clusters
 }

@@ -1,5 +1,6 @@
 //! Fetches pages of changes from the cluster, and retries during an outage.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,8 @@ use crate::cli::ui::output;
 /// that a slow link or a huge revision gets through in the end.
 const INITIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 const MAX_TIMEOUT: Duration = Duration::from_mins(2);
+/// The number of different causes that are reported during one outage.
+const MAX_REPORTS: usize = 8;
 /// The longest `timeout` that a node accepts.
 const MAX_NODE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause after all nodes have failed.
@@ -45,11 +48,11 @@ impl<'a> Feed<'a> {
 
     /// The changes after `since`. If the cluster does not have them, the page starts at another revision.
     pub async fn next(&mut self, since: Option<Revision>) -> Result<FetchedPage, Failure> {
-        let (mut failures, mut idle_timeout, mut has_reported) =
-            (FailureStreak::default(), INITIAL_TIMEOUT, false);
+        let (mut failures, mut idle_timeout, mut reported) =
+            (FailureStreak::default(), INITIAL_TIMEOUT, BTreeSet::new());
         loop {
             let failure = match self.fetch_from_any(since, idle_timeout).await {
-                Ok(fetched) if has_reported => {
+                Ok(fetched) if !reported.is_empty() => {
                     output::note(format_args!("{}: the cluster answers again", self.dir.display()));
                     return Ok(fetched);
                 }
@@ -66,7 +69,7 @@ impl<'a> Feed<'a> {
                     failures.record(error.into())?
                 }
             };
-            if !std::mem::replace(&mut has_reported, true) {
+            if reported.len() < MAX_REPORTS && reported.insert(failure.to_string()) {
                 output::note(format_args!(
                     "{}: no changes arrive, and this command keeps asking: {failure}",
                     self.dir.display()
@@ -93,7 +96,8 @@ impl<'a> Feed<'a> {
         // A transient error comes first, because the node that returned it may yet respond.
         let rank = |error: &Error| match error {
             Error::Timeout { .. } => 0,
-            Error::Unreachable { .. } => 3,
+            Error::Unreachable { why } if why.contains("another cluster") => 3,
+            Error::Unreachable { .. } => 4,
             Error::Unauthenticated { .. } | Error::Invalid { .. } => 2,
             _ => 1,
         };
