@@ -205,3 +205,25 @@ async fn a_node_that_has_joined_through_a_retired_one_is_reported_and_passed_ove
     aged.wait_whole().await;
     aged.rejoin(3).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_warns_of_a_running_peer_and_of_serving_alone() {
+    let (cluster, dir) = (crate::support::Cluster::new(2, &[]), tempfile::tempdir().expect("a directory"));
+    let backup = dir.path().join("backup.db").display().to_string();
+    cluster.start_alone(0).await;
+    cluster.put(0, "/key/a", "1").await.expect(200);
+    assert!(bellwether(&["snapshot", "save", &backup, "--endpoint", &cluster.url(0)]).status.success());
+
+    let env = cluster.env_to_join(1, 0);
+    let mut restore = std::process::Command::new(env!("CARGO_BIN_EXE_bellwether"));
+    let output = restore
+        .args(["snapshot", "restore", &backup, "--join", &cluster.url(0)])
+        .envs(env.clone())
+        .output()
+        .expect("it runs");
+    assert!(crate::support::output_text(&output).contains("where a server is running"), "{output:?}");
+
+    cluster.stop(0).await;
+    cluster.start_with(1, &env).await;
+    cluster.wait_text(1, "/readyz", "with --join and the URL").await;
+}

@@ -114,6 +114,8 @@ impl Restore {
         config: &Config,
         backup: BackupFile<R>,
     ) -> Result<(), Failure> {
+        futures::future::join_all(config.peers.iter().map(|url| warn_if_running(url))).await;
+
         let dir = &config.data_dir;
         let world = World::real(dir, Some(0)).map_err(cannot("create a node in", dir))?;
         let restored = bellwether_node::bootstrap_from(
@@ -139,6 +141,17 @@ impl Restore {
             config.name,
             settings::serve_command(&self.written(), dir)
         ))
+    }
+}
+
+/// All nodes should be stopped, so this may be a staging copy that has got a retired address.
+async fn warn_if_running(url: &str) {
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let address = url.split_once("://").map_or(url, |(_, address)| address);
+    if let Ok(Ok(_)) = tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(address)).await {
+        output::note(format_args!(
+            "warning: these settings name {url}, where a server is running. If that is another restore of this backup, this node will join it and take its data. Unless you want that, stop it, or remove it from the settings"
+        ));
     }
 }
 
