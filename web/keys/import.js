@@ -93,7 +93,7 @@ async function isOneKey({ key, before }, desk) {
 
   const [child] = reply.json.keys;
   if (child) {
-    throw new Error(`an object could stand for ${key} or for ${child.key}, and both keys exist. Delete the unused one`);
+    throw new Error(`an object could stand for ${key} or for ${child.key}, and both keys exist. Use JSON Lines`);
   }
   return true;
 }

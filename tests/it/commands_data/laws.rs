@@ -140,11 +140,14 @@ async fn a_format_that_cannot_keep_a_law_says_so() {
     let user = User::new().await;
     user.put("app/a-b", "1").await;
     user.put("app/a/b", "2").await;
+    user.put("app/shop", r#"{"host":1}"#).await;
     let before = stored(&user, "app/").await;
     for (file, text, command, code, said) in [
         ("app.toml", "a = 1\n", "export app/ --file", 2, "cannot write TOML"),
         ("app.env", "C=1\nA_B=3\n", "import --into app/", 2, "both keys exist"),
         ("app.yaml", "a-b: '1'\n", "import --into app/", 0, "only gains quotes"),
+        ("app.yaml", "shop: {port: 1}", "import --dry-run --into app/", 0, "without the field \"host\""),
+        ("app.yaml", "{shop: {host: 1}, blog: {host: 2}}", "import --dry-run --into app/", 0, "a new object"),
     ] {
         user.write(file, text);
         let ran = user.run(&format!("bellwether {command} {file}")).await;

@@ -1,7 +1,7 @@
 //! Finds the keys that the names in a file stand for: those to which an export would give these names.
 //!
 //! For example, `{"db": {"host": "a"}}` is the export of the key `db/host`, but also of the key `db` with an object.
-//! `DB_HOST` is the export of `db/host`, too. The keys that exist settle that. Those that the user may not read count as
+//! `DB_HOST` is the export of `db/host`, too. The keys that exist settle that. Keys that the user may not read count as
 //! missing, because they are in no export of that user.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ pub struct Existing<'a> {
 }
 
 impl Existing<'_> {
-    /// Those of the file's objects that are the value of one key, by their names.
+    /// The names of the file's objects that are the value of one key.
     pub async fn values_among(&self, objects: &[String]) -> Result<BTreeSet<String>, Failure> {
         let keys = objects.iter().map(|name| format!("{}{name}", self.prefix));
         let keys: Vec<String> = keys.filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len())).collect();
@@ -36,16 +36,40 @@ impl Existing<'_> {
             let checked: Vec<_> = checks.buffered(MAX_CONCURRENT_BATCHES).try_collect().await?;
             names.extend(checked.into_iter().flatten());
         }
+        self.note_new_records(objects, &names).await?;
         Ok(names)
+    }
+
+    /// A new object beside stored ones is probably meant as one more record.
+    async fn note_new_records(&self, objects: &[String], values: &BTreeSet<String>) -> Result<(), Error> {
+        let folder_of = |name: &String| name[..name.rfind('/').unwrap_or(0)].to_owned();
+        let folders: BTreeSet<String> = values.iter().map(folder_of).collect();
+        for name in
+            objects.iter().filter(|name| !values.contains(*name) && folders.contains(&folder_of(name)))
+        {
+            let key = format!("{}{name}", self.prefix);
+            if self.first_below(&key).await?.is_none() {
+                output::note(format_args!(
+                    "note: a new object, such as {key:?}, becomes a key for each field, unlike its neighbours. To keep \
+                     it whole, export and import with --flat"
+                ));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn first_below(&self, key: &str) -> Result<Option<KeyValue>, Error> {
+        let page = unless_denied(self.keys_below(&format!("{key}/"), 1).next().await)?.flatten();
+        Ok(page.and_then(|mut page| page.entries.pop()))
     }
 
     /// `entry` is a key whose name has an object in the file.
     async fn name_if_value(&self, entry: &KeyValue) -> Result<Option<String>, Failure> {
         let (key, value) = (entry.key.as_str().expect("it was asked for as text"), entry.value.to_json().0);
-        let below = unless_denied(self.keys_below(&format!("{key}/"), 1).next().await)?.flatten();
         // An earlier import has stored `{}` for each section that was still empty.
         let has_fields = value.starts_with('{') && !json::is_same(&value, "{}");
-        match (has_fields, below.and_then(|mut page| page.entries.pop())) {
+        match (has_fields, self.first_below(key).await?) {
             (true, None) => return Ok(Some(key[self.prefix.len()..].to_owned())),
             (true, Some(child)) => {
                 return Err(ambiguous("an object", key, &child.key.to_string()));
@@ -111,5 +135,5 @@ fn ambiguous(what: &str, one: &str, other: &str) -> Failure {
     Failure::usage(format!(
         "{what} in the file could stand for {one:?} or for {other:?}, and both keys exist"
     ))
-    .hint("nothing was changed. Delete the key that is not used, or export and import JSON Lines")
+    .hint("nothing was changed. If both are in use, export and import with --flat, or as JSON Lines")
 }

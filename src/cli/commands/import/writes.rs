@@ -6,10 +6,12 @@
 //! the desired value by then count as written.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
 use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
 use indicatif::ProgressBar;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::quotes::AddedQuotes;
@@ -123,6 +125,13 @@ fn looks_like_queue_entry(key: &str) -> bool {
     is_id && (queue.starts_with("locks/") || queue.starts_with("elections/"))
 }
 
+/// A file that only overrides some settings would keep the others if they were keys.
+fn lost_field(before: &Value, after: &Value) -> Option<String> {
+    let fields = |value: &Value| value.parse::<BTreeMap<String, IgnoredAny>>().ok();
+    let kept = fields(after)?;
+    fields(before)?.into_keys().find(|field| !kept.contains_key(field))
+}
+
 pub struct Writes<'a> {
     pub client: &'a Client,
     pub options: WriteOptions,
@@ -164,6 +173,11 @@ impl Writes<'_> {
             }
             if self.kinds.format.is_some() {
                 self.quotes.borrow_mut().add(&key, present, &after);
+                if let Some(field) = present.and_then(|present| lost_field(present, &after)) {
+                    let note =
+                        format!("note: the object of {key:?} is replaced by one without the field {field:?}");
+                    self.bar.suspend(|| output::note(note));
+                }
             }
             changes.push(Change { key, before, after: Some(after) });
         }
