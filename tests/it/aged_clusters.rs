@@ -191,6 +191,7 @@ async fn a_node_that_has_joined_through_a_retired_one_is_reported_and_passed_ove
         eventually(WAIT_TIMEOUT, || async { aged.advice("node-4 would not find its cluster") }).await;
     aged.cluster.stop(3).await;
     assert!(aged.run_on(3, &["serve", "--check"]).contains(&advice));
+    assert!(!aged.run_on(3, &["serve", "--check", "--advertise-url=http://127.0.0.1:1"]).contains(&advice));
 
     aged.cluster.wipe(3);
     aged.start(3, None).await;

@@ -100,7 +100,7 @@ impl MembersResponse {
         let staying = self.members.iter().filter(|it| it.node_id != replaced && it.member_id != replaced);
         let urls = BTreeSet::from_iter(staying.map(|it| it.peer_url.as_deref().unwrap_or(&it.url)));
         format!(
-            "note: so that each node of `bellwether serve` finds this cluster after a lost disk, give it its --node-id and `--join {}` from its next start on",
+            "note: so that each node of `bellwether serve` finds this cluster after a lost disk, give it its --node-id and `--join {}` from its next start on. Also update the endpoints of clients and backups",
             output::shell::word(&Vec::from_iter(urls).join(","))
         )
     }

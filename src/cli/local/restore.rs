@@ -157,11 +157,14 @@ async fn warn_if_running(url: &str) {
 
 /// The settings of the other nodes are unknown here, and may never have named this one.
 pub fn advice_for_others(config: &Config) -> String {
+    // Nodes that share a machine have their own ports. With the default one, only the operator knows the host.
+    let is_known = config.advertise_url.is_some() || config.port != 4000;
+    let url = if is_known { config.own_url() } else { "URL_OF_THIS_NODE".to_owned() };
     let mut advice = format!(
         "Start each other node on an empty directory, with its usual settings, its --node-id and `--join {}`. Without that flag, nodes whose PEERS lack this address may form a second cluster, without data and authentication",
-        output::shell::word(&config.own_url())
+        output::shell::word(&url)
     );
-    if config.advertise_url.is_none() {
+    if is_known && config.advertise_url.is_none() {
         advice += ". If they reach this node at another URL, use that, and set it as ADVERTISE_URL here";
     }
     advice

@@ -116,7 +116,7 @@ impl Progress {
 
 fn not_found(url: &str) -> String {
     format!(
-        "it does not answer at {url}. If it has moved, put its new URL into PEERS of this node and restart this node, or restart the other node with the URL of this node in its PEERS"
+        "it does not answer at {url}. If it has moved, put its new URL into PEERS of this node, or into BELLWETHER_JOIN if it has that, and restart this node, or restart the other node with the URL of this node in its PEERS"
     )
 }
 

@@ -52,6 +52,13 @@ impl Roster {
 
     /// Like [`Roster::compare`], for a process that has not met the members.
     pub async fn check(&self, net: &Arc<dyn Net>, config: &Config) -> Option<StaleSettings> {
+        // If this node is about to move, so may the others, and then the stored addresses are the outdated ones.
+        let stored = &self.membership.members.iter().find(|it| it.id == self.me.0)?.url;
+        let has_port = || stored.ends_with(&format!(":{}", config.port));
+        if !config.advertise_url.as_ref().map_or_else(has_port, |url| url == stored) {
+            return None;
+        }
+
         let mut aliases = BTreeMap::new();
         self.compare(config, &aliases)?;
 
