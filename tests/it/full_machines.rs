@@ -77,6 +77,21 @@ async fn a_deletion_that_does_not_fit_is_refused_and_works_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_full_disk_catches_up_on_a_deletion_in_parts() {
+    let env = [&SMALL[..], &[LONGER_ELECTION_TIMEOUT]].concat();
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&env).await else { return };
+    leak_keys(&cluster, None).await;
+    cluster.stop(2).await;
+    disks[2].fill(6 << 20);
+    run_ok(&["del", "--prefix", "leak/", "--compact", "--endpoint", &cluster.url(0)]);
+
+    cluster.start(2).await;
+    cluster.ask_until(2, Request::get("/key/none?consistency=linearizable"), 404).await;
+    wait_metric(&cluster, 2, "bellwether_store_tail_bytes", |bytes| bytes < 300_000).await;
+    cluster.wait_equal_hashes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_installed_with_less_room_than_twice_its_size() {
     let env = [&SMALL, SHORT_LOGS, &[LONGER_ELECTION_TIMEOUT]].concat();
     let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&env).await else { return };

@@ -111,6 +111,10 @@ impl StateMachine {
                 if batch.commands.iter().any(|command| matches!(command.op, Some(Op::ChangeUsers(_)))) {
                     self.log.flush().await?;
                 }
+                if !answering {
+                    self.report_durable();
+                    self.store.sweep_until_room_for(&batch).await?;
+                }
                 // In the simulation, workers also apply short entries, so that a follower may be the first
                 // that has applied an entry.
                 if !self.store.is_long(&batch) && self.workers.may_run_inline() {

@@ -1,13 +1,18 @@
 //! Predicts the disk space that a deletion takes: one tombstone for each key, until a compaction removes it.
 
+use std::io;
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 
 use super::pages::PAGE_BYTES;
 use super::{KeyRange, Store};
-use bellwether_base::proto::log::{Delete, Txn, command::Op, txn_op};
+use bellwether_base::proto::log::{CommandBatch, Delete, Txn, command::Op, txn_op};
 
 /// A tombstone's id, its numbers and its share of the inner pages, in bytes.
 const OVERHEAD_BYTES: u64 = 32;
+/// The space that a member keeps for its log and for the sweep itself.
+pub(super) const SPARE_BYTES: u64 = 32 << 20;
 /// The keys that are measured under one lock, which takes some tens of microseconds.
 const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 1024 };
 
@@ -84,6 +89,40 @@ impl Store {
             after = last;
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Goes on with the sweep for as long as the disk is too full for this batch. The leader has admitted the batch
+    /// after its own sweep, whereas a member that catches up applies one batch right after the other.
+    #[doc(hidden)]
+    pub async fn sweep_until_room_for(&self, batch: &CommandBatch) -> io::Result<()> {
+        let shared = &self.inner.shared;
+        let progress = || {
+            let state = shared.state.read();
+            let sweep = state.view.meta.sweep();
+            (state.tail.is_empty(), sweep.reached, sweep.is_behind(state.compacted))
+        };
+        let Some(mut free) = progress().2.then(|| shared.disk.free_bytes()).flatten() else { return Ok(()) };
+
+        let mut bytes = 0;
+        for deletion in batch
+            .commands
+            .iter()
+            .filter_map(|it| it.op.as_ref())
+            .flat_map(Deletion::all_of)
+            .collect::<Vec<_>>()
+        {
+            bytes += self.tombstone_bytes(&deletion, free).await;
+        }
+        while free < SPARE_BYTES + 2 * (bytes + self.stats().tail_bytes) {
+            let before = progress();
+            self.flush().await?;
+            // The sweep has ended, or a reader holds it back. A checkpoint does that too, but each flush advances it.
+            if progress() == before && !shared.checkpointing.load(Ordering::Acquire) {
+                break;
+            }
+            free = shared.disk.free_bytes().unwrap_or(u64::MAX);
+        }
+        Ok(())
     }
 
     fn measure_keys(&self, deletion: &Deletion, after: Option<&Bytes>) -> (u64, Option<Bytes>) {

@@ -130,7 +130,7 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
             Some(free) => {
                 let risk = (free.saturating_sub(facts.min_free_bytes) < snapshot).then(|| {
                     let size = words::size(snapshot);
-                    format!("To catch up or repair itself, it may need up to {size} for a snapshot.")
+                    format!("That may be too little to catch up or repair itself, which takes up to {size} for a snapshot.")
                 });
                 let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
                 let state = format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}.");
