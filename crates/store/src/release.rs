@@ -20,6 +20,8 @@ use super::worker::Flusher;
 const STEP_BYTES: usize = if cfg!(test) { 100_000 } else { 1024 * 1024 };
 /// A step and the commit after it need less free space than this, in bytes.
 const STEP_ROOM_BYTES: u64 = 4 * 1024 * 1024;
+/// A commit that changes no row needs less than this, in bytes.
+const COMMIT_ROOM_BYTES: u64 = 2 * 1024 * 1024;
 /// A repack rewrites all rows, so it is due only after one row in this many was removed.
 const REPACK_DIVISOR: u64 = 16;
 
@@ -55,8 +57,8 @@ impl Flusher {
     /// the repack.
     pub(super) fn release_space(&mut self) -> io::Result<bool> {
         // While an older view is open, the pages that a commit replaces stay in use, so it would only take space.
-        let may_commit = self.has_room_for_step() && self.database.view_count() == 1;
-        if may_commit {
+        let may_commit = self.has_free(COMMIT_ROOM_BYTES) && self.database.view_count() == 1;
+        if may_commit && self.has_free(STEP_ROOM_BYTES) {
             self.guarded(Self::advance_repack)?;
         }
         if !self.reclaimable.may_have_free_pages {
@@ -74,11 +76,11 @@ impl Flusher {
             self.reclaimable = Reclaimable { may_have_free_pages: false, ..Reclaimable::packed() };
         })?;
         self.reclaimable.may_have_free_pages = !(is_released && frees_all);
-        Ok(frees_all && self.reclaimable.repack_from.is_some())
+        Ok(frees_all && self.reclaimable.repack_from.is_some() && self.has_free(STEP_ROOM_BYTES))
     }
 
-    pub(super) fn has_room_for_step(&self) -> bool {
-        self.shared.disk.free_bytes().is_none_or(|free| free >= STEP_ROOM_BYTES)
+    pub(super) fn has_free(&self, bytes: u64) -> bool {
+        self.shared.disk.free_bytes().is_none_or(|free| free >= bytes)
     }
 
     fn advance_repack(&mut self) -> io::Result<()> {

@@ -160,7 +160,8 @@ impl Flusher {
         // must not be removed.
         let may_sweep = self.checkpoint_writer.is_none() && self.rebuilding.is_none();
         // While an older view is open, such as that of a backup, a sweep only takes space.
-        let is_affordable = || self.database.view_count() == 1 || self.has_room_for_step();
+        let is_affordable =
+            || self.database.view_count() == 1 || self.has_free(super::tombstones::SPARE_BYTES);
         let goal = self.shared.sweep_goal(&meta).filter(|_| may_sweep && is_affordable());
         if entries.is_empty() && goal.is_none() {
             self.schedule_remaining_work();
