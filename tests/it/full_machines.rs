@@ -145,3 +145,15 @@ async fn a_slow_follower_does_not_keep_the_log_above_its_limit() {
     cluster.put(slow, "/v1/lab/disk", r#"{"fail":null}"#).await.expect(200);
     cluster.wait_logged(slow, "installed a snapshot").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_are_not_text_are_deleted_in_parts_too() {
+    let node = Cluster::started(1, &[]).await;
+    // `s/`, and then the bytes FD, FE and FF.
+    for key in ["cy/9", "cy/+", "cy//"] {
+        node.post(0, "/v3/kv/put", &json!({"key": key}).to_string()).await.expect(200);
+    }
+    let printed =
+        output_text(&bellwether(&["del", "--prefix", "s/", "--compact", "--endpoint", &node.url(0)]));
+    assert!(printed.contains("revision 6, 3 keys deleted"), "{printed}");
+}

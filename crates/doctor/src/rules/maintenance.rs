@@ -50,7 +50,7 @@ pub fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
                 nodes: vec![node.clone()],
                 title: format!("{node} cannot {work}."),
                 evidence: format!("This has been failing for {}. {error}", words::span(*seconds)),
-                advice: format!("Repair that on the machine of {node} before you restart it."),
+                advice: format!("Remove the cause of that error before you restart {node}."),
                 command: cluster.command("doctor"),
             });
         }

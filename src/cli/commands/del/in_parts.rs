@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Deleted, Error, KeyRange, KeyValue, ReadOptions, WriteOptions};
+use bellwether_client::{Client, Deleted, Error, Key, KeyRange, KeyValue, ReadOptions, WriteOptions};
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -52,11 +53,11 @@ async fn delete_parts(
     let mut part_bytes = PART_BYTES;
     loop {
         let page = client.pages(range, &read).with_rows(ranges::PAGE_ROWS).keys_only().next().await?;
-        // If others keep adding keys, the rest goes at once.
-        let part = page
-            .filter(|_| done.deleted < total)
-            .and_then(|page| first_part(range, &page.entries, part_bytes));
-        match client.delete_range(part.as_ref().unwrap_or(range), options).await {
+        // If others keep adding keys, the rest goes at once, unless that was refused.
+        let end = page
+            .filter(|_| done.deleted < total || part_bytes < PART_BYTES)
+            .and_then(|page| end_of_part(&page.entries, part_bytes));
+        match delete_before(client, range, end.as_ref(), options).await {
             Ok(deleted) => *done = Deleted { deleted: done.deleted + deleted.deleted, ..deleted },
             Err(error) if is_disk_full(&error) && part_bytes == PART_BYTES => {
                 part_bytes /= 32;
@@ -67,7 +68,7 @@ async fn delete_parts(
 
         compact(client).await?;
         bar.set_position(done.deleted);
-        if part.is_none() {
+        if end.is_none() {
             bar.finish_and_clear();
             return Ok(());
         }
@@ -84,21 +85,38 @@ async fn compact(client: &Client) -> Result<(), Error> {
     }
 }
 
-/// The range up to one of its first keys, or `None` if it cannot be divided. The very last key is a part of its own,
+/// The key before which the next part ends, unless that is the last one. The very last key is a part of its own,
 /// because the tombstones of the newest revision outlast a compaction.
-fn first_part(range: &KeyRange, first: &[KeyValue], max_bytes: usize) -> Option<KeyRange> {
+fn end_of_part(first: &[KeyValue], max_bytes: usize) -> Option<Key> {
+    let (later, mut bytes) = (first.get(1..)?, 0);
+    let beyond = later.iter().find(|entry| {
+        bytes += entry.key.as_bytes().len();
+        bytes > max_bytes
+    });
+    beyond.or(later.last()).map(|entry| entry.key.clone())
+}
+
+async fn delete_before(
+    client: &Client,
+    range: &KeyRange,
+    end: Option<&Key>,
+    options: &WriteOptions,
+) -> Result<Deleted, Error> {
+    let Some(end) = end else { return client.delete_range(range, options).await };
     let start = match range {
         KeyRange::Prefix(prefix) => prefix,
         _ => "\0",
     };
-    let (mut bytes, mut end) = (0, None);
-    for entry in first.iter().skip(1) {
-        bytes += entry.key.as_bytes().len();
-        // A request can name only text.
-        end = entry.key.as_str().or(end);
-        if bytes > max_bytes && end.is_some() {
-            break;
-        }
+    if let Some(end) = end.as_str() {
+        return client.delete_range(&KeyRange::between(start, end), options).await;
     }
-    Some(KeyRange::between(start, end?))
+
+    // Only etcd's API can name a key that is not text.
+    let part =
+        json!({"key": BASE64_STANDARD.encode(start), "range_end": BASE64_STANDARD.encode(end.as_bytes())});
+    let reply: serde_json::Value =
+        Admin::Txn(&json!({"success": [{"request_delete_range": part}]})).send(client).await?;
+    let number = |path| reply.pointer(path).and_then(|it| it.as_str()?.parse().ok());
+    let deleted = number("/responses/0/response_delete_range/deleted").unwrap_or(0);
+    Ok(Deleted { deleted, revision: number("/header/revision"), is_replay: false })
 }
