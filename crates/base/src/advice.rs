@@ -68,8 +68,7 @@ advice! {
 
     /// For a full disk.
     FREE_SPACE = "Free some space outside of DATA_DIR, or enlarge the disk, and start the node again: it has all \
-        acknowledged writes. If the other members have a quorum, you can instead move DATA_DIR to another disk, and \
-        start the node empty";
+        acknowledged writes";
 
     /// For a node in alarm that has entries which the cluster has lost.
     COPY_FIRST = "Stop this node and copy its DATA_DIR before anything else: perhaps no other node has these entries";
