@@ -343,6 +343,11 @@ impl Database {
         Ok(result)
     }
 
+    /// Writes the pages that a bulk load has left in the cache, so that the disk's free space shows them.
+    pub fn write_cached_pages(&self) -> io::Result<()> {
+        self.db.begin_write().map_err(redb_error)?.commit().map_err(redb_error)
+    }
+
     /// Syncs the rows that [`Database::bulk_load`] has written, so that the last commit takes less time.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync()

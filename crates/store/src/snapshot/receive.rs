@@ -27,6 +27,8 @@ const RESPONSES_PER_BATCH: usize = 1000;
 
 /// A snapshot leaves this many bytes free, for the database's own pages and for what the log writes meanwhile.
 const SPARE_BYTES: u64 = 2 * 1024 * 1024;
+/// With less free space than this, the pages in the database's cache matter.
+const TIGHT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// A snapshot that is being received: written to disk, checked, and then turned into a database.
 ///
@@ -106,8 +108,13 @@ impl SnapshotWriter {
 
     /// Checks the snapshot again on the way. Its file gives its space back while the database grows.
     fn copy_into(&self, database: &Database, compresses: bool) -> io::Result<()> {
-        // Pages may be half empty.
-        let require_pages = |bytes: usize| self.require_room(2 * bytes as u64);
+        let require_pages = |bytes: usize| {
+            if self.disk.free_bytes().is_some_and(|free| free < TIGHT_BYTES) {
+                database.write_cached_pages()?;
+            }
+            // Pages may be half empty.
+            self.require_room(2 * bytes as u64)
+        };
         let size_of = |responses: &[(u64, Vec<u8>)]| responses.iter().map(|(_, it)| it.len()).sum::<usize>();
 
         let mut loader = BulkLoader::of(database, compresses);
