@@ -1,12 +1,19 @@
 //! The files of the page, from `web`. A node serves each file separately (`page`). A recording
 //! contains all files in one, which any browser can play without a cluster.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use include_dir::{Dir, File, include_dir};
 use serde_json::{Map, json};
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../web");
+static SERVED: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
+    let source = |name| FILES.get_file(name).and_then(File::contents_utf8).expect("the page has only text");
+    names().map(|name| (name, without_comments(source(name)))).collect()
+});
 
 pub const INDEX: &str = "index.html";
 
@@ -16,7 +23,14 @@ const RECORDING_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline' d
                                 style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'";
 
 pub fn file(name: &str) -> Option<&'static [u8]> {
-    FILES.get_file(name).map(File::contents)
+    SERVED.get(name).map(String::as_bytes)
+}
+
+/// Comments are for readers of the source. Their lines stay, so that errors name the right ones.
+fn without_comments(source: &str) -> String {
+    let is_comment =
+        |line: &str| line.starts_with("// ") || (line.starts_with("/** ") && line.ends_with(" */"));
+    source.lines().flat_map(|line| [if is_comment(line.trim()) { "" } else { line }, "\n"]).collect()
 }
 
 /// The page as one file that plays `events`: the events of the nodes (`GET /v1/events`), one JSON object per
@@ -68,7 +82,7 @@ fn names() -> impl Iterator<Item = &'static str> {
 }
 
 fn text(name: &str) -> &'static str {
-    FILES.get_file(name).and_then(File::contents_utf8).unwrap_or_default()
+    SERVED.get(name).map_or("", String::as_str)
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
