@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::pages::PAGE_BYTES;
 use super::{KeyRange, Store};
-use bellwether_base::proto::log::{CommandBatch, Delete, Txn, command::Op, txn_op};
+use bellwether_base::proto::log::{Command, CommandBatch, Delete, Txn, command::Op, txn_op};
 
 /// A tombstone's id, its numbers and its share of the inner pages, in bytes.
 const OVERHEAD_BYTES: u64 = 32;
@@ -25,7 +25,11 @@ pub enum Deletion {
 
 impl Deletion {
     /// Both branches of a transaction count, because only apply chooses one.
-    pub fn all_of(op: &Op) -> Vec<Self> {
+    pub fn all_of(commands: &[Command]) -> Vec<Self> {
+        commands.iter().filter_map(|command| command.op.as_ref()).flat_map(Self::in_op).collect()
+    }
+
+    fn in_op(op: &Op) -> Vec<Self> {
         match op {
             Op::Delete(delete) => vec![Self::of(delete)],
             Op::Txn(txn) => Self::in_txn(txn),
@@ -102,18 +106,16 @@ impl Store {
             (state.tail.is_empty(), sweep.reached, sweep.is_behind(state.compacted))
         };
         let Some(mut free) = progress().2.then(|| shared.disk.free_bytes()).flatten() else { return Ok(()) };
+        let needed = |bytes: u64| SPARE_BYTES + 2 * (bytes + self.stats().tail_bytes);
+        if free >= needed(self.max_tombstone_bytes()) {
+            return Ok(());
+        }
 
         let mut bytes = 0;
-        for deletion in batch
-            .commands
-            .iter()
-            .filter_map(|it| it.op.as_ref())
-            .flat_map(Deletion::all_of)
-            .collect::<Vec<_>>()
-        {
+        for deletion in Deletion::all_of(&batch.commands) {
             bytes += self.tombstone_bytes(&deletion, free).await;
         }
-        while free < SPARE_BYTES + 2 * (bytes + self.stats().tail_bytes) {
+        while free < needed(bytes) {
             let before = progress();
             self.flush().await?;
             // The sweep has ended, or a reader holds it back. A checkpoint does that too, but each flush advances it.

@@ -113,7 +113,7 @@ impl WriteRequest {
     }
 
     pub(super) fn deletions(&self) -> Vec<Deletion> {
-        self.commands.iter().filter_map(|command| command.op.as_ref()).flat_map(Deletion::all_of).collect()
+        Deletion::all_of(&self.commands)
     }
 
     pub(super) fn only_renews(&self) -> bool {

@@ -55,7 +55,9 @@ async fn each_way_to_delete_keys_is_measured() {
         Op::LeaseRevoke(LeaseRevoke { id: 7 }),
         Op::LeaseExpire(LeaseExpire { ids: vec![7], until_ms: 0 }),
     ] {
-        let [deletion] = &Deletion::all_of(&op)[..] else { panic!("not one deletion: {op:?}") };
+        let [deletion] = &Deletion::all_of(&[op.clone().into()])[..] else {
+            panic!("not one deletion: {op:?}")
+        };
         assert_eq!(fixture.store.tombstone_bytes(deletion, u64::MAX).await, 10 * 64, "{op:?}");
         assert_eq!(fixture.store.tombstone_bytes(deletion, 100).await, 3 * 64, "the count ends early");
     }
