@@ -190,7 +190,10 @@ impl<'a> Grader<'a> {
         began: Instant,
     ) -> StageReport {
         report.is_untested = attempt.result.expect("the attempt has passed") == Coverage::Untested;
-        report.remarks.extend(self.elections.doubt(stage).filter(|_| report.is_untested));
+        if report.is_untested {
+            report.remarks.insert(0, format!("It needs {}.", stage.situation));
+            report.remarks.extend(self.elections.doubt(stage));
+        }
         report.end(began.elapsed(), None);
         self.cluster = Some(attempt.cluster);
         report

@@ -7,7 +7,7 @@
 //!
 //! Two rules keep a correct node from failing. A stage waits for a result much longer than a correct node needs, so
 //! only a faulty node is slow to grade. And it fails a node only for what clients can see, such as a lost write. The
-//! situation that leads there is an attempt, and a node that avoids it passes.
+//! situation that leads there is an attempt, and a node that avoids it passes as *untested*.
 //!
 //! A [`Grading`] runs the stages of an [`assignment`], and [`class`] runs one grading for each of many submissions.
 //! [`live`] runs the same cluster for a student who wants to break it by hand, and [`starter`] writes a first node.

@@ -1,6 +1,7 @@
 //! Everything that happens in a stage: the grader's requests, the nodes' roles and messages, and the faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -179,6 +180,15 @@ impl Timeline {
 
     pub fn read<T>(&self, reader: impl FnOnce(&Events) -> T) -> T {
         reader(&self.state.lock().events)
+    }
+
+    /// The first arrival of anything that one node has sent to another in this span, as a request or as a reply.
+    pub fn first_arrival(&self, from: usize, to: usize, sent: Range<Duration>) -> Option<Duration> {
+        let state = self.state.lock();
+        let calls = |way| state.events.exchanges.iter().filter(move |it| (it.from, it.to) == way);
+        let replies = calls((to, from)).filter_map(|it| it.reply.as_ref());
+        let messages = calls((from, to)).map(|it| &it.request).chain(replies);
+        messages.filter(|it| sent.contains(&it.sent)).filter_map(|it| it.arrived).min()
     }
 
     pub fn last_status(&self, node: usize) -> Option<Call> {

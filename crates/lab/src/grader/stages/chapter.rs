@@ -6,28 +6,22 @@ use tokio::time::Instant;
 use super::super::call::{Call, Request};
 use super::super::{Api, name};
 use super::waits::{Agreement, SLACK, agreed_leader};
-use super::{Flaw, Graded, Trial};
+use super::{Coverage, Flaw, Graded, Trial};
 
 const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
-pub async fn leader(trial: &Trial<'_>) -> Graded {
+pub async fn leader(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let agreement = by_policy(trial, &trial.all()).await?;
 
-    trial.report_wait("a timeout, in which the leader must stay");
-    let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer.";
-    trial
-        .expect_stable_leader(
-            &trial.all(),
-            &agreement,
-            trial.timeout() + SLACK * 2,
-            "without any fault",
-            hint,
-        )
-        .await
+    trial.report_wait("the longest timeout, in which the leader must stay");
+    let hint = "The leader must send heartbeats to both followers several times per timeout, and each heartbeat must restart a follower's timer. In a starter, this is task 2.";
+    let time = trial.longest_timeout() + SLACK;
+    trial.expect_stable_leader(&trial.all(), &agreement, time, "without any fault", hint).await?;
+    Ok(Coverage::Tested)
 }
 
-pub async fn replication(trial: &Trial<'_>) -> Graded {
+pub async fn replication(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("city");
@@ -45,12 +39,13 @@ pub async fn replication(trial: &Trial<'_>) -> Graded {
     }
     trial.wait_replicated(&all, &write, "A follower that refuses a write must not change its data.").await?;
     if trial.is_chapter_only {
-        return Ok(());
+        return Ok(Coverage::Tested);
     }
 
     let delete = trial.write(&all, Request::Delete(key)).await?;
     let hint = "The delete was not replicated. A follower that merges the leader's data into its own never loses a key: replace its data, or send the delete itself.";
-    trial.wait_replicated(&all, &delete, hint).await
+    trial.wait_replicated(&all, &delete, hint).await?;
+    Ok(Coverage::Tested)
 }
 
 fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
@@ -67,7 +62,7 @@ fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
 }
 
 /// Leaves the old leader down.
-pub async fn failover(trial: &Trial<'_>) -> Graded {
+pub async fn failover(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let before = trial.replicate(&trial.all(), &trial.key("before"), "kept").await?;
     let old = trial.start_and_agree().await?.leader;
@@ -75,17 +70,18 @@ pub async fn failover(trial: &Trial<'_>) -> Graded {
 
     let killed = Instant::now();
     trial.kill(old);
-    let hint = "A follower that hears no heartbeat for its timeout must start an election. It cannot count on the dead node: two votes of three are enough, and an order of names must skip nodes that do not answer. A vote counts only for its term.";
+    let hint = "A follower that hears no heartbeat for its timeout must start an election. It cannot count on the dead node: two votes of three are enough, and an order of names must skip nodes that do not answer. A vote counts only for its term. In a starter, this is task 4.";
     trial.leader_among(&rest, hint).await?;
     trial.failover.set(trial.failover.get().max(Some(killed.elapsed())));
     by_policy(trial, &rest).await?;
 
-    let hint = "Both nodes had this key. A node must keep its data when it becomes the leader.";
+    let hint = "Both nodes had this key. A node must keep its data when it becomes the leader. In a starter, this is task 4.";
     trial.wait_replicated(&rest, &before, hint).await?;
-    trial.replicate(&rest, &trial.key("after"), "new").await.map(drop)
+    trial.replicate(&rest, &trial.key("after"), "new").await?;
+    Ok(Coverage::Tested)
 }
 
-pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded {
+pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded<Coverage> {
     let all = trial.all();
     if all.iter().filter(|node| !trial.runs(**node)).count() != 1 {
         failover(trial).await?;
@@ -111,8 +107,9 @@ pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded {
     if trial.is_chapter_only {
         trial.replicate(&all, &trial.key("again"), "together").await?;
     }
-    let hint = "A node that was down must catch up, even if nobody writes again. Let heartbeats carry the data, or its version so that the follower can ask for the rest. And it must not lead before it has caught up.";
-    trial.wait_replicated(&all, &missed, hint).await
+    let hint = "A node that was down must catch up, even if nobody writes again. Let heartbeats carry the data, or its version so that the follower can ask for the rest. And it must not lead before it has caught up. In a starter, this is task 5.";
+    trial.wait_replicated(&all, &missed, hint).await?;
+    Ok(Coverage::Tested)
 }
 
 /// Waits for a leader among these nodes, which must be the one that `--election` names.

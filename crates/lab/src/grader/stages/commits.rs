@@ -3,23 +3,44 @@
 use std::time::Duration;
 
 use futures::future::{select_ok, try_join_all};
+use tokio::time::sleep;
 
 use super::super::call::{Call, Request};
 use super::super::name;
 use super::super::network::{Direction, Rule};
+use super::coup::Coup;
+use super::steering::HANDLING_TIME;
 use super::waits::{NO_ELECTION, QUICK_INTERVAL};
-use super::{Coverage, Graded, Trial};
+use super::{Coverage, Flaw, Graded, Trial};
 
-pub const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it.";
-const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node, a follower too, must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start.";
-const ONLY_INDEX_CHECKED: &str = "The old leader acknowledged a write whose entry was overwritten. The commit index passed that entry's index, but with the new leader's entry in its place. Before you answer, check that the entry at that index still has your term.";
-const APPLIED_TOO_EARLY: &str = "The old leader applied an entry that was never committed. Apply entries only up to the commit index, and let a follower commit only entries that the leader's request has confirmed.";
-const FIGURE_8: &str = "This is figure 8 of the Raft paper. A leader committed an entry of an earlier term because a majority had it, but a node with a later last term could still win and overwrite it. Count copies only for an entry of the leader's own term, which commits all before it. A follower applies an entry only when the leader's commit index has reached it.";
+pub const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it. In a starter, this is task 10.";
+const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node, a follower too, must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start. In a starter, this is task 10.";
+const ONLY_INDEX_CHECKED: &str = "The old leader acknowledged a write whose entry was overwritten. The commit index passed that entry's index, but with the new leader's entry in its place. Before you answer, check that the entry at that index still has your term. In a starter, this is task 15.";
+const APPLIED_TOO_EARLY: &str = "The old leader applied an entry that was never committed. Apply entries only up to the commit index, and let a follower commit only entries that the leader's request has confirmed. In a starter, this is task 15.";
+const FIGURE_8: &str = "This is figure 8 of the Raft paper. A leader committed an entry of an earlier term because a majority had it, but a node with a later last term could still win and overwrite it. Count copies only for an entry of the leader's own term, which commits all before it. A follower applies an entry only when the leader's commit index has reached it. In a starter, this is task 21.";
 
 /// The time in which a leader appends a write that it cannot commit.
 const APPEND_TIME: Duration = Duration::from_millis(150);
 
-pub async fn durability(trial: &Trial<'_>) -> Graded {
+/// For a write at a leader that reaches nobody: whether it has become an entry that waits for its commit. A node that
+/// no longer leads refuses it at once.
+pub fn is_uncommitted(write: &Call) -> Graded<bool> {
+    if write.is_success() {
+        return Err(acknowledged_alone(write, NO_MAJORITY));
+    }
+    Ok(write.ended - write.began >= HANDLING_TIME * 2)
+}
+
+pub fn acknowledged_alone(write: &Call, hint: &str) -> Box<Flaw> {
+    let happened = format!(
+        "{} acknowledged {}, of which no byte had reached another node",
+        name(write.node),
+        write.key()
+    );
+    Flaw::new("a write is acknowledged only when a majority has it", happened, hint).with_evidence([write])
+}
+
+pub async fn durability(trial: &Trial<'_>) -> Graded<Coverage> {
     let all = trial.all();
     let old = trial.start_and_agree().await?.leader;
     let rest = trial.others(old);
@@ -44,38 +65,49 @@ pub async fn durability(trial: &Trial<'_>) -> Graded {
     try_join_all(followers.iter().map(|node| trial.start(*node))).await?;
     trial.audit(&followers, &[&write]).await?;
     trial.start_and_agree().await?;
-    trial.audit(&all, &[&write]).await
+    trial.audit(&all, &[&write]).await?;
+    Ok(Coverage::Tested)
 }
 
-/// A leader is cut off with writes that wait for their replies, and gets its successor's entries in their place.
-pub async fn healing(trial: &Trial<'_>) -> Graded {
-    let all = trial.all();
-    let old = trial.converge().await?;
-    let rest = trial.others(old);
-    trial.network.isolate(old);
+/// A leader is cut off with a write that waits for its reply, and gets its successor's entry in its place.
+pub async fn healing(trial: &Trial<'_>) -> Graded<Coverage> {
+    let round = async |trigger, number| {
+        trial.converge().await?;
+        trial.coup(trigger, number, async |coup| overwrite(trial, coup).await).await
+    };
+    trial.rounds_with_any_trigger(round).await
+}
 
-    // A node that steps down refuses the second write, and one that soon gives up on a write no longer has the first.
-    let healing = async {
-        tokio::time::sleep(APPEND_TIME).await;
-        let healed_at = trial.timeline().now();
+async fn overwrite(trial: &Trial<'_>, coup: Coup) -> Graded<Coverage> {
+    let (all, old) = (trial.all(), coup.old.node);
+    let replacing = async {
+        let Some(new) = coup.elect(trial).await else { return Ok(None) };
+        trial.network.isolate(old);
+        let is_committed = trial.call(new, Request::put(&trial.key("paid"), "yes")).await.is_success();
+
+        // The commit index must arrive with the new term, or the old leader might give the write up before it.
+        let since = trial.network.time_from_now();
+        trial.network.link(new, old).change(|rule| *rule = Rule::default());
+        trial.timeline().note_fault(format!("{} reaches {} again", name(new), name(old)));
+        tokio::join!(trial.next_message(new, old), trial.call(new, Request::put(&trial.key("paid"), "yes")));
+        sleep(HANDLING_TIME).await;
+
         trial.network.heal();
-        trial.audit(&all, &[]).await.map(|()| healed_at)
+        trial.audit(&all, &[]).await?;
+        Ok(trial.timeline().first_arrival(new, old, since).filter(|_| is_committed))
     };
-    let overwriting = async {
-        for _ in 0..3 {
-            trial.write_new(&rest, "paid").await?;
-        }
-        trial.while_pending(old, Request::put(&trial.key("order"), "second"), healing).await
-    };
-    let first = Request::put(&trial.key("order"), "first");
-    let (first, (second, healed_at)) = trial.while_pending(old, first, overwriting).await?;
+    let (write, heard_at) =
+        trial.while_pending(old, Request::put(&trial.key("order"), "yes"), replacing).await?;
+    let Some(heard_at) = heard_at else { return Ok(Coverage::Untested) };
 
-    for write in [&first, &second].into_iter().filter(|write| write.is_success()) {
-        trial.set_failure_hint(if write.ended < healed_at { NO_MAJORITY } else { ONLY_INDEX_CHECKED });
-        trial.audit(&all, &[write]).await?;
+    let has_waited = write.ended >= heard_at;
+    if write.is_success() {
+        trial.set_failure_hint(if has_waited { ONLY_INDEX_CHECKED } else { NO_MAJORITY });
+        trial.audit(&all, &[&write]).await?;
     }
     trial.set_failure_hint(APPLIED_TOO_EARLY);
-    trial.agree_after_audit(&all, first.key()).await
+    trial.agree_after_audit(&all, write.key()).await?;
+    Ok(Coverage::tested_if(has_waited))
 }
 
 /// Figure 8 of the paper, with three nodes:
@@ -90,29 +122,31 @@ pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
         let [rival, voter] = trial.shuffled_others(first);
         let key = trial.key("old");
         trial.network.cut_all();
-        trial.call_within(APPEND_TIME, first, Request::put(&key, "yes")).await;
+        let entry = trial.call_within(APPEND_TIME, first, Request::put(&key, "yes")).await;
 
-        if !trial.steer_election(rival, voter).await.is_won() {
+        if !is_uncommitted(&entry)? || !trial.steer_election(rival, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         trial.network.cut_all();
-        trial.call_within(APPEND_TIME, rival, Request::put(&trial.key("rival"), "yes")).await;
+        let entry = trial.call_within(APPEND_TIME, rival, Request::put(&trial.key("rival"), "yes")).await;
 
-        if !trial.steer_election(first, voter).await.is_won() {
+        if !is_uncommitted(&entry)? || !trial.steer_election(first, voter).await.is_won() {
             return Ok(Coverage::Untested);
         }
         let Some(applied) = copy_until_applied(trial, first, voter, &key).await else {
-            return Ok(Coverage::Tested);
+            let has_copied = trial.ask(voter, Request::Status).await.parsed.leader == Some(first);
+            return Ok(Coverage::tested_if(has_copied));
         };
 
         // If an entry of the new term has reached the voter too, the old one is safe, and the rival cannot win.
         trial.set_failure_hint(FIGURE_8);
-        if trial.steer_election(rival, voter).await.is_won() {
+        let campaign = trial.steer_election(rival, voter).await;
+        if campaign.is_won() {
             let pair = trial.connect_pair(rival, voter);
             trial.leader_among(&pair, NO_ELECTION).await?;
             trial.audit(&pair, &[&applied]).await?;
         }
-        Ok(Coverage::Tested)
+        Ok(campaign.coverage())
     };
     trial.rounds(round).await
 }

@@ -6,8 +6,10 @@ use tokio::time::{Instant, sleep};
 
 use super::super::call::{Call, Request};
 use super::super::name;
+use super::logs::third;
+use super::steering::HANDLING_TIME;
 use super::waits::{POLL_INTERVAL, SLACK, names, returned};
-use super::{Flaw, Graded, Trial};
+use super::{Coverage, Flaw, Graded, Trial};
 
 /// The delays of the stage `lag`, from the 100 ms of the chapter's exercise down. So later messages overtake.
 const DELAYS_MS: [u64; 4] = [100, 70, 40, 10];
@@ -15,7 +17,9 @@ const DELAYS_MS: [u64; 4] = [100, 70, 40, 10];
 /// earlier requests, and a late acknowledgement counts like any other.
 const MAX_CUT_OFF_WRITE: Duration = Duration::from_secs(20);
 
-const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must count the replies to its heartbeats, and step down when no majority has answered for a timeout. Or it answers a write only when a majority has stored it.";
+const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must count the replies to its heartbeats, and step down when no majority has answered for a timeout. Or it answers a write only when a majority has stored it. In a starter, this is task 6.";
+const OVERTAKEN: &str = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones. In a starter, this is task 7.";
+const OLDER_DATA_WINS: &str = "The old leader won an election without the majority's data. Vote only for a candidate whose data is at least as new as yours. Compare the terms of the last writes first, and their numbers only within a term, because a leader that is cut off goes on counting. In a starter, this is task 8.";
 
 impl Trial<'_> {
     /// Writes at a node that cannot reach a majority.
@@ -42,9 +46,10 @@ impl Trial<'_> {
     }
 }
 
-pub async fn two_down(trial: &Trial<'_>) -> Graded {
+pub async fn two_down(trial: &Trial<'_>) -> Graded<Coverage> {
     follower_alone(trial).await?;
-    leader_alone(trial).await
+    leader_alone(trial).await?;
+    Ok(Coverage::Tested)
 }
 
 async fn follower_alone(trial: &Trial<'_>) -> Graded {
@@ -64,7 +69,7 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
             let status = trial.ask(survivor, Request::Status).await;
             let happened =
                 format!("{} acknowledged a write while both other nodes were down", name(survivor));
-            let hint = "A node cannot tell dead peers from a broken network, behind which they have their own leader. So it may lead only with the votes of a majority: two of three, including its own.";
+            let hint = "A node cannot tell dead peers from a broken network, behind which they have their own leader. So it may lead only with the votes of a majority: two of three, including its own. In a starter, this is task 6.";
             return Err(Flaw::new("one node of three refuses writes", happened, hint)
                 .with_evidence([&status, &write]));
         }
@@ -100,24 +105,19 @@ async fn recovers(trial: &Trial<'_>) -> Graded {
     trial.replicate(&trial.all(), &trial.key("back"), "together").await.map(drop)
 }
 
-pub async fn lag(trial: &Trial<'_>) -> Graded {
-    // On a busy machine, a write may take longer than the shortest delays, so that no message overtakes another.
-    // Longer ones must stay well below the node's timeout.
-    let fits = |stretch: &u64| Duration::from_millis(DELAYS_MS[0] * stretch * 5) <= trial.timeout();
-    for stretch in [1].into_iter().chain([2, 3].into_iter().filter(fits)) {
-        overtake(trial, stretch).await?;
-    }
-    Ok(())
+pub async fn lag(trial: &Trial<'_>) -> Graded<Coverage> {
+    delays(trial).await?;
+    trial.rounds(async |_| overtake(trial).await).await
 }
 
-async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
+async fn delays(trial: &Trial<'_>) -> Graded {
     trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("price");
     let leader = trial.replicate(&all, &key, "0").await?.node;
 
     for (price, delay_ms) in (1..).zip(DELAYS_MS) {
-        trial.network.delay(Duration::from_millis(delay_ms * stretch));
+        trial.network.delay(Duration::from_millis(delay_ms));
         trial.call(leader, Request::put(&key, &price.to_string())).await;
         // A stale value is correct here, and shows in the diagram.
         let read = trial.call(trial.shuffled_others(leader)[0], Request::Read(key.clone())).await;
@@ -133,12 +133,58 @@ async fn overtake(trial: &Trial<'_>, stretch: u64) -> Graded {
     trial.network.delay(Duration::ZERO);
     let last = trial.write(&all, Request::put(&key, &(DELAYS_MS.len() + 1).to_string())).await?;
     // A follower may be right until the slowest of the earlier messages arrives.
-    sleep(Duration::from_millis(DELAYS_MS[0] * stretch * 3)).await;
-    let hint = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones.";
-    trial.wait_replicated(&all, &last, hint).await
+    sleep(Duration::from_millis(DELAYS_MS[0] * 3)).await;
+    trial.wait_replicated(&all, &last, OVERTAKEN).await
 }
 
-pub async fn partition(trial: &Trial<'_>) -> Graded {
+/// An old message arrives after a newer one, and no heartbeat follows that could repair the damage.
+async fn overtake(trial: &Trial<'_>) -> Graded<Coverage> {
+    let (all, key) = (trial.all(), trial.key("price"));
+    let leader = trial.replicate(&all, &key, "first").await?.node;
+    let [follower, _] = trial.shuffled_others(leader);
+    let (network, timeline) = (&trial.network, trial.timeline());
+
+    let held_from = timeline.now();
+    network.hold(leader, follower, held_from..Duration::MAX);
+    timeline.note_fault(format!("the next message of {} to {} is held up", name(leader), name(follower)));
+    let (_, old) =
+        tokio::join!(trial.next_message(leader, follower), trial.call(leader, Request::put(&key, "old")));
+    sleep(HANDLING_TIME).await;
+    let held = held_from..timeline.now();
+    network.hold(leader, follower, held.clone());
+
+    // A write without an acknowledgement may take effect at any time.
+    let new = trial.call(leader, Request::put(&key, "new")).await;
+    if !old.is_success() || !new.is_success() {
+        return Ok(Coverage::Untested);
+    }
+    let (read, value) = (Request::Read(key), new.resulting_value());
+    let is_new = |reads: &[Call]| reads[0].value().filter(|it| *it == value.as_ref()).map(drop);
+    let before = trial.until_every(HANDLING_TIME, &[follower], &read, trial.timeout(), is_new).await;
+    let is_overtaken = timeline.first_arrival(leader, follower, held.end..Duration::MAX).is_some();
+
+    network.hold(leader, follower, network.time_from_now());
+    timeline.note_fault("that message arrives, but no further one".to_owned());
+    let is_old = |reads: &[Call]| reads[0].value().filter(|it| *it != value.as_ref()).map(drop);
+    let after = trial.until_every(HANDLING_TIME, &[follower], &read, HANDLING_TIME * 4, is_old).await;
+    let has_arrived = timeline.first_arrival(leader, follower, held).is_some();
+    network.heal();
+
+    // An election can lose a write that was acknowledged a moment before, which the chapter allows.
+    trial.start_and_agree().await?;
+    if timeline.last_election() > Some(held_from) {
+        return Ok(Coverage::Untested);
+    }
+    if let (Ok((_, before)), Ok((_, after))) = (before, after) {
+        let happened = format!("{} {} again", name(follower), returned(&after[0]));
+        let flaw = Flaw::new("a follower never goes back to an older value", happened, OVERTAKEN);
+        return Err(flaw.with_evidence([&new, &before[0], &after[0]]));
+    }
+    trial.wait_replicated(&all, &new, OVERTAKEN).await?;
+    Ok(Coverage::tested_if(is_overtaken && has_arrived))
+}
+
+pub async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("owner");
@@ -166,19 +212,29 @@ pub async fn partition(trial: &Trial<'_>) -> Graded {
         return Err(Flaw::new(expected, happened, NO_STEP_DOWN).with_evidence([&majority, &write]));
     }
 
+    // After a plain healing, the new leader's heartbeat would usually come before the old one's campaign.
+    let voter = third(old, only_majority.node);
+    let campaign = trial.steer_election(old, voter).await;
+    if campaign.is_won() {
+        // Other protocols than Raft let a winner fetch what it lacks, so only the loss is a fault.
+        trial.set_failure_hint(OLDER_DATA_WINS);
+        trial.wait_replicated(&trial.connect_pair(old, voter), &only_majority, "").await?;
+    }
+
     trial.network.heal();
     trial.start_and_agree().await?;
-    let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data.";
+    let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data. In a starter, this is task 8.";
     // A write without a response may still take effect, so a node may pass it on to the new leader.
     match minority.is_success() {
         true => trial.wait_replicated(&all, &majority, hint).await?,
         false => trial.wait_replicated(&all, &only_majority, hint).await?,
     }
     trial.agree_on(&all, &key, trial.liveness_timeout(), hint).await?;
-    trial.agree_on(&all, &stray, trial.liveness_timeout(), hint).await
+    trial.agree_on(&all, &stray, trial.liveness_timeout(), hint).await?;
+    Ok(campaign.coverage())
 }
 
-pub async fn disruption(trial: &Trial<'_>) -> Graded {
+pub async fn disruption(trial: &Trial<'_>) -> Graded<Coverage> {
     let before = trial.start_and_agree().await?;
     let [follower, _] = trial.shuffled_others(before.leader);
     let term = before.of_leader().term();
@@ -186,7 +242,7 @@ pub async fn disruption(trial: &Trial<'_>) -> Graded {
     // Without a pre-vote, the node raises its term when it times out. With one, it may show no change at all.
     trial.network.isolate(follower);
     trial.report_wait(&format!("{} to time out while it is cut off", name(follower)));
-    let cut_at = Instant::now();
+    let (cut_at, since_cut) = (Instant::now(), trial.timeline().now() + HANDLING_TIME..Duration::MAX);
     let longest = trial.timeout() * 2 + SLACK;
     let has_new_term = |it: &[Call]| (it[0].is_success() && it[0].term() != term).then_some(());
     let is_changed =
@@ -194,6 +250,7 @@ pub async fn disruption(trial: &Trial<'_>) -> Graded {
     drop(trial.until(&[follower], &Request::Status, longest, is_changed).await);
     let rest = (cut_at.elapsed() + SLACK).min(longest.saturating_sub(cut_at.elapsed()));
     let (Ok((_, away)) | Err(away)) = trial.until(&[follower], &Request::Status, rest, has_new_term).await;
+    let has_timed_out = is_changed(&away).is_some() || trial.has_sent(follower, since_cut);
 
     let hint = "The leader must go on serving the other follower. It needs a timeout for each message, and must not wait for one follower before it sends to the next.";
     trial
@@ -207,7 +264,7 @@ pub async fn disruption(trial: &Trial<'_>) -> Graded {
         .await?;
 
     trial.network.heal();
-    let hint = "A node that is cut off starts one election after another, and deposes the leader with its new term when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them.";
+    let hint = "A node that is cut off starts one election after another, and deposes the leader with its new term when it returns. Ask for pre-votes first: they change no term, and a node that hears a leader refuses them. In a starter, this is task 9.";
     let when = format!("when {} returned", name(follower));
     // The disruption may leave the nodes without an agreement, and is then still the fault to explain.
     let agreed = trial.start_and_agree().await;
@@ -217,5 +274,6 @@ pub async fn disruption(trial: &Trial<'_>) -> Graded {
         flaw.may_be_flaky &= has_new_term(&away).is_none();
         flaw.evidence.insert(1.min(flaw.evidence.len()), away[0].clone());
         flaw.about(follower)
-    })
+    })?;
+    Ok(Coverage::tested_if(has_timed_out))
 }

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::super::call::{Call, Request};
+use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
-use super::commits::NO_MAJORITY;
+use super::commits::{NO_MAJORITY, acknowledged_alone, is_uncommitted};
 use super::logs::third;
 use super::steering::HANDLING_TIME;
-use super::votes::expect_one_leader;
+use super::votes::{expect_one_leader, prepare};
 use super::waits::{QUICK_INTERVAL, SLACK};
-use super::{Coverage, Flaw, Graded, Trial};
+use super::{Coverage, Graded, Trial};
 
-const TRUNCATES_ON_STALE_APPEND: &str = "A late request made the follower truncate its log, which had newer entries by then. A follower may delete entries only if one of them conflicts with the request: the same index, but another term. Entries after those of the request stay.";
-const OLD_TERM_ACCEPTED: &str = "A follower accepted a late request from the leader of an older term, and overwrote newer entries. Refuse every request whose term is less than your own.";
-const MATCH_INDEX_FROM_LOG: &str = "The leader took the reply to an earlier request as proof for its whole log, which had grown since. Set matchIndex from the request that was answered: prevLogIndex plus the number of its entries.";
+const TRUNCATES_ON_STALE_APPEND: &str = "A late request made the follower truncate its log, which had newer entries by then. A follower may delete entries only if one of them conflicts with the request: the same index, but another term. Entries after those of the request stay. In a starter, this is task 16.";
+const OLD_TERM_ACCEPTED: &str = "A follower accepted a late request from the leader of an older term, and overwrote newer entries. Refuse every request whose term is less than your own. In a starter, this is task 17.";
+const MATCH_INDEX_FROM_LOG: &str = "The leader took the reply to an earlier request as proof for its whole log, which had grown since. Set matchIndex from the request that was answered: prevLogIndex plus the number of its entries. In a starter, this is task 18.";
 
-const OLD_VOTE_COUNTED: &str = "A candidate counted a vote that was given for an earlier term. When a reply arrives, check that you are still a candidate in the term of its request.";
+const OLD_VOTE_COUNTED: &str = "A candidate counted a vote that was given for an earlier term. When a reply arrives, check that you are still a candidate in the term of its request. In a starter, this is task 18.";
 
 impl Trial<'_> {
     /// Waits until one node sends something to another, and for the rest of that message. A leader and its follower
@@ -65,13 +65,20 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
         link.hold(Direction::Call, last_call..Duration::MAX);
         sleep(HANDLING_TIME * 4).await;
 
-        trial.audit(&trial.connect_pair(follower, other), &[&write]).await.map(Coverage::from)
+        let late = trial.timeline().first_arrival(leader, follower, held_from..write.began);
+        let newer = trial.timeline().first_arrival(leader, follower, write.began..last_call);
+        trial.audit(&trial.connect_pair(follower, other), &[&write]).await?;
+        Ok(Coverage::tested_if(newer.is_some() && late > newer))
     };
     trial.rounds(round).await
 }
 
 /// The requests of a leader arrive when its successor has committed other entries.
-pub async fn late_leader(trial: &Trial<'_>) -> Graded {
+pub async fn late_leader(trial: &Trial<'_>) -> Graded<Coverage> {
+    trial.rounds(async |_| late_entry(trial).await).await
+}
+
+async fn late_entry(trial: &Trial<'_>) -> Graded<Coverage> {
     let old = trial.converge().await?;
     let rest = trial.others(old);
     // Right after a heartbeat, the next requests are those with the write.
@@ -83,8 +90,8 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     });
     trial.timeline().note_fault(format!("the requests of {} are held up on their way", name(old)));
     let stray = trial.call_within(trial.timeout(), old, Request::put(&trial.key("stray"), "lost"));
-    let (_, write) = tokio::join!(stray, trial.write_new(&rest, "paid"));
-    let write = write?;
+    let (stray, write) = tokio::join!(stray, trial.write_new(&rest, "paid"));
+    let (has_entry, write) = (is_uncommitted(&stray)?, write?);
 
     let follower = third(old, write.node);
     let before = trial.ask(follower, Request::Status).await;
@@ -102,19 +109,21 @@ pub async fn late_leader(trial: &Trial<'_>) -> Graded {
     };
     let misled =
         trial.until_every(HANDLING_TIME, &[follower], &Request::Status, HANDLING_TIME * 10, is_misled).await;
-    let Ok(((), statuses)) = misled else { return Ok(()) };
+    let has_arrived = trial.timeline().first_arrival(old, follower, stray.began..later.start).is_some();
+    let coverage = Coverage::tested_if(has_entry && has_arrived);
+    let Ok(((), statuses)) = misled else { return Ok(coverage) };
 
     // A node may note the sender before it refuses, so only a loss is a fault.
     trial.set_failure_hint(OLD_TERM_ACCEPTED);
     trial.timeline().show(&statuses[0]);
-    trial.audit(&trial.connect_pair(old, follower), &[&write]).await
+    trial.audit(&trial.connect_pair(old, follower), &[&write]).await?;
+    Ok(coverage)
 }
 
 pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
-    let coverage = trial.rounds(async |_| late_confirmation(trial).await).await?;
-    // Most nodes have given up on a request by their next term, which is just as good.
-    trial.rounds(async |_| late_vote(trial).await).await?;
-    Ok(coverage)
+    let confirmation = trial.rounds(async |_| late_confirmation(trial).await).await?;
+    let vote = trial.rounds(async |_| late_vote(trial).await).await?;
+    Ok(confirmation.min(vote))
 }
 
 /// The reply for one entry arrives when the leader has appended another, which no follower has.
@@ -149,14 +158,8 @@ async fn late_confirmation(trial: &Trial<'_>) -> Graded<Coverage> {
         trial.while_pending(leader, first, appending).await?;
 
     if second.is_success() {
-        let happened = format!(
-            "{} acknowledged {}, of which no byte had reached another node",
-            name(leader),
-            second.key()
-        );
         let hint = if second.ended < released_at { NO_MAJORITY } else { MATCH_INDEX_FROM_LOG };
-        return Err(Flaw::new("a write is acknowledged only when a majority has it", happened, hint)
-            .with_evidence([&second]));
+        return Err(acknowledged_alone(&second, hint));
     }
 
     // A leader that miscounts acknowledges both writes at about the same time, so the second must have waited longer.
@@ -175,30 +178,14 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     let [candidate, other] = trial.shuffled_others(voter);
     let network = &trial.network;
     let limit = trial.longest_timeout();
+    prepare(trial, voter, [candidate, other]).await?;
+    network.link(voter, other).change(|rule| rule.is_cut = true);
+    if !withhold_vote(trial, candidate, voter, old_term).await {
+        return Ok(Coverage::Untested);
+    }
 
-    network.isolate(other);
-    trial.freeze(other);
-    let held_from = trial.timeline().now();
-    network.hold(voter, candidate, network.time_from_now());
-    trial.timeline().note_fault(format!(
-        "all that {} sends to {} is held up on its way",
-        name(voter),
-        name(candidate)
-    ));
-
-    let has_voted = |statuses: &[Call]| statuses[0].term().filter(|term| Some(*term) > old_term);
-    let Ok((term, _)) = trial.until_every(HANDLING_TIME, &[voter], &Request::Status, limit, has_voted).await
-    else {
-        // A node that asks without raising its term has pre-votes, and never gets a vote here. Any other was too slow.
-        let has_asked = trial.has_sent(candidate, held_from..trial.timeline().now());
-        let is_in_old_term = trial.ask(candidate, Request::Status).await.term() == old_term;
-        return Ok(Coverage::tested_if(has_asked && is_in_old_term));
-    };
-    network.hold(candidate, voter, network.time_from_now());
-    trial.freeze(voter);
-
-    let has_moved_on = |statuses: &[Call]| (statuses[0].term() > Some(term)).then_some(());
-    drop(trial.until_every(HANDLING_TIME, &[candidate], &Request::Status, limit, has_moved_on).await);
+    // A candidate that has hung up by now ignores the vote just as well.
+    trial.timeline().note_fault("that vote arrives".to_owned());
     network.hold(voter, candidate, Default::default());
     let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
     if trial
@@ -219,4 +206,37 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     expect_one_leader(trial, OLD_VOTE_COUNTED)?;
     // The candidate has won suspiciously, but the others have skipped its term.
     Ok(Coverage::Untested)
+}
+
+/// Lets a frozen candidate ask for a vote, and holds that until the candidate has begun its next term. Returns whether
+/// all of this has happened.
+async fn withhold_vote(trial: &Trial<'_>, candidate: usize, voter: usize, old_term: Option<u64>) -> bool {
+    let (link, limit) = (trial.network.link(candidate, voter), trial.longest_timeout());
+    let since_thaw = trial.network.time_from_now();
+    trial.thaw(candidate);
+    let Some(first) = trial.pass_calls_until(candidate, voter, limit, |it| it.term() > old_term).await else {
+        return false;
+    };
+    let has_pre_votes = trial.timeline().first_arrival(voter, candidate, since_thaw).is_some();
+
+    let held_from = trial.timeline().now();
+    trial.network.hold(voter, candidate, held_from..Duration::MAX);
+    trial.timeline().note_fault(format!("the vote of {} is held up on its way", name(voter)));
+    link.release(Direction::Call);
+    let has_replied = trial.next_message(voter, candidate).await;
+    link.hold(Direction::Call, trial.network.time_from_now());
+    let status = trial.ask(voter, Request::Status).await;
+    if !has_replied || status.term() != first.term() || status.parsed.role != Some(Role::Follower) {
+        return false;
+    }
+
+    // With pre-votes, the next term needs the voter's consent. Without, the voter would begin that term by itself.
+    sleep(HANDLING_TIME).await;
+    match has_pre_votes {
+        true => link.hold(Direction::Reply, held_from..trial.timeline().now()),
+        false => trial.freeze(voter),
+    }
+    let is_over = |status: &Call| status.leads() || status.is_ahead_of(&first);
+    let next = trial.pass_calls_until(candidate, voter, limit * 2, is_over).await;
+    next.is_some_and(|status| status.parsed.role == Some(Role::Candidate))
 }

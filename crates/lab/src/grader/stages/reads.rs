@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use super::super::call::{Call, Request, Role};
 use super::super::network::{Direction, Rule};
 use super::super::{Api, name};
 use super::clients::{Clients, PAUSE};
+use super::coup::{Coup, VOTE_TRIGGERS, VoteTrigger};
 use super::steering::HANDLING_TIME;
 use super::votes::expect_one_leader;
-use super::waits::{NO_ELECTION, QUICK_INTERVAL, SLACK, returned};
+use super::waits::{NO_ELECTION, SLACK, returned};
 use super::{Coverage, Flaw, Graded, Trial};
 
 /// The time for which the clients work after each fault has had its effect.
@@ -20,8 +21,8 @@ const WORK_TIME: Duration = Duration::from_secs(1);
 const QUERIES: [&str; 2] = ["?consistency=linearizable", "?consistency=strong"];
 const RANDOM_FAULTS: usize = 12;
 
-pub const STALE_READ: &str = "A leader served a stale read, because it had been replaced without knowing it. Stepping down after a timeout is not enough. Before a leader answers a read, it must hear from a majority that it still leads and must have applied everything that was committed, or it puts the read into its log. A lease instead must count from the sending of a heartbeat, and followers must refuse votes during it, even after a restart. The grader asks with ?consistency=linearizable and ?consistency=strong.";
-pub const EARLY_READ: &str = "A new leader served a stale read, because it did not know yet that the entry was committed. Before its first read, a leader must commit an entry of its own term, such as a no-op.";
+pub const STALE_READ: &str = "A leader served a stale read, because it had been replaced without knowing it. Stepping down after a timeout is not enough. Before a leader answers a read, it must hear from a majority that it still leads and must have applied everything that was committed, or it puts the read into its log. A lease instead must count from the sending of a heartbeat, and followers must refuse votes during it, even after a restart. The grader asks with ?consistency=linearizable and ?consistency=strong. In a starter, this is task 11 and task 22.";
+pub const EARLY_READ: &str = "A new leader served a stale read, because it did not know yet that the entry was committed. Before its first read, a leader must commit an entry of its own term, such as a no-op. In a starter, this is task 22.";
 const ANY_RULE: &str = "One of Raft's rules is broken in a way that the earlier stages have not shown. Follow the last elections in the diagram, and compare each step with figure 2 of the paper.";
 
 impl Trial<'_> {
@@ -62,11 +63,14 @@ impl Trial<'_> {
     }
 }
 
-pub async fn linearizability(trial: &Trial<'_>) -> Graded {
+pub async fn linearizability(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let clients = Clients::new(trial).await?;
     clients.work_during(replace_leaders(trial, &clients)).await?;
-    clients.check()
+    clients.check()?;
+
+    // A leader that checks its quorum has stepped down on waking, whatever it does about reads.
+    trial.rounds_with_any_trigger(async |trigger, number| depose(trial, trigger, number).await).await
 }
 
 /// Freezes the leader behind a cut until it is replaced, so that it wakes up with old data. Then kills the next one.
@@ -96,27 +100,12 @@ async fn replace_leaders(trial: &Trial<'_>, clients: &Clients<'_>) -> Graded {
     trial.start_and_agree().await.map(drop)
 }
 
-/// The event that makes the voter grant its vote, although it has just heard from the leader.
-#[derive(Clone, Copy)]
-enum VoteTrigger {
-    /// Raft as described in the paper needs no trigger.
-    None,
-    Restart,
-    /// The voter has not heard from the leader for a timeout, but its last reply has reached the leader later than
-    /// that.
-    Timeout,
-}
-
 pub async fn deposed_leader(trial: &Trial<'_>) -> Graded<Coverage> {
     let mut coverage = Coverage::Untested;
-    for trigger in [VoteTrigger::None, VoteTrigger::Restart, VoteTrigger::Timeout] {
-        // A longer delay leaves more time, unless the leader no longer waits for the reply.
-        let round =
-            async |number: usize| depose(trial, trigger, trial.timeout() * (1 + number as u32) / 5).await;
-        coverage = coverage.max(trial.rounds(round).await?);
+    for trigger in VOTE_TRIGGERS {
+        coverage = coverage.max(trial.rounds(async |number| depose(trial, trigger, number).await).await?);
     }
-    trial.rounds(async |_| read_at_successor(trial).await).await?;
-    Ok(coverage)
+    Ok(coverage.min(trial.rounds(async |_| read_at_successor(trial).await).await?))
 }
 
 /// The leader is cut off before it has told anybody that its last write is committed.
@@ -149,69 +138,28 @@ fn stale(write: &Call, read: &Call, hint: &str) -> Box<Flaw> {
 }
 
 /// The followers elect a new leader before the old one has missed them for a timeout.
-async fn depose(trial: &Trial<'_>, trigger: VoteTrigger, reply_delay: Duration) -> Graded<Coverage> {
+async fn depose(trial: &Trial<'_>, trigger: VoteTrigger, round: usize) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let key = trial.key("price");
     let newest = trial.newest(&key).await?;
     let old_write = trial.replicate(&trial.all(), &key, "old").await?;
-    let agreement = trial.start_and_agree().await?;
-    let old = agreement.leader;
-    let [candidate, voter] = trial.shuffled_others(old);
 
-    // The leader keeps its majority through the voter, while the candidate's timer runs out.
-    trial.network.isolate(candidate);
-    sleep(HANDLING_TIME).await;
-    trial.freeze(candidate);
-    sleep(trial.longest_timeout()).await;
-
-    let link = trial.network.link(old, voter);
-    link.hold(Direction::Reply, trial.network.time_from_now());
-    trial.next_message(voter, old).await;
-    let heard_at = Instant::now();
-    link.hold(Direction::Call, trial.network.time_from_now());
-    trial.network.link(voter, old).change(|rule| rule.is_cut = true);
-    trial.timeline().note_fault(format!("{} is cut off, but one last reply is on its way to it", name(old)));
-
-    let replying = async {
-        sleep(reply_delay).await;
-        link.release(Direction::Reply);
-    };
-    let electing = async {
-        match trigger {
-            VoteTrigger::None => {}
-            VoteTrigger::Restart => {
-                trial.kill(voter);
-                trial.start(voter).await?;
-            }
-            VoteTrigger::Timeout => sleep_until(heard_at + trial.timeout()).await,
-        }
-        for (from, to) in [(candidate, voter), (voter, candidate)] {
-            trial.network.link(from, to).change(|rule| *rule = Rule::default());
-        }
-        trial.thaw(candidate);
-
-        let leader =
-            |statuses: &[Call]| statuses.iter().find(|status| status.leads()).map(|status| status.node);
-        let pair = [candidate, voter];
-        let Ok((new, _)) =
-            trial.until_every(QUICK_INTERVAL, &pair, &Request::Status, trial.longest_timeout(), leader).await
-        else {
-            return Ok(Coverage::Untested);
-        };
+    let reading = async |coup: Coup| {
+        let Some(new) = coup.elect(trial).await else { return Ok(Coverage::Untested) };
         let new_write = trial.call(new, Request::put(&key, "new")).await;
         let (read, status) = tokio::join!(
-            trial.stale_read(agreement.of_leader(), &newest, &old_write),
-            trial.ask(old, Request::Status)
+            trial.stale_read(&coup.old, &newest, &old_write),
+            trial.ask(coup.old.node, Request::Status)
         );
         match read.filter(|_| new_write.is_success()) {
             Some(read) => Err(stale(&new_write, &read, STALE_READ)),
             None => Ok(Coverage::tested_if(new_write.is_success() && status.leads())),
         }
     };
-    tokio::join!(replying, electing).1
+    trial.coup(trigger, round, reading).await
 }
 
-pub async fn random(trial: &Trial<'_>) -> Graded {
+pub async fn random(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     // Drawn first, because the clients draw as often as the nodes' timing lets them.
     let faults: Vec<[usize; 3]> =
@@ -233,8 +181,10 @@ pub async fn random(trial: &Trial<'_>) -> Graded {
     clients.work_during(injecting).await?;
 
     expect_one_leader(trial, "")?;
-    trial.audit(&trial.all(), &clients.take_receipts().iter().collect::<Vec<_>>()).await?;
-    clients.check()
+    let receipts = clients.take_receipts();
+    trial.audit(&trial.all(), &receipts.iter().collect::<Vec<_>>()).await?;
+    clients.check()?;
+    Ok(Coverage::tested_if(receipts.iter().any(|write| Some(write.ended) < trial.timeline().last_election())))
 }
 
 /// A fault of the network lasts until the next one, so faults overlap.

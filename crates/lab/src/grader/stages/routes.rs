@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 use super::super::Api;
 use super::super::call::{Call, Request};
 use super::waits::returned;
-use super::{Flaw, Graded, Trial};
+use super::{Coverage, Flaw, Graded, Trial};
 
 const NO_REPLY: &str =
     "The handler probably raised an error, or ended without sending a complete HTTP response.";
 
-pub async fn routes(trial: &Trial<'_>) -> Graded {
+pub async fn routes(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.report_wait("the command to listen on its PORT");
     trial.start_all().await?;
     // A server may open its port a moment before it is ready.
@@ -20,9 +20,10 @@ pub async fn routes(trial: &Trial<'_>) -> Graded {
     check_status(&status[0], trial.program.api).map_err(|flaw| flaw.fatal_if(true))?;
 
     match trial.program.api {
-        Api::Store => store_routes(trial).await,
-        Api::Consensus => consensus_routes(trial).await,
+        Api::Store => store_routes(trial).await?,
+        Api::Consensus => consensus_routes(trial).await?,
     }
+    Ok(Coverage::Tested)
 }
 
 async fn store_routes(trial: &Trial<'_>) -> Graded {

@@ -15,8 +15,8 @@ use super::super::call::{Call, Request};
 use super::super::name;
 use super::super::network::{Direction, Rule};
 use super::super::timeline::Exchange;
-use super::Trial;
 use super::waits::{POLL_INTERVAL, names};
+use super::{Coverage, Trial};
 
 /// The time for a message that has passed a link to be handled, even on a busy machine.
 pub const HANDLING_TIME: Duration = Duration::from_millis(40);
@@ -35,6 +35,10 @@ pub enum Campaign {
 impl Campaign {
     pub fn is_won(&self) -> bool {
         matches!(self, Self::Won(_))
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        Coverage::tested_if(!matches!(self, Self::Silent))
     }
 }
 

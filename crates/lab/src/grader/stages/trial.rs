@@ -22,15 +22,9 @@ const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coverage {
-    /// The nodes never reached the scenario that the stage tests.
+    /// The nodes never got into the stage's situation.
     Untested,
     Tested,
-}
-
-impl From<()> for Coverage {
-    fn from((): ()) -> Self {
-        Self::Tested
-    }
 }
 
 impl Coverage {
@@ -123,7 +117,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Ends all faults but dead nodes, and begins a new diagram.
-    fn reset(&self) {
+    pub fn reset(&self) {
         self.network.set(|_, _| Rule::default());
         self.all().into_iter().filter(|node| self.is_frozen(*node)).for_each(|node| self.thaw(node));
         self.failure_hint.set(None);

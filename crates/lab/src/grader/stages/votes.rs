@@ -17,9 +17,9 @@ use super::steering::HANDLING_TIME;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
 
-const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, itself included, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term.";
-const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote.";
-const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start.";
+const TWO_VOTES: &str = "A node gave two votes in one term. It must remember whom it has voted for, itself included, and refuse every other candidate of that term. Forget the vote only when the term rises, and not at a heartbeat or when stepping down within the term. In a starter, this is task 19.";
+const OWN_VOTE_FORGOTTEN: &str = "Two candidates voted for each other, which is two votes in one term. A candidate has voted for itself, and must record that like any other vote. In a starter, this is task 19.";
+const VOTE_NOT_SAVED: &str = "A node voted, crashed, and voted again in the same term, because its vote was not saved. Save the term and the vote before you answer a request, and read both at the start. In a starter, this is task 20.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
@@ -226,7 +226,7 @@ async fn freeze_until_timeout(trial: &Trial<'_>, nodes: [usize; 2], victim: Opti
 }
 
 /// Leaves the candidates frozen, and their calls to the voter held.
-async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
+pub async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
     freeze_until_timeout(trial, candidates, Some(voter)).await;
     trial.start(voter).await?;
     trial.ask(voter, Request::Status).await;

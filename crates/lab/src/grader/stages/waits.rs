@@ -22,8 +22,8 @@ const SPOILED_ELECTIONS: usize = 4;
 
 pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
 const REFUSED_READ: &str = "Every node, a follower too, must answer a plain read from its own copy, even if that is stale. The grader has no other way to see that copy.";
-const NO_REQUESTS: &str = "No node has sent anything to its PEERS. A candidate must ask for votes at exactly the URLs in that variable.";
-const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply.";
+const NO_REQUESTS: &str = "No node has sent anything to its PEERS. A candidate must ask for votes at exactly the URLs in that variable. In a starter, this is task 2.";
+const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply. In a starter, this is task 2.";
 const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
 /// A leader on which some nodes agree, and the statuses that show it.
@@ -112,7 +112,7 @@ impl Trial<'_> {
     pub async fn start_and_agree(&self) -> Graded<Agreement> {
         self.report_wait("the nodes to listen on their PORT");
         self.start_all().await?;
-        let hint = "A node that hears no leader for its timeout must start an election, and so must a candidate that has not won.";
+        let hint = "A node that hears no leader for its timeout must start an election, and so must a candidate that has not won. In a starter, this is task 2.";
         let agreed = self.leader_among(&self.all(), hint).await;
         agreed.map_err(|flaw| flaw.fatal_if(self.timeline().last_election().is_none()))
     }
@@ -180,7 +180,7 @@ impl Trial<'_> {
             (_, _, []) => ("no node leads".to_owned(), hint, None),
             _ if self.timeline().read(|events| events.exchanges.is_empty()) => (
                 format!("{} leads alone, and no node has sent anything to its PEERS", names(leaders.clone())),
-                "A leader must send heartbeats to the URLs in PEERS. The grader puts a relay behind each, so do not guess the ports.",
+                "A leader must send heartbeats to the URLs in PEERS. The grader puts a relay behind each, so do not guess the ports. In a starter, this is task 2.",
                 stray,
             ),
             (_, _, [_]) if let Some((stray, leader)) = ahead => (
@@ -201,7 +201,7 @@ impl Trial<'_> {
             ),
             (_, _, [leader]) => (
                 format!("{} leads, but {} does not follow it", name(*leader), names(stray.map(|it| it.node))),
-                "A node that gets a heartbeat of the current or a newer term must report the role follower, and the sender's NODE_ID as leaderId.",
+                "A node that gets a heartbeat of the current or a newer term must report the role follower, and the sender's NODE_ID as leaderId. In a starter, this is task 2.",
                 stray,
             ),
             _ => (
@@ -307,7 +307,7 @@ impl Trial<'_> {
     /// Writes a value, and waits until these nodes all have it.
     pub async fn replicate(&self, nodes: &[usize], key: &str, value: &str) -> Graded<Call> {
         let write = self.write(nodes, Request::put(key, value)).await?;
-        let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again.";
+        let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again. In a starter, this is task 3.";
         self.wait_replicated(nodes, &write, hint).await.map(|()| write)
     }
 
