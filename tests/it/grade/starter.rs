@@ -28,6 +28,7 @@ fn fails_until_solved(language: &str, main_file: &str, solution: &[(&str, &str)]
     assert!(output.status.success(), "{}", output_text(&output));
     let page = fs::read_to_string(store.join("grade.html")).expect("written");
     assert!(page.contains(r#"<g class="output"><title>[node-3] Store Node listening"#), "{page}");
+    assert!(page.contains("× copy"), "repeated messages have no count: {page}");
 }
 
 #[test]

@@ -78,7 +78,7 @@ pub fn page(report: &Report) -> String {
     document(&format!("Grading {verdict}: {command}"), &body)
 }
 
-const LEGEND: &str = r#"<p class="legend">Scroll up for earlier events; time is not to scale, and repeated messages and lines are left out. Point at one for its text.
+const LEGEND: &str = r#"<p class="legend">Scroll up for earlier events; time is not to scale, a repeated message is shown once with its count, as in 5×, and repeated lines are left out. Point at one for its text.
 A lane shows a <span class="leader">leader</span>, <span class="candidate">candidate</span>, <span class="follower">follower</span> or <span class="frozen">frozen</span> node, and each term has its own colour.
 <span class="call">Clients</span>, <span class="vote">votes</span>, <span class="late">late</span> and <span class="lost">lost</span> messages, <span class="output">● output</span>,
 <span class="proof">the evidence</span>, <span class="contradiction">the contradiction</span>.</p>"#;

@@ -1,9 +1,9 @@
 //! Chooses the events of a diagram, and gives each a row.
 //!
 //! An election takes milliseconds and the wait for it seconds, so time is not to scale. A reply stands directly below
-//! its request, unless it came much later. A message that says nothing new since the last fault is left out.
+//! its request, unless it came much later. A message that says nothing new since the last fault is only counted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::super::Api;
@@ -84,8 +84,8 @@ pub fn arrange(events: &Events, logs: &[Log], evidence: &[Call]) -> Vec<Row> {
         let lines = relevant_lines(events, log, end).into_iter();
         rows.extend(lines.map(|(at, line)| Row { at: *at, content: Content::Output(node, line.clone()) }));
     }
-    for exchange in exchanges {
-        add_exchange(exchange, events, &mut rows);
+    for (exchange, count) in exchanges {
+        add_exchange(exchange, count, events, &mut rows);
     }
 
     let is_evidence = |call: &&Call| evidence.iter().any(|it| (it.began, it.node) == (call.began, call.node));
@@ -127,7 +127,7 @@ fn add_call(call: &Call, class: &'static str, rows: &mut Vec<Row>) {
     rows.push(Row { at: call.ended, content: Content::Arrow(reply) });
 }
 
-fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
+fn add_exchange(exchange: &Exchange, count: usize, events: &Events, rows: &mut Vec<Row>) {
     let id = rows.len();
     let is_about_votes = is_vote(&label(&exchange.request.bytes, &events.keys));
     let mut last_row: Option<(Duration, Duration)> = None;
@@ -135,11 +135,12 @@ fn add_exchange(exchange: &Exchange, events: &Events, rows: &mut Vec<Row>) {
     for (message, is_reply) in [(Some(&exchange.request), false), (exchange.reply.as_ref(), true)] {
         let Some(message) = message else { continue };
         let (from, to) = if is_reply { (exchange.to, exchange.from) } else { (exchange.from, exchange.to) };
+        let times = if count > 1 && !is_reply { format!("{count}× ") } else { String::new() };
         let arrow = |class| Arrow {
             from: Some(from),
             to: Some(to),
             class,
-            label: without_sender(&label(&message.bytes, &events.keys), from),
+            label: format!("{times}{}", without_sender(&label(&message.bytes, &events.keys), from)),
             title: text(&message.bytes).unwrap_or_default(),
             is_lost: message.arrived.is_none(),
             exchange: id,
@@ -184,15 +185,15 @@ pub fn is_late(message: &Message) -> bool {
 }
 
 /// The first exchange of each kind on each link since the last fault, and every vote that has arrived. Of the messages
-/// that a cut loses, it is the first on each link.
-fn relevant_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
-    let mut seen = BTreeSet::new();
+/// that a cut loses, it is the first on each link. Each comes with the number of its kind.
+fn relevant_exchanges(events: &Events, end: Duration) -> Vec<(&Exchange, usize)> {
+    let mut places = BTreeMap::new();
     let mut cut_links = BTreeSet::new();
     let mut kept = Vec::new();
     for exchange in events.exchanges.iter().filter(|exchange| exchange.request.sent <= end) {
         let Exchange { from, to, request, reply, .. } = exchange;
         if request.arrived.is_none() {
-            kept.extend(cut_links.insert((from, to)).then_some(exchange));
+            kept.extend(cut_links.insert((from, to)).then_some((exchange, 1)));
             continue;
         }
         cut_links.remove(&(from, to));
@@ -200,9 +201,11 @@ fn relevant_exchanges(events: &Events, end: Duration) -> Vec<&Exchange> {
         let faults_before = events.faults.partition_point(|(at, _)| *at <= request.sent);
         let kind =
             |message: &Message| (without_counters(&label(&message.bytes, &events.keys)), is_late(message));
-        let is_new = seen.insert((faults_before, from, to, kind(request), reply.as_ref().map(kind)));
-        if is_new || is_vote(&label(&request.bytes, &events.keys)) {
-            kept.push(exchange);
+        let key = (faults_before, from, to, kind(request), reply.as_ref().map(kind));
+        let place = *places.entry(key).or_insert(kept.len());
+        match kept.get_mut(place) {
+            Some((_, count)) if !is_vote(&label(&request.bytes, &events.keys)) => *count += 1,
+            _ => kept.push((exchange, 1)),
         }
     }
     kept.split_off(kept.len().saturating_sub(MAX_EXCHANGES))
@@ -230,14 +233,17 @@ fn without_counters(label: &str) -> String {
 }
 
 /// Leaves out each candidacy after the first that no other node has received, and that the next one has replaced.
-fn relevant_changes(events: &Events, exchanges: &[&Exchange]) -> impl Iterator<Item = Change> + use<> {
+fn relevant_changes(
+    events: &Events,
+    exchanges: &[(&Exchange, usize)],
+) -> impl Iterator<Item = Change> + use<> {
     let changes = lanes::changes(events);
     let is_candidacy = |change: &Change| matches!(change.phase, Phase::Running { role: Role::Candidate, .. });
     let mut unheard = BTreeSet::new();
     for node in 0..3 {
         let own: Vec<&Change> = changes.iter().filter(|change| change.node == node).collect();
         for three in own.windows(3).filter(|three| three.iter().copied().all(is_candidacy)) {
-            let is_heard = |it: &&Exchange| {
+            let is_heard = |(it, _): &(&Exchange, usize)| {
                 it.from == node
                     && it.request.arrived.is_some()
                     && (three[0].at..three[2].at).contains(&it.request.sent)
