@@ -40,6 +40,23 @@ fn the_files_of_a_manual_run_fail_no_correct_node() {
 }
 
 #[test]
+#[ignore = "needs a file system that records reads: .ci/run slow"]
+fn a_file_of_a_manual_run_that_is_only_read_fails_no_correct_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let changes = [(r#"os.environ.get("DATA_DIR", ".")"#, r#"json.load(open("config.json"))"#)];
+    let source = changed(read("examples/raft/node.py"), &changes);
+    for (name, text) in
+        [("node.py", &*source), ("config.json", r#"".""#), ("state.json", "[]"), ("notes.txt", "")]
+    {
+        fs::write(dir.path().join(name), text).expect("written");
+    }
+
+    let output = grader_with("0.5", dir.path(), &["--stage", "routes"], &["python3", "node.py"]).output();
+    let printed = output_text(&output.expect("it runs"));
+    assert!(printed.contains("passed without them: state.json. "), "{printed}");
+}
+
+#[test]
 #[ignore = "waits for the grader to give up: .ci/run slow"]
 fn a_file_that_the_nodes_write_and_need_is_there_after_a_failed_stage() {
     let dir = tempfile::tempdir().expect("a directory");

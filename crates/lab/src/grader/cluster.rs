@@ -148,6 +148,11 @@ impl<'a> Cluster<'a> {
         self.directories.changed_files()
     }
 
+    /// The student's files that a node has read, and that may be its state.
+    pub fn read_data_files(&self) -> BTreeSet<PathBuf> {
+        self.directories.read_data_files()
+    }
+
     /// Gives a node that is down the present version of the student's files.
     pub fn refresh_files(&self, workspace: &Workspace, node: usize) -> io::Result<()> {
         assert!(!self.runs(node), "a running node may be reading them");

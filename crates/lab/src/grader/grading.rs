@@ -160,8 +160,18 @@ impl<'a> Grader<'a> {
 
         // The failure may come from the state of a manual run, which each node has found in its directory.
         let mut leftovers = attempt.cluster.changed_files();
+        let mut only_read = attempt.cluster.read_data_files();
         drop(attempt);
-        if let Some(attempt) = self.pass_without(stage, &mut leftovers).await? {
+        let mut passed = self.pass_without(stage, &mut leftovers).await?;
+        // A file that is only read is more likely to be needed, so it goes last.
+        if passed.is_none() && !only_read.is_subset(&leftovers) {
+            only_read.extend(leftovers.iter().cloned());
+            passed = self.pass_without(stage, &mut only_read).await?;
+            if passed.is_some() {
+                leftovers = only_read;
+            }
+        }
+        if let Some(attempt) = passed {
             report.has_started = true;
             report.diagram = self.observe(&attempt);
             report.remarks.push(format!(

@@ -5,12 +5,12 @@
 //! of that: its files are copied, and whatever is too large for that is a symbolic link. The directories above it are
 //! mirrored with links too, for `../node.py` and for tools that search upwards.
 //!
-//! The grader remembers the time of each copy's last change. So it can tell the files that a node writes, which may be
+//! The grader remembers the times of each copy. So it can tell the files that a node reads or writes, which may be
 //! the *leftovers* of a manual run, and the files that the student has edited since.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, FileTimes, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,13 @@ const MAX_SCRIPT_BYTES: u64 = 1 << 20;
 const MAX_LINKS: usize = 5000;
 /// If the grader is killed, the nodes have ended after this time, and their directories can go.
 const CLEANUP_DELAY: Duration = Duration::from_secs(2);
+/// The time of the last access to a new copy.
+const UNREAD: SystemTime = SystemTime::UNIX_EPOCH;
+/// The endings of the files in which nodes keep their state.
+const DATA_EXTENSIONS: [&str; 16] = [
+    "bin", "csv", "dat", "db", "gob", "json", "jsonl", "log", "ndjson", "pickle", "pkl", "snap", "snapshot",
+    "state", "txt", "wal",
+];
 
 enum Kind {
     Directory,
@@ -168,6 +175,22 @@ impl Directories {
         changed
     }
 
+    /// The copies that any node has read, and that look like its data rather than like its program or its settings.
+    pub fn read_data_files(&self) -> BTreeSet<PathBuf> {
+        let stamps = self.stamps.borrow();
+        let copies = stamps.iter().enumerate().flat_map(|(node, it)| it.keys().map(move |path| (node, path)));
+        let is_read = |copy: PathBuf| {
+            let plain = copy
+                .metadata()
+                .ok()
+                .filter(|it| it.permissions().mode() & 0o111 == 0 || copy.extension().is_some());
+            plain.and_then(|it| it.accessed().ok()) > Some(UNREAD)
+        };
+        let data =
+            copies.filter(|(node, path)| looks_like_data(path) && is_read(self.work(*node).join(path)));
+        data.map(|(_, path)| path.clone()).collect()
+    }
+
     pub fn work(&self, node: usize) -> PathBuf {
         self.parent.join(format!("bellwether-{}", name(node)))
     }
@@ -189,7 +212,8 @@ impl Drop for Directories {
 pub fn copy(original: &Path, mirror: &Path) -> io::Result<SystemTime> {
     fs::copy(original, mirror)?;
     let copy = File::open(mirror)?;
-    copy.set_modified(fs::metadata(original)?.modified()?)?;
+    // Most file systems record only an access that follows a change.
+    copy.set_times(FileTimes::new().set_accessed(UNREAD).set_modified(fs::metadata(original)?.modified()?))?;
     copy.metadata()?.modified()
 }
 
@@ -202,6 +226,12 @@ fn link(original: &Path, mirror: &Path) -> io::Result<()> {
             .try_for_each(|entry| link(entry, &mirror.join(entry.file_name().expect("an entry")))),
         Ok(_) => Ok(()),
     }
+}
+
+fn looks_like_data(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    path.extension().is_none_or(|extension| DATA_EXTENSIONS.iter().any(|it| extension == *it))
+        && !["config", ".env", "node_modules", "package", "settings"].iter().any(|word| text.contains(word))
 }
 
 fn is_unchanged(copy: &Path, stamp: SystemTime) -> bool {
