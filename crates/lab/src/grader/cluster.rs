@@ -34,6 +34,9 @@ pub const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The time between two searches for a port on which a node listens instead of its own. A search is slow.
 const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(4);
+/// The ports of the course's chapters and of common web frameworks.
+const USUAL_PORTS: [u16; 6] = [4000, 4001, 3000, 5000, 8000, 8080];
+const MAX_GUESSED_PORTS: usize = 10;
 
 pub const LINE_CHARS: usize = 200;
 
@@ -271,13 +274,34 @@ impl<'a> Cluster<'a> {
     /// A port on which the node serves where the grader does not look. A debugger or a build daemon may have others.
     async fn wrong_port(&self, node: usize) -> Option<u16> {
         let this = &self.nodes[node];
-        let ports = this.process.borrow().as_ref().map(Process::listening_ports).unwrap_or_default();
+        let ports = this.process.borrow().as_ref()?.listening_ports();
+        let Some(ports) = ports else { return self.guess_wrong_port(node).await };
         for port in ports {
             let is_wrong = match port == this.port {
                 true => connect(port).await.is_err(),
                 false => self.serves_status(port).await,
             };
             if is_wrong {
+                return Some(port);
+            }
+        }
+        None
+    }
+
+    /// Tries the numbers that the node has printed, and the usual ports.
+    async fn guess_wrong_port(&self, node: usize) -> Option<u16> {
+        let output = self.nodes[node].output.text();
+        let numbers = output.rsplit(|c: char| !c.is_ascii_digit()).filter_map(|it| it.parse().ok());
+        let printed = numbers.filter(|port| *port >= 1024).take(MAX_GUESSED_PORTS);
+        for port in printed.chain(USUAL_PORTS) {
+            if !self.serves_status(port).await {
+                continue;
+            }
+            // A peer, or a node that the student has started by hand, goes on answering.
+            self.signal(node, Signal::STOP);
+            let is_its = !self.serves_status(port).await;
+            self.signal(node, Signal::CONT);
+            if is_its && connect(self.port(node)).await.is_err() && self.serves_status(port).await {
                 return Some(port);
             }
         }

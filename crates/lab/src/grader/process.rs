@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -10,6 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
+use bellwether_base::env::platform;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
@@ -73,27 +73,9 @@ impl Process {
         }
     }
 
-    /// The TCP ports on which the command and its descendants listen. This works only on Linux.
-    pub fn listening_ports(&self) -> BTreeSet<u16> {
-        const LISTENING: &str = "0A";
-        let groups = self.groups();
-        let is_ours =
-            |entry: &fs::DirEntry| group_of(&entry.path()).is_some_and(|group| groups.contains(&group));
-        let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter(is_ours);
-        let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd"))).flatten().flatten();
-        let files: BTreeSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
-
-        let tables =
-            ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-        let port_of = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            [_, local, _, LISTENING, _, _, _, _, _, inode, ..]
-                if files.contains(Path::new(&format!("socket:[{inode}]"))) =>
-            {
-                u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
-            }
-            _ => None,
-        };
-        tables.iter().flat_map(|table| table.lines()).filter_map(port_of).collect()
+    /// The TCP ports on which the command and its descendants listen, if the system tells.
+    pub fn listening_ports(&self) -> Option<BTreeSet<u16>> {
+        platform::listening_ports(&self.groups())
     }
 
     pub async fn wait(&self) -> ExitStatus {
@@ -122,14 +104,6 @@ impl Drop for Process {
         let _ = self.child.kill().and_then(|()| self.child.wait());
         self.guard.take().into_iter().for_each(Guard::dismiss);
     }
-}
-
-/// The group of the process with this directory in /proc. Kernel threads have none, which `getpgid` cannot express.
-fn group_of(process: &Path) -> Option<Pid> {
-    let stat = fs::read_to_string(process.join("stat")).ok()?;
-    // The name of the program may contain anything. Its state and its parent follow.
-    let (_, fields) = stat.rsplit_once(')')?;
-    Pid::from_raw(fields.split_whitespace().nth(2)?.parse().ok().filter(|group| *group > 0)?)
 }
 
 async fn collect(mut pipe: Receiver, output: Output) {

@@ -1,5 +1,6 @@
 //! The implementation for Linux. [`super::portable`] documents what each function promises.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use rustix::fs::{Advice, FallocateFlags, MemfdFlags, fadvise, fallocate, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 
 use super::{CpuLimit, Segments, Usage};
 
@@ -108,6 +109,34 @@ pub fn processes_with(mark: &str) -> Vec<u32> {
         String::from_utf8_lossy(&variables).contains(mark).then_some(pid)
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(marked).collect()
+}
+
+pub fn listening_ports(groups: &[Pid]) -> Option<BTreeSet<u16>> {
+    const LISTENING: &str = "0A";
+    let is_ours = |entry: &fs::DirEntry| group_of(&entry.path()).is_some_and(|group| groups.contains(&group));
+    let processes = fs::read_dir("/proc").into_iter().flatten().flatten().filter(is_ours);
+    let files = processes.flat_map(|process| fs::read_dir(process.path().join("fd"))).flatten().flatten();
+    let files: BTreeSet<_> = files.filter_map(|file| fs::read_link(file.path()).ok()).collect();
+
+    let tables =
+        [fs::read_to_string("/proc/net/tcp").ok()?, fs::read_to_string("/proc/net/tcp6").unwrap_or_default()];
+    let port_of = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, _, LISTENING, _, _, _, _, _, inode, ..]
+            if files.contains(Path::new(&format!("socket:[{inode}]"))) =>
+        {
+            u16::from_str_radix(local.rsplit(':').next()?, 16).ok()
+        }
+        _ => None,
+    };
+    Some(tables.iter().flat_map(|table| table.lines()).filter_map(port_of).collect())
+}
+
+/// The group of the process with this directory in /proc. Kernel threads have none, which `getpgid` cannot express.
+fn group_of(process: &Path) -> Option<Pid> {
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    // The name of the program may contain anything. Its state and its parent follow.
+    let (_, fields) = stat.rsplit_once(')')?;
+    Pid::from_raw(fields.split_whitespace().nth(2)?.parse().ok().filter(|group| *group > 0)?)
 }
 
 pub fn ignores_hangup() -> bool {

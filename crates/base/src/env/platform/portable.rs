@@ -1,5 +1,6 @@
 //! The implementation for any Unix. It documents what each function promises on all platforms.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -101,6 +102,11 @@ pub fn processes_with(mark: &str) -> Vec<u32> {
         process.environ().iter().any(|variable| variable.to_string_lossy().contains(mark))
     };
     system.processes().values().filter(is_marked).map(|process| process.pid().as_u32()).collect()
+}
+
+/// The TCP ports on which the processes of these groups listen.
+pub fn listening_ports(_groups: &[rustix::process::Pid]) -> Option<BTreeSet<u16>> {
+    None
 }
 
 /// Whether this process ignores SIGHUP, as it does under `nohup`.
