@@ -6,6 +6,7 @@ mod appeals;
 mod class;
 mod live;
 mod starter;
+mod tasks;
 mod variants;
 
 use std::path::Path;

@@ -76,10 +76,10 @@ impl Variants {
     }
 }
 
-type Job<'a> = (String, Box<dyn Fn() -> Result<(), String> + Sync + 'a>);
+pub type Job<'a> = (String, Box<dyn Fn() -> Result<(), String> + Sync + 'a>);
 
 /// Runs each job so often, several at a time, because a grading mostly waits. Returns the failures of each.
-fn run_all(jobs: &[Job<'_>], runs: usize, at_once: usize) -> BTreeMap<String, Vec<String>> {
+pub fn run_all(jobs: &[Job<'_>], runs: usize, at_once: usize) -> BTreeMap<String, Vec<String>> {
     let queue = Mutex::new((0..runs).flat_map(|_| jobs));
     let failures =
         Mutex::new(jobs.iter().map(|(name, _)| (name.clone(), Vec::new())).collect::<BTreeMap<_, _>>());
@@ -103,7 +103,7 @@ fn run_all(jobs: &[Job<'_>], runs: usize, at_once: usize) -> BTreeMap<String, Ve
 }
 
 fn bug_jobs<'a>(variants: &'a Variants, base: Option<&str>) -> Vec<Job<'a>> {
-    let fits = |bug: &Variant| base.is_none() || (!bug.needs_paper && bug.with.is_empty());
+    let fits = |bug: &Variant| base != Some(USUAL) || (!bug.needs_paper && bug.with.is_empty());
     let job = |(name, bug): (&String, &Variant)| -> Job<'a> {
         let with = bug.with.iter().cloned().chain(base.map(str::to_owned)).collect();
         let bug = Variant { with, ..bug.clone() };
@@ -114,7 +114,7 @@ fn bug_jobs<'a>(variants: &'a Variants, base: Option<&str>) -> Vec<Job<'a>> {
 }
 
 /// Prints a row for each job, and fails if one has more than so many failures.
-fn expect_at_most(allowed: usize, runs: usize, failures: &BTreeMap<String, Vec<String>>) {
+pub fn expect_at_most(allowed: usize, runs: usize, failures: &BTreeMap<String, Vec<String>>) {
     for (name, failed) in failures {
         println!("{name}: {} of {runs}", runs - failed.len());
         failed.iter().for_each(|why| println!("{why}"));
@@ -186,8 +186,10 @@ fn twenty_gradings_of_each_variant_on_a_busy_machine() {
     const RUNS: usize = 20;
     const AT_ONCE: usize = 10;
     let variants = Variants::read();
-    let bugs: Vec<Job<'_>> =
-        [None, Some(USUAL)].into_iter().flat_map(|base| bug_jobs(&variants, base)).collect();
+    let bugs: Vec<Job<'_>> = [None, Some(USUAL), Some("short-wait")]
+        .into_iter()
+        .flat_map(|base| bug_jobs(&variants, base))
+        .collect();
     let misses = run_all(&bugs, RUNS, AT_ONCE);
 
     let correct = variants.correct.iter().map(|(name, variant)| -> Job<'_> {
