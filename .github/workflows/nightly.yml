@@ -26,7 +26,7 @@ jobs:
           - {name: source, steps: warnings documentation licences platforms protobuf semver}
           - {name: simulation, steps: simulation}
           - {name: processes, steps: volumes long tours queue}
-          - {name: grader, steps: grader}
+          - {name: grader, steps: grader laptop}
           - {name: load, steps: benches sizing overload soak health}
           - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}

@@ -8,7 +8,7 @@
 //! costs durability: without direct writes, the log writes to the page cache and calls `sync_data`, which is
 //! `fcntl(F_FULLFSYNC)` on macOS. `O_DSYNC` would not do there, because it leaves the data in the drive's cache.
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
 pub mod portable;
 #[cfg(test)]
@@ -16,9 +16,9 @@ mod tests;
 
 use std::time::Duration;
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
-#[cfg(not(target_os = "linux"))]
+#[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
 
 /// The resources that a process uses.
