@@ -46,11 +46,13 @@ fn is_refused(ran: ScriptOutput, code: i32, why: &str) {
 async fn commands_read_and_revert_at_a_time() {
     let user = User::new().await;
     user.put("app/color", "\"red\"").await;
-    let time = humantime::format_rfc3339_millis(pause().await).to_string();
+    let between = pause().await;
+    let time = humantime::format_rfc3339_millis(between).to_string();
     user.put("app/color", "\"blue\"").await;
     user.put("app/size", "2").await;
 
-    let local = format!("export TZ=EAST-9; T=$(date -d {time} '+%F %T.%3N')");
+    let in_the_east = humantime::format_rfc3339_millis(between + Duration::from_hours(9)).to_string();
+    let local = format!("export TZ=EAST-9; T='{}'", in_the_east.replace('T', " ").trim_end_matches('Z'));
     for at in [format!("T={time}"), local, "T=2".to_owned()] {
         for (command, out) in [
             ("get app/color", "\"red\"\n"),

@@ -271,8 +271,8 @@ async fn with_any_two_file_faults_a_directory_of_etcd_gives_all_data_or_is_refus
 }
 
 /// `--dry-run` and `--version` beside flags, variables and a file, on a directory that a start would take over.
-#[test]
-fn a_dry_run_and_the_version_take_nothing_over() {
+#[tokio::test]
+async fn a_dry_run_and_the_version_take_nothing_over() {
     let pasts = pasts("3.7");
     let (dir, file, ports) =
         (pasts.path().join("forced/node-1"), pasts.path().join("etcd.yaml"), free_ports(2));
@@ -298,13 +298,15 @@ fn a_dry_run_and_the_version_take_nothing_over() {
             (&["--dry-run="], None, 2, "neither true nor false"),
             (&["--no-such-flag", "--dry-run"], None, 2, "no such flag"),
         ] {
-            let mut command = Command::new("timeout");
-            command.arg(WAIT_TIMEOUT.as_secs().to_string()).args([env!("CARGO_BIN_EXE_bellwether"), "etcd"]);
+            let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_bellwether"));
+            command.arg("etcd").kill_on_drop(true);
             match as_flags {
                 true => command.args(given.iter().map(|(name, value)| format!("--{name}={value}"))),
                 false => command.envs(given.iter().map(|(name, value)| (variable(name), value))),
             };
-            let output = command.args(flags).envs(variables).output().expect("it runs");
+            let output =
+                tokio::time::timeout(WAIT_TIMEOUT, command.args(flags).envs(variables).output()).await;
+            let output = output.expect("it ends").expect("it runs");
             assert!(
                 output.status.code() == Some(code) && output_text(&output).contains(says),
                 "{command:?}: {output:?}"

@@ -4,7 +4,8 @@
 unset CDPATH
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 
-target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+target=${CARGO_TARGET_DIR:-target}
+[[ $target = /* ]] || target=$(pwd -P)/$target
 readonly target
 readonly testkit=$PWD/tests/testkit
 readonly INSTALL_SECONDS=300

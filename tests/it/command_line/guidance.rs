@@ -60,8 +60,8 @@ async fn the_printed_command_starts_a_new_member_with_tls() {
         "cluster=$PWD/bellwether-data/cluster; tls=$cluster/tls; bellwether certs $tls --node new
         printf '%s = \"%s\"\\n' node_id new cluster_secret_file $cluster/secret peer_trusted_ca_file $tls/peer-ca.crt \
             cert_file $tls/new.crt key_file $tls/new.key peer_cert_file $tls/new.peer.crt peer_key_file $tls/new.peer.key > new.toml
-        CONFIG=new.toml; timeout 60 {command} & trap 'kill $!' EXIT
-        until bellwether member list | grep -q 'yes.*:{port}'; do kill -0 $! || exit 1; sleep 0.1; done"
+        CONFIG=new.toml; {command} & trap 'kill $!' EXIT; tries=0
+        until bellwether member list | grep -q 'yes.*:{port}'; do kill -0 $! && [ $((tries += 1)) -lt 600 ] || exit 1; sleep 0.1; done"
     );
     up.run(&script).expect("the new member votes");
 }

@@ -82,17 +82,15 @@ impl User {
         ran
     }
 
-    /// Runs a script in a terminal of its own, which `script` of util-linux provides.
+    /// Runs a script in a terminal of its own. Unlike `script`, Python's is the same on Linux and macOS.
     pub fn terminal(&self, script: &str) -> Terminal {
-        let mut command = self.command("script");
-        command.args([
-            "--quiet",
-            "--return",
-            "--command",
-            &format!("stty cols 200 rows 50; {script}"),
-            "/dev/null",
-        ]);
-        Terminal { child: command.stdin(Stdio::piped()).spawn().expect("script starts"), screen: Vec::new() }
+        const IN_TERMINAL: &str = "import os, pty, signal, sys
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+code = os.waitstatus_to_exitcode(pty.spawn(['sh', '-c', sys.argv[1]]))
+sys.exit(code if code >= 0 else 128 - code)";
+        let mut command = self.command("python3");
+        command.args(["-c", IN_TERMINAL, &format!("stty cols 200 rows 50; {script}")]);
+        Terminal { child: command.stdin(Stdio::piped()).spawn().expect("Python starts"), screen: Vec::new() }
     }
 }
 

@@ -40,7 +40,8 @@ async fn user() -> User {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_ends_with_its_killed_supervisor() {
     let user = user().await;
-    user.write("stubborn", "trap '' TERM; sleep 600 & timeout 600 sh -c 'echo began; exec sleep 600'; wait");
+    user.write("leaves.py", "import os, time; os.setpgrp(); print('began', flush=True); time.sleep(600)");
+    user.write("stubborn", "trap '' TERM; sleep 600 & python3 leaves.py; wait");
     let kill = async |supervisor: &str| {
         let mut child = user.start(&format!("exec {supervisor} sh stubborn"));
         let mut output = lines(&mut child);
