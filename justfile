@@ -4,9 +4,10 @@
 test:
     cargo test --workspace
 
-# Writes anew what tests compare with: elections and permissions; read the diff.
+# Writes anew what tests compare with: elections, permissions and the generated reference; read the diff.
 bless:
     TEST_BLESS=1 cargo test --workspace --lib -- elections_match_their_traces every_route_and_call_checks_permissions
+    TEST_BLESS=1 cargo test --workspace --test it the_generated_reference_is_current
 
 # The tests for every change, or only the given steps.
 ci *steps:

@@ -11,9 +11,10 @@
 //! In expected output, `...` stands for any text in a line.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::support::Up;
 use crate::support::repository::{entries, read, root, rust_files};
+use crate::support::{Cluster, Up};
 
 const NOT_RUN: &str = "<!-- not run: ";
 /// Follows the output of each step. No command prints this control character.
@@ -185,6 +186,19 @@ async fn a_wrong_page_is_noticed() {
     }
 }
 
+/// The pages of the commands, the routes and the Python API match the code. `TEST_BLESS=1` rewrites them.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_generated_reference_is_current() {
+    let node = Cluster::started(1, &[("LAB", "true")]).await;
+    let openapi = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(openapi.path(), node.get(0, "/openapi.json").await.expect(200).text()).expect("written");
+
+    let mut generator = Command::new("python3");
+    generator.args(["-B", "tests/reference/generate.py", env!("CARGO_BIN_EXE_bellwether")]);
+    let output = generator.arg(openapi.path()).current_dir(root()).output().expect("python3 is installed");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 /// Readers search the troubleshooting page for the text on their screen, so it must quote the program exactly.
 #[test]
 fn troubleshooting_quotes_real_messages() {
@@ -216,8 +230,9 @@ fn the_index_lists_every_page() {
     for page in pages() {
         let Ok(name) = page.strip_prefix(&docs) else { continue };
         let is_listed = index.contains(&format!("]({})", name.display()));
+        let has_own_index = name.starts_with("adr") || name.starts_with("commands");
         assert!(
-            is_listed || name.starts_with("adr") || name.ends_with("README.md"),
+            is_listed || has_own_index || name.ends_with("README.md"),
             "{} is not listed",
             name.display()
         );
@@ -298,7 +313,16 @@ pub fn sources() -> Vec<PathBuf> {
 }
 
 fn pages() -> Vec<PathBuf> {
-    let dirs = ["", "bench/results", "docs", "docs/adr", "docs/guides", "docs/internals", "docs/reference"];
+    let dirs = [
+        "",
+        "bench/results",
+        "docs",
+        "docs/adr",
+        "docs/commands",
+        "docs/guides",
+        "docs/internals",
+        "docs/reference",
+    ];
     let paths = dirs.into_iter().flat_map(entries);
     paths.filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
 }
