@@ -51,7 +51,7 @@ advice! {
         Keep what you move: no other node may have its writes";
 
     /// For a restored node that none of its peers has joined.
-    AWAIT_PEERS = "it serves alone since its restore: start the nodes in its PEERS, with --join and the URL of this node";
+    AWAIT_PEERS = "it serves alone since its restore: start the other nodes, with --join and the URL of this node";
 
     /// The beginning of the reason why a read replica is not ready as a voter.
     IS_LEARNER = "this node is a learner";

@@ -170,6 +170,7 @@ fn row(arg: &clap::Arg) -> String {
     let default = match in_larger_unit(&name, &default) {
         Some(larger) => format!("`{default}` ({larger})"),
         None if default.is_empty() => "none".to_owned(),
+        None if default.contains(' ') => default,
         None => format!("`{default}`"),
     };
     format!("| `BELLWETHER_{name}` | `--{flag}` | {default} | {help}{} |\n", choices(arg))

@@ -60,7 +60,7 @@ pub struct Status {
     /// On the leader: why it leads, as a name for programs, and as the words after "because".
     pub leader_reason: Option<&'static str>,
     pub leads_because: Option<String>,
-    /// This node's `LEADER_PRIORITY`.
+    /// This node's `BELLWETHER_LEADER_PRIORITY`.
     pub leader_priority: u32,
     #[serde(rename = "clusterId", serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
