@@ -89,6 +89,14 @@ make_venv() {
         && cp "$2" "$1/requirements.txt"
 }
 
+# use_cargo_tool NAME@VERSION: installs it into the target directory, and adds it to the PATH. It is not optimised,
+# because that would take much longer than it runs.
+use_cargo_tool() {
+    # Cargo prefers the tools in its own directory, unless the PATH has that, too.
+    PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$target/tools" "$1"
+}
+
 # run_pytest VENV ARGUMENT...
 run_pytest() {
     "$1/bin/pytest" -p no:cacheprovider -p pytest_skips "${@:2}"
