@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/tools
       - run: .ci/run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         if: always()
         with:
           name: logs

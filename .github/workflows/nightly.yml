@@ -23,7 +23,7 @@ jobs:
       matrix:
         # The steps of a job share their builds.
         include:
-          - {name: source, steps: warnings documentation licences platforms protobuf semver}
+          - {name: source, steps: warnings documentation licences protobuf semver}
           - {name: simulation, steps: simulation}
           - {name: processes, steps: volumes long tours queue}
           - {name: grader, steps: grader laptop}
@@ -34,7 +34,7 @@ jobs:
           - {name: clients, steps: clients recipes python schema conformance browser}
           - {name: containers, steps: containers kubelet}
           - {name: upgrade, steps: upgrade}
-          - {name: packages, steps: packages chart wheel}
+          - {name: packages, steps: packages platforms chart wheel}
     name: ${{ matrix.name }}
     steps:
       - uses: actions/checkout@v5
@@ -45,7 +45,9 @@ jobs:
         with:
           cache: ${{ matrix.name }}
       - run: .ci/full --keep-going ${{ matrix.steps }}
-      - uses: actions/upload-artifact@v4
+        # A release builds and tries these files itself.
+        if: matrix.name != 'packages' || github.ref_type != 'tag'
+      - uses: actions/upload-artifact@v6
         if: always()
         with:
           name: logs-${{ matrix.name }}

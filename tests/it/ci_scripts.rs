@@ -377,17 +377,3 @@ fn every_ignored_test_names_the_step_that_runs_it() {
     }
     assert!(ignored > 30, "only {ignored} ignored tests were found");
 }
-
-#[test]
-fn a_tag_must_be_the_version_of_everything() {
-    let check = root().join("packaging/check-version");
-    let own = Command::new(&check).arg(concat!("v", env!("CARGO_PKG_VERSION"))).output().expect("it runs");
-    assert!(own.status.success(), "{}", output_text(&own));
-
-    let other = Command::new(&check).arg("v0.3.0").output().expect("it runs");
-    assert!(
-        !other.status.success() && output_text(&other).contains("pyproject.toml"),
-        "{}",
-        output_text(&other)
-    );
-}

@@ -78,6 +78,7 @@ mod quota;
 mod reassigned_address;
 mod relay;
 mod released;
+mod releases;
 mod repair;
 mod replaced_cluster;
 mod replica_divergence;

@@ -190,7 +190,13 @@ fn the_image_has_the_same_compiler() {
 
     let container = format!("image: rust:{}-", version.trim_matches('"'));
     for workflow in entries(".github/workflows") {
-        assert!(read(&workflow).contains(&container), "{} lacks {container}", workflow.display());
+        let text = read(&workflow);
+        assert_eq!(
+            text.matches("rust:").count(),
+            text.matches(&container).count(),
+            "{} lacks {container}",
+            workflow.display()
+        );
     }
 }
 

@@ -16,7 +16,7 @@ runs:
     - uses: actions/setup-node@v5
       with:
         node-version: 20
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     - uses: Swatinem/rust-cache@v2
