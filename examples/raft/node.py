@@ -33,7 +33,7 @@ def send(peer: str, path: str, message: Json) -> Json | None:
     """Returns the reply, unless the peer does not answer in time."""
     request = urllib.request.Request(peer + path, json.dumps(message).encode(), {"Content-Type": "application/json"})
     try:
-        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+        with urllib.request.urlopen(request, timeout=3 * TIMEOUT) as response:
             reply: Json = json.load(response)
     except (OSError, HTTPException, ValueError):
         return None

@@ -49,6 +49,33 @@ fn faults_that_the_next_heartbeat_or_a_short_wait_would_hide_are_found() {
 }
 
 #[test]
+#[ignore = "several gradings: .ci/full long"]
+fn half_solved_tasks_and_other_senders_are_found() {
+    let job =
+        |(task, arguments, change): (usize, &'static str, (&'static str, &'static str))| -> Job<'static> {
+            (
+                change.1.to_owned(),
+                Box::new(move || all_name(task, &grade(&[change], arguments, "1", &task.to_string()))),
+            )
+        };
+    let newer = r#"(message["term"], message["version"]) > (self.copied_in, self.version)"#;
+    let one_request_at_a_time = "        busy = vars(self).setdefault('busy', {})
+        if now() < busy.get(peer, 0):
+            return
+        busy[peer] = now() + TIMEOUT
+
+        def on_reply(reply):
+            busy[peer] = 0";
+    let jobs = [
+        (8, "basic 9", (newer, r#"message["version"][1] > self.version[1]"#)),
+        (8, "basic 9", ("version >= self.version", "version[::-1] >= self.version[::-1]")),
+        (15, "raft 9 15", ("        def on_reply(reply):", one_request_at_a_time)),
+        (18, "raft 9", ("(self.term == term or not does(18))", "True")),
+    ];
+    expect_at_most(0, 1, &run_all(&jobs.map(job), 1, jobs.len()));
+}
+
+#[test]
 #[ignore = "several stages: .ci/run slow"]
 fn a_node_without_a_log_fails_the_stages_on_logs() {
     assert_eq!(all_name(10, &grade(&[], "basic", "1", "long-log,log-matching,late-leader,figure-8")), Ok(()));

@@ -50,15 +50,15 @@ def now() -> float:
 def send(peer: str, kind: str, message: Json, on_reply: Callable[[Json], None] | None = None) -> None:
     """Sends a message to `on_message` of one of the PEERS, and returns at once.
 
-    `on_reply` runs when the reply arrives, and never if the peer does not answer within TIMEOUT. Your node's role and
-    term may have changed by then.
+    `on_reply` runs when the reply arrives, and never if the peer does not answer within 3 * TIMEOUT. Your node's role
+    and term may have changed by then.
     """
     body = json.dumps(message).encode()
 
     def exchange() -> None:
         request = urllib.request.Request(f"{peer}/internal/{kind}", body, {"Content-Type": "application/json"})
         try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+            with urllib.request.urlopen(request, timeout=3 * TIMEOUT) as response:
                 reply = json.load(response)
         except (OSError, HTTPException, ValueError):
             return

@@ -275,6 +275,9 @@ impl Relay {
                 break;
             }
         }
+        if direction == Direction::Call {
+            transcript.note_end_of_calls();
+        }
         Ok(())
     }
 
@@ -295,7 +298,7 @@ impl Relay {
             }
             self.until_due(direction, &chunk).await;
             output.write_all(&chunk.bytes).await?;
-            transcript.note_arrival(chunk.place);
+            transcript.note_arrival(direction, chunk.place);
         }
         if was_held {
             sleep(LATE_CLOSE_DELAY).await;

@@ -1,5 +1,6 @@
 //! Divides the bytes of one connection into messages, and pairs each with its reply, without knowing the protocol.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -9,6 +10,8 @@ use super::Direction;
 
 /// In other protocols than HTTP, chunks within this time are one message.
 const MAX_CHUNK_GAP: Duration = Duration::from_millis(5);
+/// A caller that closes its side sooner has only marked the end of its request, and still waits for the reply.
+const MIN_PATIENCE: Duration = Duration::from_millis(30);
 /// The part of a message that is kept. It has room for the headers and a few log entries.
 const KEPT_BYTES: usize = 2000;
 
@@ -32,11 +35,13 @@ pub struct Transcript {
     called: usize,
     timeline: Timeline,
     last: Mutex<Option<LastChunk>>,
+    /// The time at which the caller closed its side.
+    closed: OnceLock<Duration>,
 }
 
 impl Transcript {
     pub fn new(caller: usize, called: usize, timeline: Timeline) -> Self {
-        Self { caller, called, timeline, last: Mutex::default() }
+        Self { caller, called, timeline, last: Mutex::default(), closed: OnceLock::new() }
     }
 
     /// Whether these bytes of the caller begin an HTTP request after a response, so that they need nothing of the
@@ -81,9 +86,19 @@ impl Transcript {
         place
     }
 
-    pub fn note_arrival(&self, place: MessageRef) {
-        let now = self.timeline.now();
-        self.change(place, |message| message.arrived = Some(now));
+    pub fn note_end_of_calls(&self) {
+        self.closed.get_or_init(|| self.timeline.now());
+    }
+
+    /// A reply is lost if its caller has hung up while it was under way.
+    pub fn note_arrival(&self, direction: Direction, place: MessageRef) {
+        let (now, closed) =
+            (self.timeline.now(), self.closed.get().filter(|_| direction == Direction::Reply));
+        self.change(place, |message| {
+            if closed.is_none_or(|at| *at < message.sent + MIN_PATIENCE) {
+                message.arrived = Some(now);
+            }
+        });
     }
 
     fn change(&self, place: MessageRef, change: impl FnOnce(&mut Message)) {

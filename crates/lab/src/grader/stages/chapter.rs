@@ -5,10 +5,8 @@ use tokio::time::Instant;
 
 use super::super::call::{Call, Request};
 use super::super::{Api, name};
-use super::waits::{Agreement, SLACK, agreed_leader};
+use super::waits::{Agreement, NO_HEARTBEATS, SLACK, agreed_leader};
 use super::{Coverage, Flaw, Graded, Trial};
-
-const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
 
 pub async fn leader(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
@@ -43,7 +41,7 @@ pub async fn replication(trial: &Trial<'_>) -> Graded<Coverage> {
     }
 
     let delete = trial.write(&all, Request::Delete(key)).await?;
-    let hint = "The delete was not replicated. A follower that merges the leader's data into its own never loses a key: replace its data, or send the delete itself.";
+    let hint = "The delete was not replicated. A follower that merges the leader's data into its own never loses a key: replace its data, or send the delete itself. If you number the writes, a delete needs a number, too.";
     trial.wait_replicated(&all, &delete, hint).await?;
     Ok(Coverage::Tested)
 }

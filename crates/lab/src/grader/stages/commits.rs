@@ -81,20 +81,27 @@ pub async fn healing(trial: &Trial<'_>) -> Graded<Coverage> {
 async fn overwrite(trial: &Trial<'_>, coup: Coup) -> Graded<Coverage> {
     let (all, old) = (trial.all(), coup.old.node);
     let replacing = async {
+        // Held and not lost, or a sender with one request at a time would wait until the write has expired.
+        let held = trial.network.time_from_now();
+        for node in trial.others(old) {
+            trial.network.link(node, old).change(|rule| *rule = Rule::holding(Direction::Call, held.clone()));
+        }
         let Some(new) = coup.elect(trial).await else { return Ok(None) };
-        trial.network.isolate(old);
+        trial
+            .others(old)
+            .into_iter()
+            .for_each(|node| trial.network.link(old, node).change(|it| it.is_cut = true));
         let is_committed = trial.call(new, Request::put(&trial.key("paid"), "yes")).await.is_success();
 
-        // The commit index must arrive with the new term, or the old leader might give the write up before it.
-        let since = trial.network.time_from_now();
-        trial.network.link(new, old).change(|rule| *rule = Rule::default());
+        // The commit index should arrive with the new term, or the old leader might give the write up before it.
+        trial.network.link(new, old).hold(Direction::Call, held.start..trial.timeline().now());
         trial.timeline().note_fault(format!("{} reaches {} again", name(new), name(old)));
-        tokio::join!(trial.next_message(new, old), trial.call(new, Request::put(&trial.key("paid"), "yes")));
+        trial.call_within(APPEND_TIME, new, Request::put(&trial.key("paid"), "yes")).await;
         sleep(HANDLING_TIME).await;
 
         trial.network.heal();
         trial.audit(&all, &[]).await?;
-        Ok(trial.timeline().first_arrival(new, old, since).filter(|_| is_committed))
+        Ok(trial.timeline().first_arrival(new, old, held).filter(|_| is_committed))
     };
     let (write, heard_at) =
         trial.while_pending(old, Request::put(&trial.key("order"), "yes"), replacing).await?;

@@ -16,10 +16,12 @@ const DELAYS_MS: [u64; 4] = [100, 70, 40, 10];
 /// The longest time for a write at a node without a majority. Its server may wait for each peer in turn, and for
 /// earlier requests, and a late acknowledgement counts like any other.
 const MAX_CUT_OFF_WRITE: Duration = Duration::from_secs(20);
+/// The majority makes two writes during the partition, and one after each election.
+const MINORITY_WRITES: usize = 7;
 
 const NO_STEP_DOWN: &str = "The leader cannot hear of a new one. So it must count the replies to its heartbeats, and step down when no majority has answered for a timeout. Or it answers a write only when a majority has stored it. In a starter, this is task 6.";
-const OVERTAKEN: &str = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones. In a starter, this is task 7.";
-const OLDER_DATA_WINS: &str = "The old leader won an election without the majority's data. Vote only for a candidate whose data is at least as new as yours. Compare the terms of the last writes first, and their numbers only within a term, because a leader that is cut off goes on counting. In a starter, this is task 8.";
+const OVERTAKEN: &str = "Messages on different connections overtake each other, so an older write arrived last and replaced the newer one. Number the writes or states, and let followers ignore older ones. In a starter, this is task 7 or, with a log, task 16.";
+const OLDER_DATA_WINS: &str = "The old leader won an election without the majority's data. Vote only for a candidate whose data is at least as new as yours. Compare the terms of the last writes first, and their numbers only within a term, because a leader that is cut off goes on counting. In a starter, this is task 8 or, with a log, task 12 or 13.";
 
 impl Trial<'_> {
     /// Writes at a node that cannot reach a majority.
@@ -170,7 +172,7 @@ async fn overtake(trial: &Trial<'_>) -> Graded<Coverage> {
     let has_arrived = timeline.first_arrival(leader, follower, held).is_some();
     network.heal();
 
-    // An election can lose a write that was acknowledged a moment before, which the chapter allows.
+    // An election can lose a write that was acknowledged a moment before, which this level allows.
     trial.start_and_agree().await?;
     if timeline.last_election() > Some(held_from) {
         return Ok(Coverage::Untested);
@@ -181,6 +183,8 @@ async fn overtake(trial: &Trial<'_>) -> Graded<Coverage> {
         return Err(flaw.with_evidence([&new, &before[0], &after[0]]));
     }
     trial.wait_replicated(&all, &new, OVERTAKEN).await?;
+    // A log that the old message has shortened may take no further entry, for which the next stage would be blamed.
+    trial.wait_replicated(&all, &trial.write_new(&all, "next").await?, OVERTAKEN).await?;
     Ok(Coverage::tested_if(is_overtaken && has_arrived))
 }
 
@@ -199,7 +203,7 @@ pub async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
     let hint = "Messages to a node that is cut off get no answer at all. So each needs a timeout, and an election must not wait for all nodes.";
     let (minority, _, elected) = tokio::join!(
         trial.call(old, Request::put(&key, "minority")),
-        trial.call(old, Request::put(&stray, "minority")),
+        outnumber(trial, old, &stray),
         trial.leader_among(&rest, hint)
     );
     elected?;
@@ -218,12 +222,15 @@ pub async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
     if campaign.is_won() {
         // Other protocols than Raft let a winner fetch what it lacks, so only the loss is a fault.
         trial.set_failure_hint(OLDER_DATA_WINS);
-        trial.wait_replicated(&trial.connect_pair(old, voter), &only_majority, "").await?;
+        trial
+            .wait_replicated(&trial.connect_pair(old, voter), &only_majority, "")
+            .await
+            .map_err(|flaw| flaw.about(old))?;
     }
 
     trial.network.heal();
     trial.start_and_agree().await?;
-    let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, and must not win an election with older data. In a starter, this is task 8.";
+    let hint = "After a partition, the data of the majority's leader counts. The old leader must give up its own writes, even if their numbers are higher, and must not win an election with older data. In a starter, this is task 8 or, with a log, task 14.";
     // A write without a response may still take effect, so a node may pass it on to the new leader.
     match minority.is_success() {
         true => trial.wait_replicated(&all, &majority, hint).await?,
@@ -232,6 +239,17 @@ pub async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.agree_on(&all, &key, trial.liveness_timeout(), hint).await?;
     trial.agree_on(&all, &stray, trial.liveness_timeout(), hint).await?;
     Ok(campaign.coverage())
+}
+
+/// Gives a leader that is cut off more writes than the majority makes, so that a plain counter calls its data newer.
+async fn outnumber(trial: &Trial<'_>, leader: usize, key: &str) {
+    let deadline = Instant::now() + trial.timeout();
+    for _ in 0..MINORITY_WRITES {
+        if !trial.call(leader, Request::put(key, "minority")).await.is_success() || Instant::now() >= deadline
+        {
+            break;
+        }
+    }
 }
 
 pub async fn disruption(trial: &Trial<'_>) -> Graded<Coverage> {

@@ -1,5 +1,6 @@
 //! Requests and replies that arrive late. The grader holds real bytes on their link, and invents none.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -180,11 +181,10 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     let limit = trial.longest_timeout();
     prepare(trial, voter, [candidate, other]).await?;
     network.link(voter, other).change(|rule| rule.is_cut = true);
-    if !withhold_vote(trial, candidate, voter, old_term).await {
+    let Some(voting) = withhold_vote(trial, candidate, voter, old_term).await else {
         return Ok(Coverage::Untested);
-    }
+    };
 
-    // A candidate that has hung up by now ignores the vote just as well.
     trial.timeline().note_fault("that vote arrives".to_owned());
     network.hold(voter, candidate, Default::default());
     let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
@@ -193,14 +193,17 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
         .await
         .is_err()
     {
-        return Ok(Coverage::Tested);
+        // A candidate may have hung up by now.
+        return Ok(Coverage::tested_if(trial.timeline().first_arrival(voter, candidate, voting).is_some()));
     }
 
     // The voter must ask before the other node can begin a term of its own.
     let pair = trial.connect_pair(voter, other);
-    network.link(other, voter).change(|rule| rule.is_cut = true);
+    network.link(other, voter).hold(Direction::Call, network.time_from_now());
     trial.thaw(other);
     trial.thaw(voter);
+    trial.next_message(voter, other).await;
+    network.link(other, voter).release(Direction::Call);
     let any_leads = |statuses: &[Call]| statuses.iter().any(Call::leads).then_some(());
     drop(trial.until(&pair, &Request::Status, limit, any_leads).await);
     expect_one_leader(trial, OLD_VOTE_COUNTED)?;
@@ -208,15 +211,18 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     Ok(Coverage::Untested)
 }
 
-/// Lets a frozen candidate ask for a vote, and holds that until the candidate has begun its next term. Returns whether
-/// all of this has happened.
-async fn withhold_vote(trial: &Trial<'_>, candidate: usize, voter: usize, old_term: Option<u64>) -> bool {
+/// Lets a frozen candidate ask for a vote, and holds that until the candidate has begun its next term. Returns the span
+/// in which the vote was sent, if all of this has happened.
+async fn withhold_vote(
+    trial: &Trial<'_>,
+    candidate: usize,
+    voter: usize,
+    old_term: Option<u64>,
+) -> Option<Range<Duration>> {
     let (link, limit) = (trial.network.link(candidate, voter), trial.longest_timeout());
     let since_thaw = trial.network.time_from_now();
     trial.thaw(candidate);
-    let Some(first) = trial.pass_calls_until(candidate, voter, limit, |it| it.term() > old_term).await else {
-        return false;
-    };
+    let first = trial.pass_calls_until(candidate, voter, limit, |it| it.term() > old_term).await?;
     let has_pre_votes = trial.timeline().first_arrival(voter, candidate, since_thaw).is_some();
 
     let held_from = trial.timeline().now();
@@ -227,16 +233,17 @@ async fn withhold_vote(trial: &Trial<'_>, candidate: usize, voter: usize, old_te
     link.hold(Direction::Call, trial.network.time_from_now());
     let status = trial.ask(voter, Request::Status).await;
     if !has_replied || status.term() != first.term() || status.parsed.role != Some(Role::Follower) {
-        return false;
+        return None;
     }
 
     // With pre-votes, the next term needs the voter's consent. Without, the voter would begin that term by itself.
     sleep(HANDLING_TIME).await;
+    let voting = held_from..trial.timeline().now();
     match has_pre_votes {
-        true => link.hold(Direction::Reply, held_from..trial.timeline().now()),
+        true => link.hold(Direction::Reply, voting.clone()),
         false => trial.freeze(voter),
     }
     let is_over = |status: &Call| status.leads() || status.is_ahead_of(&first);
-    let next = trial.pass_calls_until(candidate, voter, limit * 2, is_over).await;
-    next.is_some_and(|status| status.parsed.role == Some(Role::Candidate))
+    let next = trial.pass_calls_until(candidate, voter, limit * 2, is_over).await?;
+    (next.parsed.role == Some(Role::Candidate)).then_some(voting)
 }

@@ -62,7 +62,7 @@ pub struct Stage {
     pub(super) section: &'static str,
     /// If this stage has failed, this one would fail for the same reason.
     pub(super) needs: Option<&'static str>,
-    /// What must arise for a pass to mean something.
+    /// The events that must arise for a pass to mean something.
     pub(super) situation: &'static str,
     run: Run,
 }

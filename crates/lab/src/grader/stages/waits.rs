@@ -23,8 +23,8 @@ const SPOILED_ELECTIONS: usize = 4;
 pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
 const REFUSED_READ: &str = "Every node, a follower too, must answer a plain read from its own copy, even if that is stale. The grader has no other way to see that copy.";
 const NO_REQUESTS: &str = "No node has sent anything to its PEERS. A candidate must ask for votes at exactly the URLs in that variable. In a starter, this is task 2.";
-const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply. In a starter, this is task 2.";
-const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats.";
+const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply. In a starter, this is task 2. A winner that steps down at once, because no follower has answered it yet, looks the same (task 6).";
+pub const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats. In a starter, this is task 2.";
 
 /// A leader on which some nodes agree, and the statuses that show it.
 pub struct Agreement {
@@ -307,7 +307,7 @@ impl Trial<'_> {
     /// Writes a value, and waits until these nodes all have it.
     pub async fn replicate(&self, nodes: &[usize], key: &str, value: &str) -> Graded<Call> {
         let write = self.write(nodes, Request::put(key, value)).await?;
-        let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again. In a starter, this is task 3.";
+        let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again. In a starter, this is task 3. If you number the writes, followers must also accept those of a new leader (task 7).";
         self.wait_replicated(nodes, &write, hint).await.map(|()| write)
     }
 

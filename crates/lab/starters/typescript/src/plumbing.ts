@@ -35,12 +35,12 @@ export function now(): number {
 /**
  * Sends a message to `onMessage` of one of the PEERS, and returns at once.
  *
- * `onReply` runs when the reply arrives, and never if the peer does not answer within TIMEOUT. Your node's role and
+ * `onReply` runs when the reply arrives, and never if the peer does not answer within 3 * TIMEOUT. Your node's role and
  * term may have changed by then.
  */
 export function send(peer: string, kind: string, message: Json, onReply?: (reply: Json) => void): void {
   const headers = { "Content-Type": "application/json" };
-  const options = { method: "POST", headers, agent: false, signal: AbortSignal.timeout(TIMEOUT) };
+  const options = { method: "POST", headers, agent: false, signal: AbortSignal.timeout(3 * TIMEOUT) };
   const ignore = (): void => {};
   const request = http.request(`${peer}/internal/${kind}`, options, (response) => {
     json(response).then((reply) => onReply?.(reply as Json), ignore);
