@@ -122,3 +122,17 @@ async fn a_grading_that_is_stopped_leaves_its_results() {
         assert_eq!(output.stdout == text("grade.json").as_bytes(), signal == Signal::INT);
     }
 }
+
+#[test]
+#[ignore = "waits for the grader to give up: .ci/run slow"]
+fn a_grader_without_files_blames_nobody() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pool = "    time.sleep(1)\n    pool = [socket.create_connection(('127.0.0.1', urlparse(it).port)) for it in PEERS * 20]\n    spawn(node.run)";
+    let source = changed(read("examples/raft/node.py"), &[("    spawn(node.run)", pool)]);
+    fs::write(dir.path().join("node.py"), source).expect("written");
+
+    let script = "ulimit -n 100; exec \"$0\" lab grade --timeout 1s --stage leader -- python3 node.py";
+    let output = Command::new("sh").args(["-c", script, PROGRAM]).current_dir(dir.path()).output();
+    let printed = output_text(&output.expect("it runs"));
+    assert!(printed.contains("Too many open files") && !printed.contains("FAILED"), "{printed}");
+}

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bellwether_base::env::open_files;
 use futures::future::try_join_all;
-use rustix::io::Errno;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -23,7 +22,7 @@ use super::process::{Process, explain_end, explain_spawn};
 use super::stages::{Flaw, Graded};
 use super::timeline::{Phase, Timeline};
 use super::workdir::{Directories, Workspace};
-use super::{Program, excerpt, name};
+use super::{Program, excerpt, name, shortage};
 use crate::cluster::{BLOCK, reserve_block};
 
 /// The time between two checks of the processes, or of a port that is not open yet.
@@ -228,12 +227,7 @@ impl<'a> Cluster<'a> {
         let started =
             Process::start(command, &self.directories.work(node), &self.environment(node), &this.output);
         let process = started.map_err(|error| {
-            if matches!(
-                Errno::from_io_error(&error),
-                Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM)
-            ) {
-                return self.give_up(error);
-            }
+            shortage::note(&error);
             let program = command[0].to_string_lossy();
             Flaw::new(
                 "the command starts",

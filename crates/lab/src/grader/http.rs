@@ -13,12 +13,14 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::shortage;
+
 /// Limit of a reply. The grader's values are a few bytes.
 const MAX_REPLY_BYTES: usize = 256 * 1024;
 
 /// A server that listens on `localhost` may have either address.
 pub async fn connect(port: u16) -> io::Result<TcpStream> {
-    let stream = match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await {
+    let stream = match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.inspect_err(shortage::note) {
         Ok(stream) => stream,
         Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.map_err(|_| error)?,
     };

@@ -27,6 +27,7 @@ mod page;
 mod process;
 mod report;
 mod requests;
+mod shortage;
 mod stages;
 pub mod starter;
 mod timeline;

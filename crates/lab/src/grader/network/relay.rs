@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::http::connect;
+use super::super::shortage;
 use super::super::timeline::Timeline;
 use super::transcript::{MessageRef, Transcript};
 
@@ -128,7 +129,7 @@ impl Link {
         Ok(AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 // After an error, the caller has given up already, or files are short for a moment.
-                let Ok((caller, _)) = listener.accept().await else {
+                let Ok((caller, _)) = listener.accept().await.inspect_err(shortage::note) else {
                     sleep(ACCEPT_RETRY_INTERVAL).await;
                     continue;
                 };

@@ -10,9 +10,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 
-use super::super::Options;
 use super::super::cluster::{Cluster, OUTPUT_DELAY};
 use super::super::network::Rule;
+use super::super::{Options, shortage};
 use super::{Flaw, Graded, Stage};
 
 /// The number of retries of a stage that failed because of a spurious election.
@@ -74,7 +74,7 @@ pub async fn attempt(
         graded = trial.run_unless_crashed(stage) => graded,
         never = cluster.watch_roles() => match never {},
     };
-    match cluster.own_error.take() {
+    match cluster.own_error.take().or(shortage::take().filter(|_| graded.is_err())) {
         Some(error) => Err(error),
         None => Ok(graded.map_err(|flaw| trial.add_failure_hint(flaw))),
     }
