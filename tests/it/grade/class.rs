@@ -57,6 +57,14 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
     }
     fs::create_dir(dir.join("in/moodle")).expect("made");
     fs::write(dir.join("in/moodle/hw3.zip"), "").expect("written");
+    for handout in ["inside", "renamed", "zipped"] {
+        submit(dir, handout, "", "raise SystemExit('untouched')");
+    }
+    submit(dir, "inside/solution", "", &example);
+    for file in ["node.py", "build.sh"].map(|it| dir.join("in/renamed").join(it)) {
+        fs::rename(&file, file.with_extension("txt")).expect("renamed");
+    }
+    fs::write(dir.join("in/zipped/solution.zip"), "").expect("written");
     submit(dir, "floods", "", "while True: print('<script>' * 100)");
     submit(dir, "hangs", "sleep 600", &example);
     submit(dir, "wrong", "echo 'error: no semicolon'; false", &example);
@@ -65,19 +73,22 @@ fn a_broken_submission_costs_only_its_own_points_and_names_stay_text() {
 
     let output = grade_class(dir).output().expect("it runs");
     let printed = output_text(&output);
-    assert!(output.status.code() == Some(1) && printed.contains("3 of 9 submissions passed"), "{printed}");
+    assert!(output.status.code() == Some(1) && printed.contains("3 of 12 submissions passed"), "{printed}");
     assert!(printed.contains("your permissions") && printed.contains("late.zip"), "{printed}");
     let rows = [
         "\u{feff}submission,points,max_points,status,first_failure,untested,routes,directory",
         r#""'=1+1 <b> #?",2.5,2.5,passed,,,2.5,"'=1+1 <b> #?""#,
         r#""floods",0,2.5,did not start,routes,,0,"floods""#,
         r#""hangs",0,2.5,did not start,routes,,0,"hangs""#,
+        r#""inside",,2.5,not graded,,,,"#,
         r#""kills",,2.5,not graded,,,,"#,
         r#""moodle",,2.5,not graded,,,,"#,
         r#""packed",2.5,2.5,passed,,,2.5,"packed/hw3/store""#,
+        r#""renamed",,2.5,not graded,,,,"#,
         r#""two",,2.5,not graded,,,,"#,
         r#""with-starter",2.5,2.5,passed,,,2.5,"with-starter""#,
         r#""wrong",0,2.5,did not start,routes,,0,"wrong""#,
+        r#""zipped",,2.5,not graded,,,,"#,
     ];
     assert_eq!(text_of(dir, "grades/grades.csv").lines().collect::<Vec<_>>(), rows);
     assert!(!dir.join("in/=1+1 <b> #?/built").exists(), "the build has changed the original");

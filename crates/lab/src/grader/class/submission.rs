@@ -63,6 +63,8 @@ impl Grade {
 pub struct Submission {
     pub name: String,
     pub file_name: OsString,
+    root: PathBuf,
+    /// The directory that runs.
     source: PathBuf,
     /// The directories that may have the program, relative to the submission.
     projects: Vec<PathBuf>,
@@ -80,6 +82,7 @@ impl Submission {
             name: file_name.to_string_lossy().into_owned(),
             source: projects.first().map_or(directory.to_owned(), |project| directory.join(project)),
             projects,
+            root: directory.to_owned(),
             results: all_results.join(&file_name),
             terms: terms.to_owned(),
             file_name,
@@ -113,12 +116,7 @@ impl Submission {
         let guard = Guard::with_directory(CLEANUP_DELAY, scratch.path())?;
         let graded = self.grade_in(scratch.path(), assignment, seed).await;
         guard.dismiss();
-        match graded {
-            Ok(grade) if self.projects.is_empty() && !grade.has_started() => Err(io::Error::other(
-                "it does not start, and has none of the files that the assignment names; unpack any archive in it",
-            )),
-            graded => graded,
-        }
+        graded
     }
 
     async fn grade_in(&self, scratch: &Path, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
@@ -150,6 +148,12 @@ impl Submission {
             let why = output.last_lines().into_iter().rfind(|line| line.starts_with("error"));
             return Err(io::Error::other(why.unwrap_or(format!("its grader ended early ({status})"))));
         };
+
+        if grade.stages.iter().all(|stage| stage.outcome != Outcome::Passed)
+            && let Some(doubt) = project::doubt(&self.root, assignment, grade.has_started())
+        {
+            return Err(io::Error::other(format!("it passes no stage, and {doubt}")));
+        }
 
         // A program that did not start gets another chance in each run, because the teacher may have installed its tools.
         if grade.has_started() {
