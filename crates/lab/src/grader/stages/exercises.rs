@@ -8,7 +8,7 @@ use super::super::call::{Call, Request};
 use super::super::name;
 use super::logs::third;
 use super::steering::HANDLING_TIME;
-use super::waits::{POLL_INTERVAL, SLACK, names, returned};
+use super::waits::{NO_ELECTION, POLL_INTERVAL, SLACK, names, returned};
 use super::{Coverage, Flaw, Graded, Trial};
 
 /// The delays of the stage `lag`, from the 100 ms of the chapter's exercise down. So later messages overtake.
@@ -85,7 +85,7 @@ async fn follower_alone(trial: &Trial<'_>) -> Graded {
         return Err(Flaw::new("the last node returns its value, or 503", happened, hint)
             .with_evidence([&before, &read]));
     }
-    recovers(trial).await
+    recovers(trial, survivor).await
 }
 
 async fn leader_alone(trial: &Trial<'_>) -> Graded {
@@ -98,11 +98,15 @@ async fn leader_alone(trial: &Trial<'_>) -> Graded {
         let happened = format!("{} acknowledged a write while both other nodes were down", name(leader));
         return Err(Flaw::new(expected, happened, NO_STEP_DOWN).with_evidence([&write]));
     }
-    recovers(trial).await
+    recovers(trial, leader).await
 }
 
-/// Two nodes without data may outvote the third, so only a new write must reach all of them.
-async fn recovers(trial: &Trial<'_>) -> Graded {
+/// The nodes return one by one. Together, two without a disk could elect a leader for a term that has had one already,
+/// and the survivor would rightly ignore its writes as old.
+async fn recovers(trial: &Trial<'_>, survivor: usize) -> Graded {
+    let first = trial.others(survivor)[0];
+    trial.start(first).await?;
+    trial.leader_among(&[first, survivor], NO_ELECTION).await?;
     trial.start_and_agree().await?;
     trial.replicate(&trial.all(), &trial.key("back"), "together").await.map(drop)
 }
