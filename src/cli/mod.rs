@@ -113,8 +113,10 @@ enum Command {
     /// Show the role, term and readiness of every node
     Status(status::Status),
     /// List or clear the alarms that refuse writes
+    #[command(after_help = "Example:\n  bellwether alarm list")]
     Alarm(alarm::Alarm),
     /// Show how much space the keys take, by prefix, and their history
+    #[command(after_help = "Example:\n  bellwether du app/")]
     Du(du::Du),
     /// Delete the history of the keys, to free its space
     Compact(compact::Compact),
@@ -149,13 +151,19 @@ enum Command {
     /// Run one node with the flags and variables of etcd
     Etcd(etcd::Etcd),
     /// Check only the node on this machine, as the health check of a container
+    #[command(after_help = "Example:\n  bellwether healthcheck --url http://localhost:4001")]
     Healthcheck(healthcheck::Healthcheck),
     /// Print a shell completion script
+    #[command(
+        after_help = "Example:\n  bellwether completions fish > ~/.config/fish/completions/bellwether.fish"
+    )]
     Completions(man::Completions),
     /// Write the manual pages
+    #[command(after_help = "Example:\n  bellwether man ~/.local/share/man/man1")]
     Man(man::Man),
     /// Print a part of the manual that is generated from the code
     #[command(hide = true)]
+    #[command(after_help = "Example:\n  bellwether docs routes")]
     Docs(docs::Docs),
 }
 
