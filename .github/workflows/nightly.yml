@@ -34,7 +34,8 @@ jobs:
           - {name: clients, steps: clients recipes python schema conformance browser}
           - {name: containers, steps: containers kubelet}
           - {name: upgrade, steps: upgrade}
-          - {name: packages, steps: packages platforms chart wheel}
+          - {name: platforms, steps: platforms}
+          - {name: packages, steps: packages chart wheel}
     name: ${{ matrix.name }}
     steps:
       - uses: actions/checkout@v5

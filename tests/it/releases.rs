@@ -11,7 +11,11 @@ const TAG: &str = concat!("v", env!("CARGO_PKG_VERSION"));
 
 /// The scripts, steps and local actions that a workflow names, and that do not exist.
 fn missing_in(workflow: &str) -> Vec<&str> {
-    let has_step = |script: &str, step: &str| read(script).contains(&format!("\n{step}() {{"));
+    let has_step = |script: &str, step: &str| {
+        let text = read(script);
+        let list = text.split_once("\nSTEPS=(").and_then(|(_, rest)| rest.split_once(')')).expect("a list").0;
+        list.split_whitespace().any(|it| it == step)
+    };
     let mut missing = Vec::new();
     for field in
         workflow.lines().filter(|line| !line.trim().starts_with('#')).flat_map(|it| it.split([',', '}']))
@@ -47,16 +51,23 @@ fn the_workflows_name_only_scripts_and_steps_that_exist() {
 fn a_draft_has_the_files_their_checksums_and_its_section_of_the_changelog() {
     let dir = tempfile::tempdir().expect("a directory");
     let (gh, files) = (dir.path().join("gh"), dir.path().join("files"));
-    let mock = "#!/bin/sh\nif [ $1 = repo ]; then echo https://example.org/r; else echo \"$@\"; cat; fi";
+    let mock = r#"#!/bin/sh
+        case $1-$2 in
+            repo-view) echo https://example.org/r ;;
+            release-view) [ -e "$0.draft" ] ;;
+            *) touch "$0.draft"; echo "$@"; cat ;;
+        esac"#;
     fs::write(&gh, mock)
         .and_then(|()| fs::set_permissions(&gh, fs::Permissions::from_mode(0o755)))
         .expect("written");
     fs::create_dir(&files).and_then(|()| fs::write(files.join("a.whl"), "abc")).expect("written");
 
     let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").expect("a path"));
-    let output =
-        Command::new(root().join("packaging/draft-release")).arg(TAG).arg(&files).env("PATH", path).output();
-    let printed = output_text(&output.expect("it runs"));
+    let mut draft = Command::new(root().join("packaging/draft-release"));
+    draft.arg(TAG).arg(&files).env("PATH", path);
+    let [printed, again] = [(); 2].map(|()| output_text(&draft.output().expect("it runs")));
+    assert!(again.contains("a draft already"), "{again}");
+
     let link = format!("](https://example.org/r/blob/{TAG}/docs/");
     for words in [" --draft ", "/a.whl", "/SHA256SUMS", &link] {
         assert!(printed.contains(words), "{words}: {printed}");
