@@ -185,6 +185,8 @@ async fn late_vote(trial: &Trial<'_>) -> Graded<Coverage> {
         return Ok(Coverage::Untested);
     };
 
+    // A reply to the voter's own pre-vote would tell it the next term, which it would then skip.
+    network.link(voter, candidate).hold(Direction::Reply, network.time_from_now());
     trial.timeline().note_fault("that vote arrives".to_owned());
     network.hold(voter, candidate, Default::default());
     let leads = |statuses: &[Call]| statuses[0].leads().then_some(());
