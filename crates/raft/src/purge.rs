@@ -94,7 +94,9 @@ impl Consensus {
             let is_there =
                 member.answered_within(CATCH_UP_TIMEOUT) || peer.took_snapshot_within(CATCH_UP_TIMEOUT);
             let snapshot = peer.sent_snapshot(term).filter(|_| is_there);
-            let after = member.matched.max(snapshot).filter(|_| snapshot.is_some() || peer.has_stream())?;
+            // A member that never responds may still accept one stream after the other.
+            let takes_entries = peer.has_stream() && (is_there || peer.is_writing());
+            let after = member.matched.max(snapshot).filter(|_| snapshot.is_some() || takes_entries)?;
             Some((peer, after))
         })
     }

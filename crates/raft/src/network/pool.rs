@@ -405,7 +405,7 @@ impl Peer {
     }
 
     /// Whether the peer has lately said that its disk is busy, but not broken.
-    pub(super) fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         let writing_at = *self.writing_at.lock();
         writing_at.is_some_and(|at| at.elapsed() < self.timing().response_timeout())
     }
