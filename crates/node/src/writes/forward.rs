@@ -30,6 +30,8 @@ use super::request::{WriteOptions, WriteRequest, WritesDone};
 /// Extra time for the responses of a leader that steps down. That leader has answered all its writes,
 /// but its responses may arrive after the first message of the next leader.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(50);
+/// The same after a leader transfer. That leader is known to run, but may first wait for its own disk.
+const TRANSFER_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Sends the writes to `leader` and returns its response.
 pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest) -> Result<WritesDone> {
@@ -46,7 +48,8 @@ pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest
     let deadline = Instant::now() + timeout;
     let superseded = async {
         next_term.await;
-        tokio::time::sleep(consensus.timing().plus_rtts(RESPONSE_GRACE_PERIOD, 1)).await;
+        let grace = if consensus.is_transferring() { TRANSFER_GRACE_PERIOD } else { RESPONSE_GRACE_PERIOD };
+        tokio::time::sleep(consensus.timing().plus_rtts(grace, 1)).await;
     };
     let answer = tokio::select! { biased;
         answer = ask(&peer, question) => answer,
