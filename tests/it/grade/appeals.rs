@@ -136,3 +136,14 @@ fn a_grader_without_files_blames_nobody() {
     let printed = output_text(&output.expect("it runs"));
     assert!(printed.contains("Too many open files") && !printed.contains("FAILED"), "{printed}");
 }
+
+#[test]
+fn a_lab_without_files_blames_neither_the_command_nor_the_ports() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let script =
+        format!("ulimit -n 22; exec \"$0\" lab up --port {} -- sleep 60", crate::support::free_ports(4)[0]);
+    let output = Command::new("sh").args(["-c", &script, PROGRAM]).current_dir(dir.path()).output();
+    let printed = output_text(&output.expect("it runs"));
+    assert!(printed.contains("cannot start the lab: Too many open files"), "{printed}");
+    assert!(!printed.contains("--port"), "{printed}");
+}

@@ -1,5 +1,7 @@
 //! `bellwether lab up`: runs a student's own cluster, with a web page that shows and breaks it.
 
+use std::io::ErrorKind;
+
 use bellwether_lab::grader::live::{self, NODES};
 use bellwether_web as web;
 
@@ -47,7 +49,13 @@ impl Up {
         let finding = endpoints::run(Call::Read, async {
             let ran = live::build_and_run(build, &program, self.port, web::file, announce).await;
             ran.map_err(|error| {
-                Failure::error(format!("cannot start the lab: {error}")).hint("--port chooses other ports")
+                let failure = Failure::error(format!("cannot start the lab: {error}"));
+                match error.kind() {
+                    ErrorKind::AddrInUse | ErrorKind::PermissionDenied => {
+                        failure.hint("--port chooses other ports")
+                    }
+                    _ => failure,
+                }
             })
         })?;
         print_finding(&finding)?;

@@ -20,7 +20,7 @@ use super::cluster::Cluster;
 use super::network::Rule;
 use super::stages::Flaw;
 use super::workdir::Workspace;
-use super::{Finding, Program, STAGES, build, name};
+use super::{Finding, Program, STAGES, build, name, shortage};
 use crate::cluster::check_free;
 
 pub const NODES: u16 = 3;
@@ -66,7 +66,8 @@ pub async fn build_and_run(
         started = cluster.start_all() => started,
     };
     if let Err(flaw) = started {
-        return cluster.own_error.take().map_or_else(|| Ok(Finding::new(&STAGES[0], &flaw, &cluster)), Err);
+        let own_error = cluster.own_error.take().or(shortage::take());
+        return own_error.map_or_else(|| Ok(Finding::new(&STAGES[0], &flaw, &cluster)), Err);
     }
 
     on_ready();
