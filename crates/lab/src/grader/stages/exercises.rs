@@ -162,6 +162,8 @@ async fn overtake(trial: &Trial<'_>) -> Graded<Coverage> {
     // A write without an acknowledgement may take effect at any time.
     let new = trial.call(leader, Request::put(&key, "new")).await;
     if !old.is_success() || !new.is_success() {
+        network.heal();
+        trial.start_and_agree().await?;
         return Ok(Coverage::Untested);
     }
     let (read, value) = (Request::Read(key), new.resulting_value());
