@@ -180,6 +180,7 @@ impl Directories {
         let stamps = self.stamps.borrow();
         let copies = stamps.iter().enumerate().flat_map(|(node, it)| it.keys().map(move |path| (node, path)));
         let is_read = |copy: PathBuf| {
+            // A compiled program may be called `store`, and is read when it starts.
             let plain = copy
                 .metadata()
                 .ok()

@@ -134,9 +134,7 @@ pub fn listening_ports(groups: &[Pid]) -> Option<BTreeSet<u16>> {
 /// The group of the process with this directory in /proc. Kernel threads have none, which `getpgid` cannot express.
 fn group_of(process: &Path) -> Option<Pid> {
     let stat = fs::read_to_string(process.join("stat")).ok()?;
-    // The name of the program may contain anything. Its state and its parent follow.
-    let (_, fields) = stat.rsplit_once(')')?;
-    Pid::from_raw(fields.split_whitespace().nth(2)?.parse().ok().filter(|group| *group > 0)?)
+    Pid::from_raw(field(&stat, 5)?.parse().ok().filter(|group| *group > 0)?)
 }
 
 pub fn ignores_hangup() -> bool {

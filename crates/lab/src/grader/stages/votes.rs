@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::super::call::{Call, Request, Role};
 use super::super::name;
 use super::super::network::{Direction, Rule};
-use super::super::timeline::{Exchange, Message};
+use super::super::timeline::Exchange;
 use super::steering::HANDLING_TIME;
 use super::waits::{names, term_of};
 use super::{Coverage, Flaw, Graded, Trial};
@@ -102,17 +102,12 @@ async fn ask_rival(trial: &Trial<'_>, candidate: usize, rival: usize, term: Opti
 /// Whether a request of `caller` has reached `node` in this span, and something that `node` sent after that has come
 /// back in it. Some nodes send a reply as a call of their own.
 fn has_answered(trial: &Trial<'_>, node: usize, caller: usize, span: Range<Duration>) -> bool {
-    let arrival = |message: &Message| message.arrived.filter(|at| span.contains(at));
-    trial.timeline().read(|events| {
-        let calls = |from, to| events.exchanges.iter().filter(move |it| (it.from, it.to) == (from, to));
-        let Some(asked_at) = calls(caller, node).filter_map(|it| arrival(&it.request)).min() else {
-            return false;
-        };
-
-        let replies = calls(caller, node).filter_map(|it| it.reply.as_ref());
-        let mut messages = replies.chain(calls(node, caller).map(|it| &it.request));
-        messages.any(|message| message.sent >= asked_at && arrival(message).is_some())
-    })
+    let asked_at = trial.timeline().read(|events| {
+        let calls = events.exchanges.iter().filter(|it| (it.from, it.to) == (caller, node));
+        calls.filter_map(|it| it.request.arrived).filter(|at| span.contains(at)).min()
+    });
+    let answered_at = asked_at.and_then(|at| trial.timeline().first_arrival(node, caller, at..span.end));
+    answered_at.is_some_and(|at| at < span.end)
 }
 
 pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
