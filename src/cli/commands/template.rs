@@ -40,8 +40,9 @@ Templates are written for MiniJinja, which has the syntax of Jinja and most of i
   server {{ server.name }} {{ server.value.address }};
   {% endfor %}
 
-get(KEY) is the value of a key, and an error if there is none and no second argument. list(PREFIX) has all keys \
-with a prefix: `key`, `name` (the key without the prefix) and `value`. All values are those of one revision. \
+get(KEY) is the value of a key. A missing key is an error, unless a second argument gives a default. \
+list(PREFIX) has all keys with a prefix: `key`, `name` (the key without the prefix) and `value`. \
+All values are those of one revision. \
 A number such as 1.10 keeps its digits, so it is text except in arithmetic, comparisons, sort, min and max; `| float` \
 converts it. Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \
 template's directory.

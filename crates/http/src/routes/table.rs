@@ -468,7 +468,7 @@ routes! { |request, body, scrape|
         lab::lessons::list(request);
 
     LabLabel: GET "/v1/lab/lessons/{step}" [],
-        fault("what a step of a lesson would do"),
+        fault("a preview of a step of a lesson"),
         READ,
         untyped(),
         Box::pin(lab::lessons::label(request)).await;

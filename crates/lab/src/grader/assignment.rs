@@ -24,7 +24,7 @@ const MAX_WEIGHT: f64 = 1e6;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Level {
-    /// The chapter's eight steps, and no more than its own code does
+    /// The course chapter's eight steps, and no more than its own code does
     Chapter,
     /// Also its exercises
     #[default]

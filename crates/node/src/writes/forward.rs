@@ -30,7 +30,7 @@ use super::request::{WriteOptions, WriteRequest, WritesDone};
 /// Extra time for the responses of a leader that steps down. That leader has answered all its writes,
 /// but its responses may arrive after the first message of the next leader.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(50);
-/// The same after a leader transfer. That leader is known to run, but may first wait for its own disk.
+/// The grace period after a leader transfer. That leader is known to run, but may first wait for its own disk.
 const TRANSFER_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Sends the writes to `leader` and returns its response.

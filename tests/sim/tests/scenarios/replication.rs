@@ -68,7 +68,7 @@ fn with_a_replica_missing_all_is_unknown_and_says_why() {
     });
 }
 
-/// This is the chapter's exercise 2. A linearizable read first asks the leader how far the log is committed
+/// This is the course chapter's exercise 2. A linearizable read first asks the leader how far the log is committed
 /// (thesis, 6.4).
 #[test]
 fn a_delayed_follower_is_stale_only_for_local_reads() {
