@@ -156,3 +156,21 @@ async fn a_later_run_grades_only_what_is_missing_or_has_changed() {
         "{inside:?}"
     );
 }
+
+#[test]
+#[ignore = "waits for a leader that never comes: .ci/run slow"]
+fn a_saved_zero_ends_when_an_archive_appears_beside_the_graded_directory() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let dir = temporary.path();
+    fs::write(dir.join("assignment.toml"), ASSIGNMENT).expect("written");
+    let no_routes = "import http.server as it, os; it.test(port=int(os.environ['PORT']), bind='127.0.0.1')";
+    submit(dir, "a/handout", "", no_routes);
+    let expect_row = |row: &str| {
+        let printed = output_text(&grade_class(dir).output().expect("it runs"));
+        assert!(text_of(dir, "grades/grades.csv").contains(row), "{printed}");
+    };
+
+    expect_row(r#""a",0,2.5,failed"#);
+    fs::write(dir.join("in/a/solution.zip"), "").expect("written");
+    expect_row(r#""a",,2.5,not graded"#);
+}

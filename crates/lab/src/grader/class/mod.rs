@@ -65,7 +65,10 @@ impl<'a> Class<'a> {
         let submission =
             |directory: &PathBuf| Submission::new(directory, assignment, &results.join(RESULTS_DIR), &terms);
         let submissions: Vec<_> = directories.iter().filter(is_submission).map(submission).collect();
-        let rows = submissions.iter().map(|it| Row::new(it, assignment, it.saved_grade().map(Ok))).collect();
+        let rows = submissions
+            .iter()
+            .map(|it| Row::new(it, assignment, it.saved_grade(assignment).map(Ok)))
+            .collect();
         Ok(Self { assignment, seed, results, submissions, rows, left_out, _lock: lock })
     }
 

@@ -64,8 +64,6 @@ pub struct Submission {
     pub name: String,
     pub file_name: OsString,
     root: PathBuf,
-    /// The directory that runs.
-    source: PathBuf,
     /// The directories that may have the program, relative to the submission.
     projects: Vec<PathBuf>,
     /// The directory for its result.
@@ -77,16 +75,19 @@ pub struct Submission {
 impl Submission {
     pub fn new(directory: &Path, assignment: &Assignment, all_results: &Path, terms: &str) -> Self {
         let file_name = directory.file_name().expect("it is an entry of a directory").to_owned();
-        let projects = project::find(directory, assignment);
         Self {
             name: file_name.to_string_lossy().into_owned(),
-            source: projects.first().map_or(directory.to_owned(), |project| directory.join(project)),
-            projects,
+            projects: project::find(directory, assignment),
             root: directory.to_owned(),
             results: all_results.join(&file_name),
             terms: terms.to_owned(),
             file_name,
         }
+    }
+
+    /// The directory that runs.
+    fn source(&self) -> PathBuf {
+        self.projects.first().map_or(self.root.clone(), |project| self.root.join(project))
     }
 
     /// The directory that runs, relative to the folder of all submissions.
@@ -96,10 +97,12 @@ impl Submission {
     }
 
     /// The result of an earlier run, if it still holds. Its diagram is then the present one again.
-    pub fn saved_grade(&self) -> Option<Grade> {
+    pub fn saved_grade(&self, assignment: &Assignment) -> Option<Grade> {
         fs::metadata(self.results.join(SAVED_DIR)).ok().filter(|_| self.projects.len() <= 1)?;
-        let saved = self.results.join(SAVED_DIR).join(self.fingerprint(&self.source).ok()?);
+        let saved = self.results.join(SAVED_DIR).join(self.fingerprint(&self.source()).ok()?);
         let grade = serde_json::from_slice(&fs::read(saved.with_extension("json")).ok()?).ok()?;
+        // The fingerprint covers nothing beside the directory that runs.
+        self.check_zero(&grade, assignment).ok()?;
         fs::copy(saved.with_extension("html"), self.results.join(DIAGRAM_FILE)).ok().and(Some(grade))
     }
 
@@ -125,7 +128,7 @@ impl Submission {
             ["submission", assignment::FILE_NAME, "report.json"].map(|it| scratch.join(it));
         let copying = {
             let (this, copy) = (self.clone(), copy.clone());
-            move || copy_tree(&this.source, &copy).and_then(|()| this.fingerprint(&copy))
+            move || copy_tree(&this.source(), &copy).and_then(|()| this.fingerprint(&copy))
         };
         let fingerprint = tokio::task::spawn_blocking(copying).await??;
         fs::write(&rules, &assignment.essence)?;
@@ -148,12 +151,7 @@ impl Submission {
             let why = output.last_lines().into_iter().rfind(|line| line.starts_with("error"));
             return Err(io::Error::other(why.unwrap_or(format!("its grader ended early ({status})"))));
         };
-
-        if grade.stages.iter().all(|stage| stage.outcome != Outcome::Passed)
-            && let Some(doubt) = project::doubt(&self.root, assignment, grade.has_started())
-        {
-            return Err(io::Error::other(format!("it passes no stage, and {doubt}")));
-        }
+        self.check_zero(&grade, assignment)?;
 
         // A program that did not start gets another chance in each run, because the teacher may have installed its tools.
         if grade.has_started() {
@@ -162,6 +160,16 @@ impl Submission {
             Target::open(&saved.with_extension("json"))?.write(&json)?;
         }
         Ok(grade)
+    }
+
+    /// Refuses a grade without any point if the work may be elsewhere in the submission.
+    fn check_zero(&self, grade: &Grade, assignment: &Assignment) -> io::Result<()> {
+        if grade.stages.iter().all(|stage| stage.outcome != Outcome::Passed)
+            && let Some(doubt) = project::doubt(&self.root, assignment, grade.has_started())
+        {
+            return Err(io::Error::other(format!("it passes no stage, and {doubt}")));
+        }
+        Ok(())
     }
 
     fn fingerprint(&self, root: &Path) -> io::Result<String> {
