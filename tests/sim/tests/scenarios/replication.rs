@@ -161,3 +161,28 @@ fn a_follower_whose_snapshot_is_lost_gets_it_after_the_heal() {
 fn a_follower_whose_snapshot_response_is_lost_recovers_after_the_heal() {
     cut_off_past_the_log(json!({"send": {"cut": true}}));
 }
+
+/// A follower may accept one connection after the other, and respond on none. With a long timeout, the leader nearly
+/// always has such a connection, which is no reason to let its log grow.
+#[test]
+fn the_leader_keeps_no_entries_for_a_follower_that_never_responds() {
+    let short_log = Scenario::lab().with("--log-keep-entries=5").with("--snapshot-every-entries=20");
+    short_log.with("--election-timeout-ms=3000").run(|cluster| {
+        let leader = cluster.wait_leader();
+        let [silent, _] = others(leader);
+        cluster.put(leader, "/key/a?ack=all", "1").expect(200);
+        cluster.set_all_faults(silent, json!({"send": {"cut": true}, "receive": {"cut": true}}));
+        cluster.sleep(20 * SECOND);
+
+        for _ in 0..50 {
+            cluster.put(leader, "/key/a", "2").expect(200);
+        }
+        let began = cluster.now();
+        cluster.wait_logged(leader, "sending a snapshot");
+        let took = cluster.now() - began;
+        assert!(took < 10 * SECOND, "the entries have outlasted the present connection: {took:?}");
+
+        cluster.heal();
+        cluster.expect_healthy();
+    });
+}
