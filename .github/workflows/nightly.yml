@@ -47,7 +47,7 @@ jobs:
           cache: ${{ matrix.name }}
       - run: .ci/full --keep-going ${{ matrix.steps }}
         # A release builds and tries these files itself.
-        if: matrix.name != 'packages' || github.ref_type != 'tag'
+        if: github.ref_type != 'tag' || (matrix.name != 'packages' && matrix.name != 'platforms')
       - uses: actions/upload-artifact@v6
         if: always()
         with:

@@ -36,7 +36,6 @@ jobs:
           - {name: linux-aarch64, runner: ubuntu-24.04-arm, script: packaging/build-release, files: target/files/aarch64-unknown-linux-gnu}
           - {name: macos-x86_64, runner: macos-15-intel, script: packaging/build-release, files: target/files/x86_64-apple-darwin}
           - {name: macos-aarch64, runner: macos-15, script: packaging/build-release, files: target/files/aarch64-apple-darwin}
-          - {name: image, runner: ubuntu-24.04, script: packaging/build-image, files: target/image}
           - {name: chart, runner: ubuntu-24.04, script: packaging/build-chart, files: target/chart}
           - {name: client, runner: ubuntu-24.04, script: packaging/build-wheel, files: target/wheel}
     steps:
@@ -45,6 +44,8 @@ jobs:
         with:
           python-version: "3.13"
       - run: ${{ matrix.script }}
+      - run: packaging/build-image target/dist/bellwether && mv target/image/* ${{ matrix.files }}
+        if: matrix.name == 'linux-x86_64'
       - uses: actions/upload-artifact@v6
         with:
           name: files-${{ matrix.name }}
