@@ -28,7 +28,7 @@ from harness import (
 
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
-RELEASED_CHART = "a2804260"
+RELEASED_CHART = "084428dc"
 
 
 def lifecycle() -> None:
