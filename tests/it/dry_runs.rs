@@ -71,6 +71,7 @@ fn a_dry_run_refuses_the_transactions_that_a_node_refuses() {
     for (operation, why) in [
         (r#"{"put":"a","value":1,"tll":"5s"}"#, "unknown field `tll`"),
         (r#"{"put":"a","value":1,"ttl":"soon"}"#, "ttl"),
+        (r#"],"than":["#, "is invalid: unknown field `than`"),
         (r#"{"deletePrefix":""}"#, "deletePrefix is empty"),
         (r#"{"put":"a","value":1},{"delete":"a"}"#, "only once"),
         (&" ".repeat(2 << 20), "the maximum is"),

@@ -91,7 +91,7 @@ impl Losses {
                     "where they do not exist, an import will not restore the names of {keys}. {EXACT} them"
                 ),
                 Loss::Split => format!(
-                    "{count} values are objects. Where these keys do not exist, an import makes a key of each of their fields. \
+                    "there is an object in {keys}. Where these keys do not exist, an import makes a key of each of their fields. \
                      To keep them, export and import with --flat"
                 ),
                 Loss::SplitName => {

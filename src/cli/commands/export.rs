@@ -155,12 +155,13 @@ impl Export {
             output::note(format_args!("note: left out, because of a lease: {}", output::keys(left_out)));
         }
         if leases > 0 {
+            let leased = output::keys(leases);
             output::note(match self.format() {
-                FileFormat::Jsonl => format!(
-                    "note: {leases} keys have a lease, so an import skips them unless it has --permanent"
-                ),
+                FileFormat::Jsonl => {
+                    format!("note: an import skips {leased} with a lease, unless it has --permanent")
+                }
                 _ => format!(
-                    "note: {leases} keys have a lease. They are exported without it, so an import would keep them forever. \
+                    "note: the export has no leases, so an import would keep {leased} with a lease forever. \
                      Add --skip-leased, or use --output jsonl"
                 ),
             });

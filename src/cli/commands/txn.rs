@@ -26,7 +26,7 @@ use bellwether_base::text::strip_bom;
 const EXAMPLES: &str = "\
 Examples:
   bellwether txn --if-absent running/7 --delete tasks/7 --put running/7='\"host-1\"'
-  bellwether txn --if-match stock=12 --put stock=7 --else-get stock
+  bellwether txn --if-value stock=12 --put stock=7 --else-get stock
 
 If all conditions hold, all operations take effect at one revision, in the order of their flags. Otherwise \
 only those of the --else flags do, and the exit code is 4. Values are JSON unless you add --raw, as for `bellwether put`.
@@ -182,8 +182,11 @@ impl Txn {
     pub fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let text = self.text()?;
-        let txn = Transaction::json(&text)
-            .map_err(|error| Failure::usage(format!("the transaction is {error}")))?;
+        // The text is JSON by now, so only the cause of the error applies.
+        let txn = Transaction::json(&text).map_err(|error| {
+            let cause = std::error::Error::source(&error).unwrap_or(&error);
+            Failure::usage(format!("the transaction is invalid: {cause}"))
+        })?;
         if self.dry_run {
             return endpoints::run(Call::Read, preview::run(&client, &text, self.format.format()));
         }
