@@ -3,7 +3,9 @@
 import re
 from collections.abc import Sequence
 
-FLAG_OR_VARIABLE = re.compile(r"(?<![\w-])(--output (?:jsonl?|raw)|--[a-z][a-z0-9-]*|\$[A-Z_]+|[A-Z]+(?:_[A-Z]+)+\b)")
+FLAG_OR_VARIABLE = re.compile(
+    r"(?<![\w-])(--output (?:jsonl?|raw)|--[a-z][a-z0-9-]*(?: '')?|\$[A-Z_]+|[A-Z]+(?:_[A-Z]+)+\b)"
+)
 
 
 def prose(text: str) -> str:

@@ -11,6 +11,26 @@ Json = dict[str, Any]
 REQUEST = re.compile(r"(?<=^\| )`([A-Z]+ /[^`]*)`", re.MULTILINE)
 # A larger maximum only keeps a number within its type.
 MAX_SHOWN_BOUND = 10**12
+# The sections of http-api.md, by the first name in a path.
+SECTIONS = {
+    "Ranges and history": ["keys", "changes", "history", "usage", "compact"],
+    "Earlier states": ["revision", "revert"],
+    "Transactions": ["txn"],
+    "Watch": ["watch"],
+    "Leases": ["leases"],
+    "Locks and elections": ["locks", "elections"],
+    "Status": ["status"],
+    "Diagnosis": ["diagnosis", "facts"],
+}
+# Fields that mean the same in every response.
+COMMON_FIELDS = {
+    "acked": "The nodes that have the write on disk.",
+    "createRevision": "The revision at which the key was created.",
+    "encoding": "`text` or `base64` if the value is not JSON.",
+    "keyEncoding": "`base64` if the key is not UTF-8.",
+    "lease": "The id of the lease, in hexadecimal.",
+    "ttl": "The time to live, in seconds.",
+}
 
 
 def type_of(schema: Json) -> str:
@@ -32,8 +52,9 @@ def type_of(schema: Json) -> str:
 def field_rows(schema: Json, prefix: str = "") -> Iterator[list[str]]:
     """The fields of an object, and those of the objects directly in it."""
     for name, field in sorted(schema.get("properties", {}).items()):
-        optional = "" if name in schema.get("required", []) else ", optional"
-        yield [f"`{prefix}{name}`", type_of(field) + optional, prose(field.get("description", ""))]
+        is_certain = name in schema.get("required", []) and "null" not in field.get("type", [])
+        meaning = field.get("description") or COMMON_FIELDS.get(name, "")
+        yield [f"`{prefix}{name}`", type_of(field) + ("" if is_certain else ", optional"), prose(meaning)]
         if not prefix:
             yield from field_rows(field["items"], f"{name}[].") if "items" in field else field_rows(field, f"{name}.")
 
@@ -52,6 +73,9 @@ def describe(request: str, openapi: Json) -> list[str]:
     rows = [[f"`{it['name']}`", it["in"], type_of(it["schema"]), prose(it["description"])] for it in parameters]
 
     blocks = [f"### `{request}`", sentence(summary[0].upper() + summary[1:])]
+    for section, names in SECTIONS.items():
+        if path.removeprefix("/v1").split("/")[1] in names:
+            blocks[-1] += f" See [{section}](http-api.md#{section.lower().replace(' ', '-')})."
     blocks.append(table(["parameter", "in", "value", "meaning"], rows))
     if sent := operation.get("requestBody"):
         blocks += body("Request body", sent["content"], sent.get("description", ""))

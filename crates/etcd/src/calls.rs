@@ -131,7 +131,7 @@ pub static CALLS: &[Call] = &[
     call(
         "etcdserverpb.Maintenance/Downgrade",
         &["/v3/maintenance/downgrade"],
-        root("always refused: there is no older version to return to"),
+        root("always refused: roll back by starting the old program"),
     ),
     call(
         "etcdserverpb.Auth/AuthEnable",

@@ -9,8 +9,8 @@ use http::StatusCode;
 use serde_json::{Map, Value, json};
 
 use crate::reply::error::{ApiResult, ErrorBody, Problem};
-use crate::request::{Idempotency, Request};
-use crate::routes::params::{Param, ParamType};
+use crate::request::{Forwarding, Idempotency, Request};
+use crate::routes::params::{FORWARD, Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};
 use crate::routes::{HTTP, LAB_PREFIX, RouteSpec};
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
@@ -82,7 +82,14 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
     let in_query = spec.query.iter().map(|Param { name, takes: param_type, about }| {
         let is_time =
             matches!(param_type, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
-        let about = if is_time { format!("{about} (milliseconds)") } else { (*about).to_owned() };
+        let about = if is_time {
+            format!("{about} (milliseconds)")
+        } else if *name == FORWARD.name && spec.route.contract().supports.forwarding != Forwarding::OnRequest
+        {
+            "accepted and ignored".to_owned()
+        } else {
+            (*about).to_owned()
+        };
         let mut parameter =
             json!({"name": name, "in": "query", "description": about, "schema": param_schema(*param_type)});
         if *param_type == ParamType::Flag {
@@ -100,7 +107,7 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
 fn headers(spec: &RouteSpec, schema: &Schema) -> Vec<(&'static str, &'static str)> {
     let supports = spec.route.contract().supports;
     let supported = [
-        (supports.conditions, "If-Match", "the key must have this ETag"),
+        (supports.conditions, "If-Match", "the key must have this revision, in quotes: `\"7\"`"),
         (supports.conditions, "If-None-Match", "only `*`: the key must not exist"),
         (
             supports.idempotency != Idempotency::Refused,

@@ -15,7 +15,7 @@ use crate::cli::{Exit, Failure};
 /// The flags that `lock` and `elect` share.
 #[derive(Debug, clap::Args)]
 pub struct HoldArgs {
-    /// How long to wait for others and for the cluster, such as 10s [default: without a limit]
+    /// How long to wait for others and for the cluster, such as 10s, before exiting with 6 [default: without a limit]
     #[arg(long, value_name = "TIME", value_parser = endpoints::duration)]
     pub timeout: Option<Duration>,
 

@@ -17,7 +17,9 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether del config/color               delete a key
   bellwether del --prefix config/           delete all keys below config/
-  bellwether del --prefix jobs/ --compact   delete very many keys from a full disk";
+  bellwether del --prefix jobs/ --compact   delete very many keys from a full disk
+
+If a single key does not exist, the exit code is 3.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -42,7 +42,8 @@ Examples:
   bellwether import app.toml --into app/ --raw                store strings as plain text
   bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
 
-In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port, unless the key db exists and has an object. An array is one \
+In JSON, YAML and TOML, {\"db\":{\"port\":1}} stands for the key db/port, unless the key db exists and has an object, \
+which is then replaced as a whole. An array is one \
 value. In a .env file, DB_PORT stands for db/port if that key exists. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \

@@ -35,7 +35,7 @@ The exit code is then 1. The command also ends if this process is killed.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Lock {
-    /// The name of the lock. `etcdctl lock locks/NAME` takes the same one
+    /// The name of the lock, without `/`. `etcdctl lock locks/NAME` takes the same one
     #[arg(required_unless_present = "list")]
     name: Option<String>,
 

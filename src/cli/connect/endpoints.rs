@@ -305,7 +305,8 @@ impl ReadArgs {
 /// For a command that reads with the node's default consistency.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct LocalArgs {
-    /// Read the node's own state, also without a quorum. This is the default unless the node has another
+    /// Read the node's own state, also without a quorum. This is the default, unless the node has
+    /// another BELLWETHER_CONSISTENCY
     #[arg(long, conflicts_with = "from")]
     local: bool,
 }

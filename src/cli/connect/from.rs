@@ -11,7 +11,7 @@ use crate::cli::ui::output;
 #[derive(Clone, Debug, clap::Args)]
 pub struct FromArgs {
     /// Read a backup instead of the cluster: a file of Bellwether or etcd, or the directory of
-    /// `snapshot save --follow`
+    /// `snapshot save --follow` or `--every`
     #[arg(long, value_name = "BACKUP")]
     pub from: Option<PathBuf>,
 

@@ -31,7 +31,7 @@ pub enum Format {
     Json,
     /// One JSON object in each line
     Jsonl,
-    /// Only the values, without quotes
+    /// Only the values or names, without quotes, if the command has any
     Raw,
 }
 

@@ -237,6 +237,9 @@ class Client:
 
     Without arguments, it finds the cluster as the command line does, by `BELLWETHER_ENDPOINT` or a context of
     `bellwether.toml`. `timeout` is the number of seconds for which a request is tried, on all nodes together.
+
+    Values are stored as JSON, and `bytes` as they are. A read parses valid JSON, so another client's `1.20` becomes
+    `1.2`, and returns anything else as `bytes`. To change a value only if nobody else has, compare its revision.
     """
 
     def __init__(
@@ -303,7 +306,7 @@ class Client:
         label: str | None = None,
         on_lost: Callable[[], object] | None = None,
     ) -> AbstractContextManager[Lock]:
-        """Holds a lock during a `with` block, and renews it in the background.
+        """Holds a lock during a `with` block, and renews it in the background. Its name has no `/`.
 
         If this process dies, the lock is free after `ttl` seconds. `LockTimeoutError` is raised if another client holds
         it for longer than `wait`, and `LockLostError` at the end of the block if it may have been lost. `on_lost` is

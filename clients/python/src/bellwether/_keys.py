@@ -95,8 +95,8 @@ def put(
 ) -> Steps[int]:
     """Stores a value, and returns its revision.
 
-    The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `ttl="keep"`, it keeps its
-    lease. With `if_revision`, the key must have this revision, or not exist if it is 0; otherwise
+    The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `ttl="keep"`, it must exist,
+    and keeps its lease. With `if_revision`, the key must have this revision, or not exist if it is 0; otherwise
     `ConditionFailedError` is raised.
     """
     body, kind = (value, BYTES) if isinstance(value, bytes) else (to_json(value), "application/json")

@@ -147,7 +147,7 @@ class View(Mapping[str, Any]):
 
 
 def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:
-    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each update."""
+    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each later update."""
     if inspect.iscoroutinefunction(on_change):
         raise TypeError("on_change must not be async; let it start a task")
     result = View(session, prefix, on_change)

@@ -36,7 +36,7 @@ pub struct Row<'a> {
     value: Option<ShownValue<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
-    /// With `excerpts`, the beginning of the value, instead of the value.
+    /// With `/v1/keys?excerpts`, the beginning of the value, instead of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     excerpt: Option<String>,
     revision: Revision,

@@ -48,6 +48,13 @@ pub const MAX_WAIT_MS: u64 = 600_000;
 /// Keys in the reply of `/status` at most.
 pub const MAX_STATUS_KEYS: u64 = 1000;
 
+impl Param {
+    /// Replaces the description, for a route on which the parameter means something more specific.
+    pub(crate) const fn meaning(self, about: &'static str) -> Self {
+        Self { about, ..self }
+    }
+}
+
 impl ParamType {
     /// The smallest and the largest number. Times are in milliseconds.
     pub fn bounds(self) -> (u64, u64) {
@@ -87,7 +94,7 @@ pub const BY: Param = param("by", ParamType::Integer, "the number to add");
 pub const CONSISTENCY: Param = param(
     "consistency",
     ParamType::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
-    "whether the node may answer from its own state",
+    "`local`, the usual default, may be stale; `linearizable` never is",
 );
 pub const CURSOR: Param = param("cursor", ParamType::Text, "the place where the reply before has ended");
 pub const END: Param = param("end", ParamType::Text, "the first key after the range");
@@ -96,7 +103,7 @@ pub const EXCERPTS: Param = param("excerpts", ParamType::Flag, "only the beginni
 pub const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", ParamType::Flag, "a follower sends the request to the leader");
 pub const INITIAL: Param = param("initial", ParamType::Flag, "send the present keys first");
-pub const KEEP: Param = param("keep", ParamType::Text, "the name of the node whose data is kept");
+pub const KEEP: Param = param("keep", ParamType::Text, "required: the name of the node whose data is kept");
 pub const KEY: Param = param("key", ParamType::Text, "one key");
 pub const KEYS_ONLY: Param = param("keys_only", ParamType::Flag, "leave out the values");
 pub const LEARNER: Param = param("learner", ParamType::Flag, "the member does not vote");
@@ -108,10 +115,11 @@ pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
-pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");
+pub const RECEIPT: Param =
+    param("receipt", ParamType::Text, "required: the receipt that came with the backup");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
 pub const REDIRECT: Param =
-    param("redirect", ParamType::Flag, "a follower answers with the URL of the leader");
+    param("redirect", ParamType::Flag, "a follower that would refuse the request redirects it to the leader");
 pub const REPLACES: Param = param("replaces", ParamType::Text, "the member whose place the new one takes");
 pub const REVISION: Param = param("revision", ParamType::Number(1, u64::MAX), "a revision of the store");
 pub const SERIALIZABLE: Param =
@@ -123,11 +131,11 @@ pub const STATUS_LIMIT: Param =
 pub const TIMEOUT: Param =
     param("timeout", ParamType::Time(1, MAX_TIMEOUT_MS), "how long the request may wait for its answer");
 pub const TO: Param = param("to", ParamType::Text, "the name of the next leader");
-pub const TTL: Param = param("ttl", ParamType::TimeToLive, "how long the lease lives without a renewal");
+pub const TTL: Param =
+    param("ttl", ParamType::TimeToLive, "how long the lease lives without a renewal, by default a minute");
 pub const TTL_OR_KEEP: Param =
     param("ttl", ParamType::TimeToLiveOrKeep, "how long the key lives, or `keep` for the lease that it has");
 pub const URL: Param = param("url", ParamType::Text, "the address of the member");
 pub const VERBOSE: Param = param("verbose", ParamType::Text, "list the checks");
 pub const VOTER: Param = param("voter", ParamType::Flag, "the learner may vote");
-pub const WAIT: Param =
-    param("wait", ParamType::Time(0, MAX_WAIT_MS), "how long the request waits if there is nothing yet");
+pub const WAIT: Param = param("wait", ParamType::Time(0, MAX_WAIT_MS), "how long to wait for a change");

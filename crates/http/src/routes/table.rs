@@ -55,6 +55,10 @@ impl Supports {
     }
 }
 
+const OWN_LEASE: Param = LEASE.meaning("required: the lease that the `POST` returned");
+const QUEUE_WAIT: Param = WAIT.meaning("how long to wait for the holder, before the response is 409");
+const OLD_REVISION: Param = REVISION.meaning("required: the revision to go back to");
+
 /// A request of the lab. It has no limit, so that an overloaded node can be healed.
 const fn fault(about: &'static str) -> RequestPolicy {
     policy(AccessLevel::Root, DeadlineClass::Bounded, Limit::None, about)
@@ -221,13 +225,15 @@ routes! { |request, body, scrape|
         json::<revision::RevisionReply>().example("?at=1", ""),
         Box::pin(revision::get(request)).await;
 
-    PreviewRevert: GET "/v1/revert" [PREFIX, REVISION, SINCE, CURSOR, TIMEOUT],
+    PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, SINCE, CURSOR, TIMEOUT],
         read("how the keys with a prefix differ from their state at a revision"),
         READ,
         json::<revert::RevertReply>().example("?prefix=a&revision=1", ""),
         Box::pin(revert::get(request)).await;
 
-    Revert: POST "/v1/revert" [PREFIX, ALL, REVISION, SINCE, CURSOR, ACK, FORWARD, REDIRECT, TIMEOUT],
+    Revert: POST "/v1/revert"
+        [PREFIX, ALL, OLD_REVISION, SINCE.meaning("required: the `since` of the preview"), CURSOR, ACK, FORWARD,
+         REDIRECT, TIMEOUT],
         write("gives the keys with a prefix their state at a revision"),
         HARMLESS,
         json::<revert::RevertReply>().example("?prefix=a&revision=1&since=1", ""),
@@ -263,7 +269,7 @@ routes! { |request, body, scrape|
         json::<leases::RevokeReply>(),
         Box::pin(leases::revoke(request)).await;
 
-    AcquireLock: POST "/v1/locks/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
+    AcquireLock: POST "/v1/locks/{name}" [TTL, QUEUE_WAIT, LEASE, FORWARD, TIMEOUT],
         long(AccessLevel::Write, "acquires a lock"),
         KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
@@ -275,19 +281,19 @@ routes! { |request, body, scrape|
         json::<locks::LockReply>(),
         Box::pin(locks::get(request)).await;
 
-    RenewLock: PUT "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
+    RenewLock: PUT "/v1/locks/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("renews a lock"),
         HARMLESS.forwarding(Always),
         json::<locks::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
         Box::pin(locks::renew(request, body)).await;
 
-    ReleaseLock: DELETE "/v1/locks/{name}" [LEASE, FORWARD, TIMEOUT],
+    ReleaseLock: DELETE "/v1/locks/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("releases a lock"),
         KEYED.forwarding(Always),
         json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
         Box::pin(locks::release(request)).await;
 
-    Campaign: POST "/v1/elections/{name}" [TTL, WAIT, LEASE, FORWARD, TIMEOUT],
+    Campaign: POST "/v1/elections/{name}" [TTL, QUEUE_WAIT, LEASE, FORWARD, TIMEOUT],
         long(AccessLevel::Write, "takes part in an election"),
         KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
@@ -299,13 +305,13 @@ routes! { |request, body, scrape|
         json::<elections::ElectionReply<'_>>(),
         Box::pin(elections::get(request)).await;
 
-    Proclaim: PUT "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
+    Proclaim: PUT "/v1/elections/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("renews the leadership of an election, and changes its value"),
         KEYED.forwarding(Always),
         json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?lease=77", ""),
         Box::pin(elections::proclaim(request, body)).await;
 
-    Resign: DELETE "/v1/elections/{name}" [LEASE, FORWARD, TIMEOUT],
+    Resign: DELETE "/v1/elections/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("gives up the leadership of an election"),
         KEYED.forwarding(Always),
         json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
@@ -317,7 +323,8 @@ routes! { |request, body, scrape|
         json::<token::TokenReply>(),
         token::get(request);
 
-    Compact: POST "/v1/compact" [REVISION, FORWARD, REDIRECT, TIMEOUT],
+    Compact: POST "/v1/compact"
+        [REVISION.meaning("required: the oldest revision to keep"), FORWARD, REDIRECT, TIMEOUT],
         root("deletes the history up to a revision (compaction)"),
         PLAIN,
         json::<compact::CompactReply>().example("?revision=1", ""),
@@ -341,7 +348,8 @@ routes! { |request, body, scrape|
         json::<members::List<'_>>(),
         members::get(request);
 
-    AddMember: POST "/v1/members" [URL, LEARNER, REPLACES, REDIRECT, TIMEOUT],
+    AddMember: POST "/v1/members"
+        [URL.meaning("required: the address of the member"), LEARNER, REPLACES, REDIRECT, TIMEOUT],
         root("adds a member"),
         PLAIN.forwarding(Always),
         json::<members::MemberChangeReply<'_>>(),
