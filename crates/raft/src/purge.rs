@@ -42,15 +42,13 @@ impl Consensus {
     pub async fn trim_log(&self) {
         let snapshot = self.inner.raft.metrics().borrow_watched().snapshot;
         if let Some(snapshot) = snapshot {
-            self.purge(snapshot.index).await;
             for (peer, _) in self.needs_of_followers().filter(|(_, after)| *after < snapshot.index) {
                 tracing::warn!(
                     "the log exceeds BELLWETHER_LOG_MAX_BYTES, so it loses entries that the member at {} still needs. If that member never catches up, raise BELLWETHER_LOG_MAX_BYTES",
                     peer.url()
                 );
-                // The engine purges nothing that an open stream has yet to send.
-                peer.end_stream();
             }
+            self.purge(snapshot.index).await;
         }
         // An error means that the engine has stopped, which is handled elsewhere.
         let _ = self.inner.raft.trigger().snapshot().await;
@@ -111,6 +109,19 @@ impl Consensus {
         if self.inner.log.last_purged().is_none_or(|last| last.index < upto) {
             // An error means that the engine has stopped, which is handled elsewhere.
             let _ = self.inner.raft.trigger().purge_log(upto).await;
+            self.end_streams_before(upto);
+        }
+    }
+
+    /// The engine purges nothing that an open stream has yet to send, even to a member that never responds.
+    fn end_streams_before(&self, upto: LogIndex) {
+        let View { members, term, .. } = self.view();
+        for member in members.iter().filter(|member| member.id != self.me()) {
+            if let Some(peer) = self.peer(member.id)
+                && member.matched.max(peer.sent_snapshot(term)).is_some_and(|after| after < upto)
+            {
+                peer.end_stream();
+            }
         }
     }
 }

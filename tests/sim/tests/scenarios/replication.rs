@@ -180,7 +180,7 @@ fn the_leader_keeps_no_entries_for_a_follower_that_never_responds() {
         let began = cluster.now();
         cluster.wait_logged(leader, "sending a snapshot");
         let took = cluster.now() - began;
-        assert!(took < 10 * SECOND, "the entries have outlasted the present connection: {took:?}");
+        assert!(took < 2 * SECOND, "a connection has kept the entries: {took:?}");
 
         cluster.heal();
         cluster.expect_healthy();
