@@ -589,3 +589,27 @@ async fn frequent_writes_wait_for_only_two_slow_fsyncs() {
     let longest = futures::future::join_all(writes).await.into_iter().max().expect("some writes");
     assert!((FSYNC..3 * FSYNC).contains(&longest), "{longest:?}");
 }
+
+/// `doctor` recommends this transfer.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for slow disks: .ci/run slow"]
+async fn a_leader_hands_over_while_a_write_waits_for_its_slow_disk() {
+    let _alone = exclusive().await;
+    let lab = Lab::started().await;
+    let cluster = &lab.cluster;
+    let old = cluster.wait_leader().await;
+    cluster.put(old, "/key/a?ack=all", "0").await.expect(200);
+    // After a whole second, the leader would hand over by itself.
+    lab.slow_disk(old, ".seg", 750).await;
+
+    let last_index = async || cluster.get(old, "/status").await.json()["lastLogIndex"].clone();
+    let before = last_index().await;
+    let has_begun =
+        || async { (last_index().await != before).then_some(()).ok_or("no new entry".to_owned()) };
+    let (written, moved) = tokio::join!(cluster.put(old, "/key/a", "1"), async {
+        eventually(WAIT_TIMEOUT, has_begun).await;
+        cluster.post(old, "/v1/leader", "").await
+    });
+    written.expect(200);
+    moved.expect(200);
+}

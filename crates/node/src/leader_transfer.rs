@@ -170,12 +170,22 @@ impl LeaderTransfer {
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
         let has_everything = || self.consensus.is_caught_up(to);
-        let missing = || transferee_unavailable("that voter");
+        let missing =
+            || if self.leads() { transferee_unavailable("that voter") } else { not_leader(&self.consensus) };
         if !wait_until(asked + prompt, answers).await {
             return Err(missing());
         }
-        let paused = tokio::time::timeout(prompt, self.writes.queue.pause()).await;
-        let _paused = paused.map_err(|_| missing())??;
+
+        // These writes wait for this node's own disk, whose slowness may be an operator's reason for the transfer.
+        // Such a disk can also leave forwarded writes unknown, so the cluster rather tries again later.
+        let drain = match initiator {
+            TransferInitiator::Operator => self.consensus.timing().plus_rtts(DRAIN_TIMEOUT, 3),
+            TransferInitiator::Cluster => prompt,
+        };
+        let paused = tokio::time::timeout(drain, self.writes.queue.pause()).await;
+        let stuck = "the leader's writes do not complete in time, as with a very slow disk; the leader does not change";
+        let _paused = paused.map_err(|_| Error::NotReady { why: stuck.to_owned() })??;
+
         if !wait_until(Instant::now() + prompt, has_everything).await {
             return Err(missing());
         }
