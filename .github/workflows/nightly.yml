@@ -1,4 +1,4 @@
-# Every step of .ci/full, in jobs that each stay far below the limit of six hours. A release runs them, too.
+# Every step of .ci/full, in jobs that each stay far below the limit of six hours. A release calls it, too.
 name: nightly
 
 on:
@@ -46,7 +46,7 @@ jobs:
         with:
           cache: ${{ matrix.name }}
       - run: .ci/full --keep-going ${{ matrix.steps }}
-        # A release builds and tries these files itself.
+        # A release builds and tries these files itself, on real machines of each platform.
         if: github.ref_type != 'tag' || (matrix.name != 'packages' && matrix.name != 'platforms')
       - uses: actions/upload-artifact@v6
         if: always()

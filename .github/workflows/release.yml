@@ -1,9 +1,11 @@
-# Runs every check, builds the files of a release, and attaches them to a draft. A person publishes that.
+# Runs the checks, builds the files of a release, and attaches them to a draft. A person publishes that.
+# Started by hand on a branch, it is a rehearsal without the draft.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -14,6 +16,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: packaging/check-version "$GITHUB_REF_NAME"
+        if: github.ref_type == 'tag'
 
   ci:
     needs: version
@@ -54,6 +57,7 @@ jobs:
 
   draft:
     needs: [ci, nightly, files]
+    if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
     permissions:
       contents: write
