@@ -7,7 +7,7 @@ name: ""
 replicas: 3
 
 image:
-  # No image is published: build one from the Dockerfile.
+  # No registry has the image: load the file of a release, or build the Dockerfile.
   repository: bellwether
   # The default is the chart's appVersion.
   tag: ""
