@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::LazyLock;
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -9,6 +10,13 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use crate::support::{Cluster, WAIT_TIMEOUT, child, eventually, search_path};
+
+/// The interpreter itself. The wrapper of a version manager would take longer than most commands in a terminal.
+static PYTHON: LazyLock<String> = LazyLock::new(|| {
+    let script = "import sys; print(sys.executable, end='')";
+    let output = std::process::Command::new("python3").args(["-c", script]).output();
+    String::from_utf8(output.expect("Python starts").stdout).expect("a path")
+});
 
 pub struct User {
     pub node: Cluster,
@@ -88,8 +96,8 @@ impl User {
 signal.signal(signal.SIGPIPE, signal.SIG_DFL)
 code = os.waitstatus_to_exitcode(pty.spawn(['sh', '-c', sys.argv[1]]))
 sys.exit(code if code >= 0 else 128 - code)";
-        let mut command = self.command("python3");
-        command.args(["-c", IN_TERMINAL, &format!("stty cols 200 rows 50; {script}")]);
+        let mut command = self.command(&PYTHON);
+        command.args(["-S", "-c", IN_TERMINAL, &format!("stty cols 200 rows 50; {script}")]);
         Terminal { child: command.stdin(Stdio::piped()).spawn().expect("Python starts"), screen: Vec::new() }
     }
 }
