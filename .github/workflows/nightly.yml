@@ -33,6 +33,7 @@ jobs:
           - {name: network, steps: network}
           - {name: clients, steps: clients recipes python schema conformance browser}
           - {name: containers, steps: containers kubelet}
+          - {name: hosts, steps: hosts}
           - {name: upgrade, steps: upgrade}
           - {name: platforms, steps: platforms}
           - {name: packages, steps: packages chart wheel}
