@@ -57,7 +57,7 @@ impl Aged {
         self.lose_disk(i).await;
         self.start(i, None).await;
         if is_lost {
-            wait_unready(&self.cluster, i, "needs an operator").await;
+            wait_unready(&self.cluster, i, "waiting").await;
             let title = format!("{} has lost its data, and has not rejoined", self.cluster.name(i));
             let advice = eventually(WAIT_TIMEOUT, || async { self.advice(&title) }).await;
             self.start(i, Some(&advised_join(&advice))).await;
@@ -86,6 +86,7 @@ impl Aged {
     /// The others start first, which gives them the time to form a cluster of their own.
     async fn start_around(&self, first: usize, printed: &str) {
         let printed = printed.lines().rfind(|line| line.starts_with("Start")).expect("the last step");
+        assert_eq!(printed.matches("--join").count(), 1, "{printed}");
         for i in self.members().into_iter().filter(|i| *i != first) {
             self.start(i, Some(&advised_join(printed))).await;
         }
@@ -223,6 +224,7 @@ async fn a_restore_warns_of_a_running_peer_and_of_serving_alone() {
         .output()
         .expect("it runs");
     assert!(crate::support::output_text(&output).contains("where a server is running"), "{output:?}");
+    assert_eq!(output_text(&output).matches("--join").count(), 1, "{output:?}");
 
     cluster.stop(0).await;
     cluster.start_with(1, &env).await;

@@ -7,6 +7,7 @@
 //! | other `sh` | runs it |
 //! | `console` | runs each line after `$ `, and compares standard output with the following lines |
 //! | after `<!-- not run: REASON -->` | skips it, because it needs other machines or programs |
+//! | one that begins with `# On HOST` | leaves it to `tests/hosts` |
 //!
 //! In expected output, `...` stands for any text in a line.
 
@@ -49,6 +50,7 @@ impl Script {
             let block = lines.by_ref().map(|(_, line)| line).take_while(|line| line.trim_start() != "```");
             let block: Vec<&str> = block.collect();
             match language {
+                _ if block.first().is_some_and(|line| line.starts_with("# On ")) => {}
                 "sh" if !is_skipped => script.add_shell(format!("{page}:{number}"), &block),
                 "console" if !is_skipped => script.add_console(page, number + 1, &block),
                 _ => {}

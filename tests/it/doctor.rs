@@ -539,3 +539,33 @@ async fn a_node_gives_the_same_diagnosis_as_the_command() {
     assert_eq!([0, 1].map(|i| &found["findings"][i]["cause"]), ["slow-requests", "not-examined"]);
     cluster.post(1, "/v1/diagnosis", r#"{"facts":1}"#).await.expect(400);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secret_that_was_lost_with_the_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let secret = dir.path().join("secret").display().to_string();
+    let cluster = Cluster::started(3, &[("CLUSTER_SECRET_FILE", &secret)]).await;
+    cluster.stop(2).await;
+    cluster.wipe(2);
+    std::fs::remove_file(&secret).expect("a node has created it");
+    cluster.start(2).await;
+
+    eventually(FINDING_TIMEOUT, || async {
+        let report = report(&cluster, &[]).await?;
+        let findings = &report["findings"];
+        assert!(!findings.to_string().contains("--join"), "{report:#}");
+        let names_it = findings[0]["advice"].to_string().contains("CLUSTER_SECRET_FILE");
+        names_it.then_some(()).ok_or(format!("{report:#}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for a repeated message: .ci/run slow"]
+async fn the_first_node_of_a_new_cluster_is_not_told_to_join() {
+    let cluster = Cluster::new(3, &[]);
+    cluster.start(0).await;
+    cluster.wait_logged(0, "still waiting").await;
+    let said = cluster.log(0) + &output_text(&doctor(&cluster, &[]).await);
+    assert!(!said.contains("--join"), "{said}");
+}

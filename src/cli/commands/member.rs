@@ -96,13 +96,13 @@ impl MembersResponse {
         self.members.iter().filter(|member| member.voter).count()
     }
 
-    fn advice_on_settings(&self, replaced: &str) -> String {
-        let staying = self.members.iter().filter(|it| it.node_id != replaced && it.member_id != replaced);
+    /// The value of `--join` that lists all members but the one that is being replaced.
+    fn join_urls(&self, replaced: Option<&str>) -> String {
+        let is_replaced =
+            |it: &MemberInfo| replaced.is_some_and(|name| it.node_id == name || it.member_id == name);
+        let staying = self.members.iter().filter(|it| !is_replaced(it));
         let urls = BTreeSet::from_iter(staying.map(|it| it.peer_url.as_deref().unwrap_or(&it.url)));
-        format!(
-            "note: so that each node of `bellwether serve` finds this cluster after a lost disk, give it its --node-id and `--join {}` from its next start on. Also update the endpoints of clients and backups",
-            output::shell::word(&Vec::from_iter(urls).join(","))
-        )
+        Vec::from_iter(urls).join(",")
     }
 
     /// The number of voters that may fail while the others continue.
@@ -134,13 +134,16 @@ impl Member {
             MemberAction::Update { member, url } => Admin::UpdateMember { member, url },
         };
         let response: MembersResponse = endpoints::request(Call::Write, request.send(&client))?;
+        let replaced =
+            if let MemberAction::Replace { member, .. } = &action { Some(member.as_str()) } else { None };
+        let join = response.join_urls(replaced);
         let done = match &action {
             MemberAction::List => return Ok(()),
             MemberAction::Add { url, .. } | MemberAction::Replace { url, .. } => {
                 let id = response.member_id.as_deref().unwrap_or_default();
-                let any = response.members.iter().find(|member| member.started);
-                let any = any.map_or("URL", |member| member.peer_url.as_ref().unwrap_or(&member.url));
-                format!("Member {id} was added at {url}. {}", how_to_start(url, any))
+                // If the only member is replaced, the new one has nobody else to join.
+                let join = if response.members.len() > 2 { &join } else { &response.join_urls(None) };
+                format!("Member {id} was added at {url}. {}", how_to_start(url, join))
             }
             MemberAction::Promote { member } => {
                 format!("{member} is a voter now. {}", response.fault_tolerance())
@@ -151,16 +154,18 @@ impl Member {
             MemberAction::Update { member, url } => format!("The URL of {member} is {url} now"),
         };
         self.format.done(done, json!({"memberId": response.member_id, "members": response.members}))?;
-        let replaced = if let MemberAction::Replace { member, .. } = &action { member.as_str() } else { "" };
-        output::note(response.advice_on_settings(replaced));
+        output::note(format_args!(
+            "note: so that each node of `bellwether serve` finds this cluster after a lost disk, give it its --node-id and `--join {}` from its next start on. Also update the endpoints of clients and backups",
+            output::shell::word(&join)
+        ));
         Ok(())
     }
 }
 
 /// The command for the machine of a new member. Only its operator knows where the certificates are.
-fn how_to_start(url: &str, member: &str) -> String {
+fn how_to_start(url: &str, join: &str) -> String {
     let word = output::shell::word;
-    let mut command = format!("bellwether serve --join {} --advertise-url {}", word(member), word(url));
+    let mut command = format!("bellwether serve --join {} --advertise-url {}", word(join), word(url));
     let port = url.parse::<http::Uri>().ok().and_then(|url| url.port_u16());
     command.extend(port.map(|port| format!(" --port {port}")));
     if url.starts_with("https:") {

@@ -134,14 +134,28 @@ impl Restore {
                 "warning: clients in Lua, such as APISIX, round revisions of this size and miss changes. For them, restore with --lower-revisions",
             );
         }
-        let others = advice_for_others(config);
+
+        let start = how_to_start(&self.written(), dir);
         output::done(format_args!(
-            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with `{}`. {others}",
+            "{}: {keys} keys as of revision {revision}; history begins at {begins_at}\nStart {} with {start}. {}. Then restart any continuous backup with the new members as its endpoints",
             dir.display(),
             config.name,
-            settings::serve_command(&self.written(), dir)
+            advice_for_others(config)
         ))
     }
+}
+
+fn how_to_start(written: &WrittenSettings, dir: &Path) -> String {
+    let has_service_config =
+        written.file().is_some_and(|file| is_same_file(&file, Path::new(SERVICE_CONFIG)));
+    if has_service_config && is_same_file(dir, Path::new(SERVICE_DATA_DIR)) {
+        return "`systemctl start bellwether`".to_owned();
+    }
+    // The whole command would show this node's list beside the different one for the other nodes.
+    if written.as_flags().any(|(flag, _)| flag == "join") {
+        return format!("these settings and `--data-dir {}`", output::shell::word(&dir.to_string_lossy()));
+    }
+    format!("`{}`", settings::serve_command(written, dir))
 }
 
 /// All nodes should be stopped, so this may be a staging copy that has got a retired address.

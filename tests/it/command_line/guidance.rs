@@ -67,6 +67,25 @@ async fn the_printed_command_starts_a_new_member_with_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_is_not_sent_to_the_member_that_it_replaces() {
+    let cluster = crate::support::Cluster::started(3, &[]).await;
+    let listed = cluster.get(0, "/v1/members").await.json();
+    let field = |name: &str| listed["members"][0][name].as_str().expect("a string");
+    let new = format!("http://127.0.0.1:{}", crate::support::free_ports(1)[0]);
+
+    let output = crate::support::bellwether(&[
+        "member",
+        "replace",
+        field("nodeId"),
+        &new,
+        "--endpoint",
+        &cluster.url(0),
+    ]);
+    let printed = crate::support::output_text(&output);
+    assert!(printed.contains("--join") && !printed.contains(field("url")), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn files_of_other_tools_are_read_as_they_are_meant() {
     let user = User::new().await;
     user.write("consul.json", r#"[{"key": "db/port", "flags": 0, "value": "NTQzMg=="}]"#);

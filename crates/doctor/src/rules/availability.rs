@@ -1,6 +1,7 @@
 //! Members that are missing or refuse requests.
 
 use bellwether_base::advice::RECOVER;
+use bellwether_base::env::secret::{NO_SECRET, OTHER_SECRET};
 
 use super::{is_explained, stateful_set};
 use crate::cluster::Cluster;
@@ -119,14 +120,15 @@ pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
             cluster.members.iter().any(|it| it.node_id == *node && it.member_id != member.member_id);
         let is_starting =
             state.is_some_and(|facts| facts.member_id.is_some() || facts.uptime_seconds < JOIN_SECONDS);
-        let (title, advice) =
-            if is_accepted || is_starting || cluster.nodes.iter().any(|it| it.stateful_set.is_some()) {
-                ("is catching up", "Leave it running, and stop no other node until it is ready.".to_owned())
-            } else {
-                let others = cluster.members.iter().filter(|it| it.voter && it.node_id != *node);
-                let flags = join_flags(node, &Vec::from_iter(others.map(|it| it.peer_url.clone())));
-                ("has not rejoined", format!("Unless it has only just started, start it again with {flags}."))
-            };
+        let (title, advice) = if let Some(advice) = state.and_then(advice_on_secret) {
+            ("has not rejoined", advice)
+        } else if is_accepted || is_starting || cluster.nodes.iter().any(|it| it.stateful_set.is_some()) {
+            ("is catching up", "Leave it running, and stop no other node until it is ready.".to_owned())
+        } else {
+            let others = cluster.members.iter().filter(|it| it.voter && it.node_id != *node);
+            let flags = join_flags(node, &Vec::from_iter(others.map(|it| it.peer_url.clone())));
+            ("has not rejoined", format!("Unless it has only just started, start it again with {flags}."))
+        };
 
         let state = state.and_then(|facts| Some(format!("It reports: {}.", facts.not_ready.as_ref()?)));
         let lost = "It has started on an empty directory, and does not vote until it has all data.";
@@ -142,6 +144,14 @@ pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
     };
     let wiped = cluster.members.iter().filter(|member| cluster.has_quorum() && cluster.is_wiped(member));
     wiped.map(finding).collect()
+}
+
+/// A node that finds no secret generates one, which its peers then refuse.
+fn advice_on_secret(facts: &Facts) -> Option<String> {
+    let (node, why) = (&facts.node_id, facts.not_ready.as_ref()?);
+    (why.contains(OTHER_SECRET) || why.contains(NO_SECRET)).then(|| {
+        format!("Give {node} the same cluster secret as the other nodes, in its BELLWETHER_CLUSTER_SECRET_FILE, and restart it.")
+    })
 }
 
 /// The alarms of etcd's API, which last until an operator clears them.
@@ -242,7 +252,7 @@ pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
                 true => "It belongs to no cluster. Do what it reports.",
                 false => "If this lasts, look the message up on the troubleshooting page.",
             };
-            (advice.to_owned(), cluster.command("status --watch"))
+            (advice_on_secret(facts).unwrap_or_else(|| advice.to_owned()), cluster.command("status --watch"))
         });
         (!has_no_quorum && !is_explained(findings, &facts.node_id, &causes)).then(|| Finding {
             severity: match is_learner {

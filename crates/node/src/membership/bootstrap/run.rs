@@ -126,13 +126,7 @@ impl Bootstrap {
 
             let (step, hellos) = self.search(waiting.since.elapsed()).await;
             match step {
-                Step::Wait(mut why) => {
-                    let is_lost = responded(&hellos).all(|(_, hello)| hello.report.is_none());
-                    if is_lost && local.config.pod.is_none() && waiting.since.elapsed() > SLOW_AFTER {
-                        why += ". If its cluster runs elsewhere, this node needs an operator: start it with --join and the URL of a member";
-                    }
-                    waiting.wait(&self.health, why).await
-                }
+                Step::Wait(why) => waiting.wait(&self.health, why).await,
                 Step::Record { set, refuse } => self.record(set, refuse).map_err(Exit::failed)?,
                 Step::Bootstrap => self.seed_cluster().await.map_err(Exit::failed)?,
                 Step::Join(cluster) => match join::ask(local, cluster, &hellos).await? {
