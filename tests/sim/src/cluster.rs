@@ -80,7 +80,7 @@ struct PendingCrash {
 
 pub struct Cluster<'a> {
     pub sim: Sim<'a>,
-    machines: Vec<Rc<Machine>>,
+    pub(crate) machines: Vec<Rc<Machine>>,
     power: Vec<Power>,
     rng: SmallRng,
     pending_crashes: Vec<Option<PendingCrash>>,

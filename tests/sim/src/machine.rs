@@ -47,6 +47,8 @@ pub struct Machine {
     pub is_older: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
     joins: Cell<bool>,
+    /// The time that a sync takes, from the next boot on.
+    pub sync_delay: Cell<fn() -> Duration>,
     pub disk_fault: Cell<DiskFault>,
     /// The message with which the process has just ended, until the supervisor has seen it.
     pub ended_with: RefCell<Option<String>>,
@@ -110,6 +112,7 @@ impl Machine {
             // An operator adds only nodes with the newest version.
             is_older: Cell::new(plan.begins_older && node < plan.initial_members()),
             boots_idle: Cell::default(),
+            sync_delay: Cell::new(sync_delay),
             joins: Cell::default(),
             disk_fault: Cell::default(),
             ended_with: RefCell::default(),
@@ -161,7 +164,7 @@ impl Machine {
             disk: Arc::new(disk.boot()),
             etcd: None,
             clock: Arc::new(self.clock.clone()),
-            workers: Workers::Tasks { delay: sync_delay },
+            workers: Workers::Tasks { delay: self.sync_delay.get() },
             threads: Threads::default(),
             security: Security::default(),
         };

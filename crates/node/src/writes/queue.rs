@@ -247,7 +247,7 @@ impl Batch {
 /// The longest time for which the next batch gathers, while so many `writes` in so many `batches` are unanswered.
 ///
 /// Slow disks need fewer and larger batches, because the engine of a follower takes only 64 messages until its disk
-/// has answered. Every further 64 would wait for fsyncs of their own. The time in `transit` says nothing about disks.
+/// has answered. Any further ones would wait for another fsync. The time in `transit` says nothing about disks.
 fn gather_time(
     role: Role,
     writes: usize,

@@ -22,6 +22,7 @@ mod fuzz;
 pub(super) mod heartbeat;
 mod keep_alive;
 pub mod link_health;
+mod merge;
 mod pacing;
 pub mod pool;
 pub mod progress;

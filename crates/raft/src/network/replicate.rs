@@ -19,6 +19,7 @@ use super::super::timing::Timing;
 use super::super::types::{RaftLogId, from_raft_id};
 use super::client::{AppendRequest, AppendResult, append_from_pb, append_to_pb, unreachable};
 use super::faults::through;
+use super::merge::{Merged, merge_adjacent};
 use super::pool::{Lane, Peer};
 use super::sent::MessageKind;
 use super::server::{RaftServer, reply_to_pb, request_from_pb, stopped};
@@ -28,6 +29,9 @@ const MAX_COMMIT_DELAY: Duration = Duration::from_millis(1);
 
 /// The pause of a follower that is over its budget. Its disk writes about a message in this time.
 const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The most waiting messages that become one request for the engine. Flow control limits their bytes.
+const MAX_MERGED_MESSAGES: usize = 256;
 
 /// The messages of one stream that wait for their responses.
 #[derive(Default)]
@@ -222,7 +226,24 @@ impl RaftServer {
             std::future::ready(request)
         });
 
-        let replies = self.consensus.inner.raft.stream_append(requests);
+        // The engine responds to each request once, and in order.
+        let unanswered = Arc::<Mutex<VecDeque<_>>>::default();
+        let submitted = unanswered.clone();
+        let merged =
+            requests.ready_chunks(MAX_MERGED_MESSAGES).map(merge_adjacent).flat_map(futures::stream::iter);
+        let requests = merged.map(move |Merged { request, earlier_ends }| {
+            submitted.lock().push_back(earlier_ends);
+            request
+        });
+        let replies = self.consensus.inner.raft.stream_append(requests).flat_map(move |reply| {
+            let mut earlier_ends = unanswered.lock().pop_front().expect("each response has its request");
+            // A rejection concerns the first message, and ends the stream.
+            if !matches!(reply, Ok(Ok(_))) {
+                earlier_ends.clear();
+            }
+            futures::stream::iter(earlier_ends.into_iter().map(|end| Ok(Ok(end))).chain([reply]))
+        });
+
         let this = self.clone();
         let encode = move |result| reply_to_pb(result, this.declines());
         let replies = replies.map(move |reply| reply.map(&encode).map_err(stopped));

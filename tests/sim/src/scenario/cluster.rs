@@ -125,6 +125,13 @@ impl Cluster {
         self.machines.borrow_mut().kill(i);
     }
 
+    /// Restarts a node with a disk whose syncs take this long.
+    pub fn slow_disk(&self, i: usize, sync_delay: fn() -> Duration) {
+        self.stop(i);
+        self.machines.borrow().machines[i].sync_delay.set(sync_delay);
+        self.start(i);
+    }
+
     /// Starts a node again, and waits until it responds.
     pub fn start(&self, i: usize) {
         assert!(!self.runs(i), "{} runs already", host(i));

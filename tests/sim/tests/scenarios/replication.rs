@@ -186,3 +186,26 @@ fn the_leader_keeps_no_entries_for_a_follower_that_never_responds() {
         cluster.expect_healthy();
     });
 }
+
+/// The leader does not wait for this follower, but would have to as soon as the other one fails.
+#[test]
+fn a_follower_with_a_slow_disk_stays_less_than_a_second_behind() {
+    for (writes_per_second, seconds) in [(100, 10), (1000, 3)] {
+        Scenario::new(3).run(move |cluster| {
+            let leader = cluster.wait_leader();
+            cluster.slow_disk((leader + 1) % 3, || SECOND / 5);
+            cluster.ask_until(leader, Request::put("/key/a?ack=all", "0"), 200);
+
+            let mut writes = Vec::new();
+            for _ in 0..writes_per_second * seconds {
+                writes.push(cluster.begin(leader, Request::put("/key/a", "1")));
+                cluster.sleep(SECOND / writes_per_second);
+            }
+
+            cluster.put(leader, "/key/a?ack=all&timeout=1s", "2").expect(200);
+            for write in writes {
+                write.wait().expect(200);
+            }
+        });
+    }
+}
