@@ -37,11 +37,12 @@ pub const MAX_CONNECTIONS: usize = 4096;
 pub const RESERVED_CONNECTIONS: usize = 128;
 /// Connections to one address of `LISTEN_METRICS_URLS`. A supervisor and a few scrapers need one or two each.
 pub const PROBE_CONNECTIONS: usize = 64;
-/// The time until the first byte. A client that connects wants to send something, and ten seconds cover lost
-/// packets.
-pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time for a whole request head, from its first byte.
-pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time until the first byte. A starved client that opens hundreds of connections at once needs this long.
+pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for the TLS handshake, if any, and a whole request head, from the first byte.
+pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Each of these two while the connection limit is reached. Ten seconds cover lost packets.
+const OPENING_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(10);
 /// The idle time between two requests on one connection. It is longer than the 60 s after which proxies commonly close
 /// their idle connections, so that the proxy closes first and never sends into a closing connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
@@ -84,7 +85,7 @@ pub const H2_MAX_STREAMS: u32 = 10_000;
 pub const H2_REFUSED_STREAMS: u32 = 1_000;
 /// An idle HTTP/2 connection gets a ping this often ...
 pub const H2_PING_INTERVAL: Duration = Duration::from_secs(10);
-/// ... and is closed if the acknowledgement takes longer than this.
+/// ... and is closed if the acknowledgement takes longer than this, if it is a member's or connections are scarce.
 pub const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limits of one server. The defaults are the constants above.
@@ -143,10 +144,16 @@ impl Limits {
         Self { max_connections: PROBE_CONNECTIONS, reserved_connections: 0, ..Self::default() }
     }
 
+    /// The time for the first byte or for a head, which is `usual` unless the connection limit is reached.
+    #[doc(hidden)]
+    pub fn opening_timeout(usual: Duration, is_full: bool) -> Duration {
+        if is_full { usual.min(OPENING_TIMEOUT_WHEN_FULL) } else { usual }
+    }
+
     /// The interval at which a connection's deadlines are checked. A timeout fires at most this late, and an idle
     /// connection wakes up once per interval. The shorter idle timeout of a full server is not checked more often.
     pub fn check_interval(&self) -> Duration {
-        let shortest = self.first_byte_timeout.min(self.header_read_timeout);
+        let shortest = self.first_byte_timeout.min(self.header_read_timeout).min(OPENING_TIMEOUT_WHEN_FULL);
         shortest.min(self.idle_timeout).min(self.max_request_duration).min(self.unread_timeout) / 2
     }
 }

@@ -120,6 +120,9 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
+/// The same time for a connection with unacknowledged data, such as a ping, during which keepalive does not run.
+const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(90);
+
 struct RealListener(tokio::net::TcpListener);
 
 impl Listener for RealListener {
@@ -128,6 +131,7 @@ impl Listener for RealListener {
             let (stream, addr) = self.0.accept().await?;
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
+            super::platform::limit_retransmission(&SockRef::from(&stream), UNACKNOWLEDGED_TIMEOUT);
             // A socket for both families shows a client of IPv4 as `::ffff:10.0.0.1`.
             let addr =
                 if let IpAddr::V4(ip) = addr.ip().to_canonical() { (ip, addr.port()).into() } else { addr };

@@ -278,14 +278,16 @@ impl Deadlines {
             return None;
         }
         if !self.has_received {
-            return Some((self.received_at + limits.first_byte_timeout, TimeoutReason::Silent));
+            let timeout = Limits::opening_timeout(limits.first_byte_timeout, full);
+            return Some((self.received_at + timeout, TimeoutReason::Silent));
         }
         if let Some(since) = self.head_since {
-            return Some((since + limits.header_read_timeout, TimeoutReason::SlowHead));
+            let timeout = Limits::opening_timeout(limits.header_read_timeout, full);
+            return Some((since + timeout, TimeoutReason::SlowHead));
         }
         let idle = match full && !self.is_member() {
             true => limits.idle_timeout_when_full,
-            // Pings detect a client that is gone.
+            // A ping lets TCP detect a host that is gone.
             false if self.is_http2() => return None,
             false => limits.idle_timeout,
         };
@@ -386,6 +388,17 @@ mod tests {
         assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, TimeoutReason::Idle));
         deadlines.note_received(now);
         assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
+    }
+
+    #[test]
+    fn a_slow_handshake_ends_early_only_at_the_limit() {
+        let (limits, now) = (Limits::default(), Instant::now());
+        let mut deadlines = Deadlines::new(now);
+        for reason in [TimeoutReason::Silent, TimeoutReason::SlowHead] {
+            assert!(deadlines.check(now + Duration::from_secs(30), &limits, false).is_ok());
+            assert_eq!(deadlines.check(now + Duration::from_secs(10), &limits, true), Err(reason));
+            deadlines.note_received(now);
+        }
     }
 
     #[test]

@@ -271,6 +271,12 @@ impl<A: Application> Requests<A> {
         &self.activity
     }
 
+    /// Whether the other end must answer pings. A client that only stands still would have to renew all its
+    /// connections, which sets it further back, so usually TCP alone decides that it is gone.
+    pub fn must_answer_pings(&self) -> bool {
+        self.connection_kind == ConnectionKind::Member || self.slot.is_at_limit()
+    }
+
     /// Returns when no more requests may begin.
     pub async fn draining(&self) {
         match self.server.app.client_shutdown().filter(|_| self.connection_kind != ConnectionKind::Member) {

@@ -18,7 +18,6 @@ use hyper::body::Frame;
 use tokio::time::{Instant, Sleep};
 
 use super::Application;
-use super::activity::Activity;
 use super::connection::Requests;
 use super::leftover::{Leftover, MAX_HTTP2_BYTES, discard, is_grpc, make_drainable};
 use super::preface::MonitoredStream;
@@ -74,7 +73,7 @@ pub async fn serve<A: Application>(io: MonitoredStream, requests: &Requests<A>) 
         if accepted.is_pending()
             && let Some(pings) = &mut pings
         {
-            return pings.poll_gone(requests.activity(), cx);
+            return pings.poll_gone(requests, cx);
         }
         accepted
     })
@@ -232,7 +231,7 @@ impl HttpBody for Http2Body {
     }
 }
 
-/// Distinguishes a client that is gone from an idle one: only an idle client answers pings.
+/// Keeps proxies from closing a quiet connection, and distinguishes an idle client from one that is stalled or gone.
 struct Pings {
     pings: PingPong,
     interval: Duration,
@@ -250,13 +249,13 @@ impl Pings {
     }
 
     /// Ready when the client is gone.
-    fn poll_gone(&mut self, activity: &Activity, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_gone<A: Application>(&mut self, requests: &Requests<A>, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             if self.sent.is_some() && self.pings.poll_pong(cx).is_ready() {
                 self.sent = None;
             }
             ready!(self.timer.as_mut().poll(cx));
-            let (now, heard) = (Instant::now(), activity.received_at());
+            let (now, heard) = (Instant::now(), requests.activity().received_at());
             let next = match self.sent {
                 // Any bytes from the client are a sign of life, because the ping's acknowledgement may be behind a long
                 // body.
@@ -265,6 +264,8 @@ impl Pings {
             };
             if next > now {
                 self.timer.as_mut().reset(next);
+            } else if self.sent.is_some() && !requests.must_answer_pings() {
+                self.timer.as_mut().reset(now + self.timeout);
             } else if self.sent.is_some() || self.pings.send_ping(Ping::opaque()).is_err() {
                 return Poll::Ready(());
             } else {

@@ -218,6 +218,12 @@ fn directories_of<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<Ite
     groups.lines().filter_map(of_line).flatten()
 }
 
+/// Closes a TCP connection whose data stays unacknowledged for this long, instead of after a quarter of an hour.
+pub fn limit_retransmission(socket: &socket2::Socket, timeout: Duration) {
+    // Some sandboxes lack this option, which is no reason to refuse a client.
+    let _ = socket.set_tcp_user_timeout(Some(timeout));
+}
+
 pub fn tcp_segments() -> Option<Segments> {
     let text = fs::read_to_string("/proc/self/net/snmp").ok()?;
     // One line has the names, and the next one the values.

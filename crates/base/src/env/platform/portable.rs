@@ -59,6 +59,9 @@ pub fn cpu_limit() -> Option<CpuLimit> {
     None
 }
 
+/// The system's own limit applies.
+pub fn limit_retransmission(_socket: &socket2::Socket, _timeout: Duration) {}
+
 /// The counters of TCP, if the system publishes them.
 pub fn tcp_segments() -> Option<Segments> {
     None

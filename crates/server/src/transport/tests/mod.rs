@@ -241,10 +241,20 @@ async fn a_partial_http2_preface_is_http1() {
     assert!(reply.starts_with("HTTP/1.1 4"), "{reply}");
 }
 
-/// Over HTTP/2, pings tell a client that is gone from a client that only waits.
 #[tokio::test]
-async fn only_a_client_that_ignores_pings_is_cut_off() {
+async fn a_stalled_client_keeps_its_connection() {
     let running = start(Limits { ping_interval: SHORT, ping_timeout: SHORT, ..no_deadlines() }).await;
+    let mut stalled = running.connect().await;
+    stalled.write_all(HTTP2_HELLO).await.expect("sent");
+    assert!(tokio::time::timeout(10 * SHORT, read_all(&mut stalled)).await.is_err());
+}
+
+/// Over HTTP/2, pings tell a client that is stalled from a client that only waits.
+#[tokio::test]
+async fn at_the_limit_only_a_client_that_ignores_pings_is_cut_off() {
+    let running =
+        start(Limits { ping_interval: SHORT, ping_timeout: SHORT, max_connections: 2, ..no_deadlines() })
+            .await;
     let mut waiting = http2(&running).await;
     let call = waiting.send_request(request(KEEP_ALIVE, "application/grpc")).await.expect("served");
     for _ in 0..2 {
