@@ -19,6 +19,7 @@ const RETRY_UNREACHABLE_MS = 60_000;
 /** A member reports twice a second. After this time without an event, the other way to it takes over. */
 const QUIET_MS = 1500;
 const IDENTIFY = { mayLogIn: false, anonymous: true, timeoutMs: 3000 };
+const MAX_IDENTIFY_MS = 20_000;
 /** A stream begins with up to 100 old events, which may arrive before the list of members does. */
 const MAX_BACKLOG = 200;
 
@@ -26,6 +27,8 @@ const MAX_BACKLOG = 200;
 let relayStatus = null;
 /** The reply to /status at the page's origin. Behind a load balancer, the next one may come from another member. */
 let home = null;
+/** A load balancer may have chosen a frozen member, so the first attempt is short. A slow link gets longer ones. */
+let homeTimeoutMs = IDENTIFY.timeoutMs;
 /** The members that the page follows, by name. */
 const followers = new Map();
 /** Relayed events of members that the page does not follow yet, by name. */
@@ -82,7 +85,8 @@ export async function listen(onStranger) {
 
 /** Asks which member answers at the page's origin. Returns the status of the reply, which is 0 without one. */
 async function identifyHome() {
-  const { status, json } = await ask(null, "/status?limit=1", IDENTIFY);
+  const { status, json } = await ask(null, "/status?limit=1", { ...IDENTIFY, timeoutMs: homeTimeoutMs });
+  homeTimeoutMs = status ? IDENTIFY.timeoutMs : Math.min(2 * homeTimeoutMs, MAX_IDENTIFY_MS);
   if (json?.nodeId) home = json;
   return status;
 }

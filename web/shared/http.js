@@ -4,7 +4,7 @@
 import { askFirst } from "./dialog.js";
 
 /** The URL of the page, without its last slash. A proxy may serve it below a path. */
-export const HOME = location.origin + location.pathname.replace(/\/[^/]*$/, "");
+export const HOME = location.origin + location.pathname.replace(/\/(ui\/index\.html|[^/]*)$/, "");
 
 const TOKEN = "bellwether.token";
 const USER = "bellwether.user";

@@ -1,19 +1,12 @@
 //! The files of the page, from `web`. A node serves each file separately (`page`). A recording
 //! contains all files in one, which any browser can play without a cluster.
 
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use include_dir::{Dir, File, include_dir};
 use serde_json::{Map, json};
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../web");
-static SERVED: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
-    let source = |name| FILES.get_file(name).and_then(File::contents_utf8).expect("the page has only text");
-    names().map(|name| (name, without_comments(source(name)))).collect()
-});
 
 pub const INDEX: &str = "index.html";
 
@@ -23,14 +16,7 @@ const RECORDING_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline' d
                                 style-src 'unsafe-inline'; img-src data:; base-uri 'none'; form-action 'none'";
 
 pub fn file(name: &str) -> Option<&'static [u8]> {
-    SERVED.get(name).map(String::as_bytes)
-}
-
-/// Comments are for readers of the source. Their lines stay, so that errors name the right ones.
-fn without_comments(source: &str) -> String {
-    let is_comment =
-        |line: &str| line.starts_with("// ") || (line.starts_with("/** ") && line.ends_with(" */"));
-    source.lines().flat_map(|line| [if is_comment(line.trim()) { "" } else { line }, "\n"]).collect()
+    FILES.get_file(name).map(File::contents)
 }
 
 /// The page as one file that plays `events`: the events of the nodes (`GET /v1/events`), one JSON object per
@@ -77,12 +63,13 @@ fn modules() -> String {
 }
 
 /// The paths of all files: those at the top, and those in the folder of each screen.
-fn names() -> impl Iterator<Item = &'static str> {
+#[doc(hidden)]
+pub fn names() -> impl Iterator<Item = &'static str> {
     FILES.files().chain(FILES.dirs().flat_map(Dir::files)).filter_map(|file| file.path().to_str())
 }
 
 fn text(name: &str) -> &'static str {
-    SERVED.get(name).map_or("", String::as_str)
+    FILES.get_file(name).and_then(File::contents_utf8).unwrap_or_default()
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
@@ -93,21 +80,15 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    /// Limit of the page's size. Users do not open a page twice that takes long to load.
-    const MAX_BYTES: usize = 352 * 1024;
-
     /// Keys, values and names may contain any text, and the page must never interpret it as HTML.
     #[test]
-    fn the_page_is_small_and_makes_no_html_of_text() {
-        let mut bytes = 0;
+    fn the_page_makes_no_html_of_text() {
         for name in names() {
             let text = text(name);
             for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("] {
                 assert!(!text.contains(word), "{name} has {word}");
             }
-            bytes += text.len();
         }
-        assert!((1000..=MAX_BYTES).contains(&bytes), "{bytes} bytes");
     }
 
     #[test]

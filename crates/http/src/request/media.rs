@@ -9,13 +9,21 @@ pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 
 /// How much the client wants the media type, from 0 to 1. Wildcards do not count.
 pub fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+    quality_in(headers, header::ACCEPT, media_type)
+}
+
+pub fn accepts_gzip(headers: &HeaderMap) -> bool {
+    quality_in(headers, header::ACCEPT_ENCODING, "gzip") > 0.0
+}
+
+fn quality_in(headers: &HeaderMap, name: header::HeaderName, wanted: &str) -> f32 {
     let weight = |range: &str| {
         let mut parameters = range.split(';').filter_map(|parameter| parameter.trim().split_once('='));
         let weight = parameters.find(|(name, _)| name.eq_ignore_ascii_case("q"));
         weight.and_then(|(_, weight)| weight.parse().ok()).unwrap_or(1.0)
     };
-    let lists = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let ranges = lists.flat_map(|list| list.split(',')).filter(|range| is_type(range, media_type));
+    let lists = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
+    let ranges = lists.flat_map(|list| list.split(',')).filter(|range| is_type(range, wanted));
     ranges.map(weight).fold(0.0, f32::max)
 }
 

@@ -98,6 +98,8 @@ pub const CONSISTENCY: Param = param(
 );
 pub const CURSOR: Param = param("cursor", ParamType::Text, "the place where the reply before has ended");
 pub const END: Param = param("end", ParamType::Text, "the first key after the range");
+pub const CONTENT_HASH: Param =
+    param("v", ParamType::Text, "the hash of the file, with which browsers may cache it");
 pub const ENDPOINT: Param = param("endpoint", ParamType::Text, "the `--endpoint` of the suggested commands");
 pub const EXCERPTS: Param = param("excerpts", ParamType::Flag, "only the beginning of each value, as text");
 pub const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
