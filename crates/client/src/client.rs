@@ -10,12 +10,14 @@ use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::download::Download;
 use crate::download::{Headers, RECEIPT};
 use crate::idempotency::IdempotencyKeys;
 use crate::leader::Route;
 use crate::one_cluster::HomeCluster;
+use crate::options::DEFAULT_TIMEOUT;
 use crate::password::Password;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::token::Token;
@@ -23,11 +25,9 @@ use crate::transport::{Authorization, RawRequest, SendError, Transport};
 use crate::{Error, Tls, parse_endpoints};
 
 /// The timeout of a call to etcd's API: a node waits for a leader, and then for a majority.
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest error body that the client reads.
 const MAX_REFUSAL_BYTES: usize = 64 * 1024;
-/// The timeout of a status request. A paused node must not delay the others.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// A handle to a cluster. Clones share their connections and their knowledge about the leader.
 #[derive(Clone)]
@@ -184,7 +184,7 @@ impl Client {
     /// Sends a request with any method. Unless that is `GET`, tries another node only if nothing can have changed.
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
         let request = RawRequest::json(method, path, body);
-        self.check_endpoints().await?;
+        self.reach_cluster(CALL_TIMEOUT).await?;
         let mut unreachable = Vec::new();
         let (mut unanswered, mut unready) = (None, None);
         for endpoint in self.responsive_first() {
@@ -197,15 +197,19 @@ impl Client {
                 }
                 Ok(response) => return reply::call_result(&response),
                 Err(error @ SendError::NotSent(_)) => unreachable.push(error.why(endpoint)),
-                Err(error) if request.method == Method::GET => unanswered = Some(error.why(endpoint)),
+                Err(error) if request.method == Method::GET || matches!(error, SendError::NotConnected) => {
+                    unanswered = Some(error.why(endpoint));
+                }
                 Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
             }
         }
         if let Some(refusal) = unready {
             return reply::call_result(&refusal);
         }
-        Err(unanswered
-            .map_or_else(|| Error::Unreachable { why: unreachable.join("; ") }, |why| Error::Timeout { why }))
+        Err(unanswered.map_or_else(
+            || Error::Unreachable { why: unreachable.join("; ") },
+            |why| self.inner.transport.timed_out(why),
+        ))
     }
 
     /// Otherwise a caller's retries would all wait for the same frozen node.
@@ -282,34 +286,14 @@ impl Client {
         self.at_leader().await?.call(path, body).await
     }
 
-    /// The status of each endpoint, in the order of the endpoints.
-    pub async fn status(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
-        // All endpoints are asked at the same time, so a paused node does not delay the others.
-        let asked: Vec<_> = self
-            .inner
-            .endpoints
-            .iter()
-            .map(|endpoint| {
-                let (client, endpoint) = (self.clone(), endpoint.clone());
-                tokio::spawn(async move { client.status_of(&endpoint).await })
-            })
-            .collect();
-        let mut answers = Vec::with_capacity(asked.len());
-        for (endpoint, answer) in self.inner.endpoints.iter().zip(asked) {
-            let lost = |_| Err(Error::Timeout { why: "the status request was cancelled".to_owned() });
-            answers.push((endpoint.clone(), answer.await.unwrap_or_else(lost)));
-        }
-        answers
-    }
-
     /// The status of the node at `endpoint`.
     pub async fn status_of(&self, endpoint: &str) -> Result<NodeStatus, Error> {
-        reply::parse_status(&self.get_from(endpoint, "/status").await?)
+        reply::parse_status(&self.get_from(endpoint, "/status", DEFAULT_TIMEOUT).await?)
     }
 
     /// Whether the node at `endpoint` is ready to serve, with the body of its response (`/readyz`).
     pub async fn readiness_of(&self, endpoint: &str) -> Result<Result<String, String>, Error> {
-        let response = self.get_from(endpoint, "/readyz").await?;
+        let response = self.get_from(endpoint, "/readyz", DEFAULT_TIMEOUT).await?;
         let words = String::from_utf8_lossy(response.body()).trim().to_owned();
         Ok(if response.status().is_success() { Ok(words) } else { Err(words) })
     }
@@ -322,7 +306,10 @@ impl Client {
         limit: Duration,
     ) -> Result<Response<Bytes>, SendError> {
         self.within_cluster(node, request, |request| async move {
-            self.inner.transport.send(node, &request, limit).await
+            self.inner
+                .transport
+                .send_unless(node, &request, limit, self.until_another_serves(node, limit))
+                .await
         })
         .await
     }
@@ -334,17 +321,23 @@ impl Client {
         request: &RawRequest,
     ) -> Result<Response<Incoming>, SendError> {
         self.within_cluster(node, request, |request| async move {
-            self.inner.transport.begin(node, &request).await
+            let give_up = timeout(CALL_TIMEOUT, self.until_another_serves(node, CALL_TIMEOUT));
+            self.inner.transport.begin(node, &request, async { give_up.await.unwrap_or_default() }).await
         })
         .await
     }
 
-    pub(crate) async fn get_from(&self, endpoint: &str, target: &str) -> Result<Response<Bytes>, Error> {
+    pub(crate) async fn get_from(
+        &self,
+        endpoint: &str,
+        target: &str,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, Error> {
         self.inner.transport.keep_login(&self.inner.endpoints).await;
-        let sent = self.inner.transport.send(endpoint, &RawRequest::get(target), STATUS_TIMEOUT).await;
+        let sent = self.inner.transport.send_hedged(endpoint, &RawRequest::get(target), limit).await;
         sent.map_err(|error| match error {
             SendError::NotSent(_) => Error::Unreachable { why: error.why(endpoint) },
-            _ => Error::Timeout { why: error.why(endpoint) },
+            _ => self.inner.transport.timed_out(error.why(endpoint)),
         })
     }
 }

@@ -7,7 +7,7 @@ use http::header::{ETAG, HeaderName};
 use http::{Method, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::Error;
 use crate::jitter::jittered;
@@ -148,7 +148,8 @@ impl Download {
         request.headers.push(("if-range", self.tag.clone().ok_or_else(broke)?));
         let deadline = Instant::now() + self.resume_timeout;
         loop {
-            match self.transport.begin(&self.node, &request).await {
+            let give_up = sleep_until(deadline.max(Instant::now() + self.transport.overdue_after()));
+            match self.transport.begin(&self.node, &request, give_up).await {
                 Ok(rest) if rest.status() == StatusCode::PARTIAL_CONTENT => return Ok(rest.into_body()),
                 // The reply would start from the beginning.
                 Ok(_) => return Err(broke()),

@@ -1,5 +1,10 @@
 //! Errors of the client, named for what the caller does next.
 
+/// Begins the reason of an [`Error::NoLeader`] if the client could not even ask who leads.
+pub const NO_RESPONSE: &str = "no node has responded";
+/// Follows the address of a node that may only be slow.
+pub const NOT_IN_TIME: &str = "did not answer in time";
+
 /// The reason for which a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -25,8 +30,8 @@ pub enum Error {
     /// No node accepts connections. Nothing was changed.
     #[error("no node can be reached: {why}")]
     Unreachable { why: String },
-    /// Nodes answer, but none leads within the time allowed. Nothing was changed.
-    #[error("no leader: {why}")]
+    /// No leader was found within the time allowed. Nothing was changed.
+    #[error("{}{why}", if .why.starts_with(NO_RESPONSE) { "" } else { "no leader: " })]
     NoLeader { why: String },
     /// Within the time limit, every node was too busy or not ready. Nothing was changed; ask again later.
     #[error("refused: {message}")]
@@ -48,6 +53,14 @@ pub enum Error {
 impl Error {
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Error::Invalid { message: message.into(), hint: None }
+    }
+
+    /// The error of a write that was never sent. A timeout would leave its outcome in doubt.
+    pub(crate) fn before_write(self) -> Self {
+        match self {
+            Error::Timeout { why } => Error::NoLeader { why: format!("{NO_RESPONSE}: {why}") },
+            error => error,
+        }
     }
 
     /// Whether the same request may succeed later, because the cluster is busy or cannot be reached now. That

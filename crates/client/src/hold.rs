@@ -26,8 +26,6 @@ use crate::{
 
 /// The pause after a failed watch.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The time for which a release checks that the lock was still held.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a longer wait, a holder rewrites its description, so that its age does not include the wait.
 const NOTABLE_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a refusal that will probably come again, such as a missing permission.
@@ -137,7 +135,8 @@ impl Held {
         drop(watching);
 
         // The watch may not have delivered a deletion yet.
-        let options = ReadOptions { linearizable: true, timeout: CHECK_TIMEOUT, ..ReadOptions::default() };
+        let timeout = lease.keeper.client.inner.transport.overdue_after();
+        let options = ReadOptions { linearizable: true, timeout, ..ReadOptions::default() };
         if let Ok(None) = lease.keeper.client.get(&key, &options).await {
             lease.keeper.lose("somebody has released it");
         }

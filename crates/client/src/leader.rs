@@ -1,11 +1,12 @@
 //! Finds the node for a write: the leader, or a node that forwards to it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use tokio::task::JoinSet;
-
-use crate::client::lock;
+use crate::client::{CALL_TIMEOUT, lock};
 use crate::one_cluster::ANOTHER_CLUSTER;
+use crate::status_poll::StatusPoll;
+use crate::transport::OVERDUE;
 use crate::{Client, Error, NodeStatus, parse_endpoint};
 
 /// The target of a write.
@@ -24,19 +25,20 @@ impl Client {
     }
 
     /// Returns the remembered route to the leader, or asks the endpoints for the leader.
-    pub(crate) async fn route(&self) -> Result<Route, Error> {
+    pub(crate) async fn route(&self, poll: &mut StatusPoll<'_>) -> Result<Route, Error> {
         let known = lock(&self.inner.route).clone();
         if let Some(route) = known {
             return Ok(route);
         }
-        let route = self.find_leader().await?;
+        let route = self.find_leader(poll).await?;
         self.remember(Some(route.clone()));
         Ok(route)
     }
 
     /// A client whose only endpoint leads to the leader itself, if need be through another node.
     pub(crate) async fn at_leader(&self) -> Result<Self, Error> {
-        let route = self.find_leader().await?;
+        self.reach_cluster(CALL_TIMEOUT).await.map_err(Error::before_write)?;
+        let route = self.find_leader(&mut StatusPoll::new(self, CALL_TIMEOUT)).await?;
         let leader = match route.forwards {
             true => self.status_of(&route.node).await?.leader_id,
             false => None,
@@ -53,21 +55,15 @@ impl Client {
 
     /// Returns the first node that reports itself as the leader, so a paused node costs no time. If none does, uses
     /// what the other nodes know. A stale response does no harm: that node refuses the write, or names the new leader.
-    async fn find_leader(&self) -> Result<Route, Error> {
-        self.check_endpoints().await?;
+    async fn find_leader(&self, poll: &mut StatusPoll<'_>) -> Result<Route, Error> {
         let full_node = lock(&self.inner.full_node).take();
-        let mut asked = JoinSet::new();
-        for endpoint in self.inner.endpoints.clone() {
-            let client = self.clone();
-            asked.spawn(async move {
-                let answer = client.full_status_of(&endpoint).await;
-                (endpoint, answer)
-            });
-        }
-        let mut answers = Vec::with_capacity(self.inner.endpoints.len());
-        while let Some(answer) = asked.join_next().await {
-            // A task can only be lost while the runtime shuts down.
-            let Ok((url, mut answer)) = answer else { continue };
+        let mut answers = BTreeMap::new();
+        poll.begin_round();
+        while let Some((url, mut answer)) = poll.next(OVERDUE).await {
+            // The nodes may have come up since the call began.
+            if answer.is_ok() {
+                self.check_endpoints().await?;
+            }
             if let Ok(status) = &answer
                 && !self.accepts(status.cluster_id.as_deref()).await
             {
@@ -85,8 +81,10 @@ impl Client {
                     return Ok(Route { node: url, forwards: !status.node.leads() });
                 }
             }
-            answers.push((url, answer.map(|status| status.node)));
+            answers.insert(url, answer.map(|status| status.node));
         }
+        answers.extend(poll.silent());
+
         let unreachable_leader = lock(&self.inner.unreachable_leader).clone();
         reported_leader(&answers, |url| {
             self.route_to(url).filter(|route| Some(&route.node) != unreachable_leader.as_ref())
@@ -98,7 +96,7 @@ impl Client {
 /// term. If there is no `route_to` that address, as with the names of containers, the target is the node that gave the
 /// address, because it forwards writes.
 fn reported_leader(
-    answers: &[(String, Result<NodeStatus, Error>)],
+    answers: &BTreeMap<String, Result<NodeStatus, Error>>,
     route_to: impl Fn(&str) -> Option<Route>,
 ) -> Result<Route, Error> {
     let heard = || answers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref().ok()?)));
@@ -112,10 +110,17 @@ fn reported_leader(
         let why = status.not_ready.as_deref().unwrap_or_default();
         return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id) });
     }
-    let why = answers.iter().filter_map(|(_, answer)| answer.as_ref().err().map(ToString::to_string));
-    let why = why.collect::<Vec<_>>().join("; ");
-    if answers.iter().all(|(_, answer)| matches!(answer, Err(Error::Unreachable { .. }))) {
-        return Err(Error::Unreachable { why: why.replace("no node can be reached: ", "") });
+    let reasons = answers.values().filter_map(|answer| answer.as_ref().err()).map(|error| match error {
+        Error::Unreachable { why } | Error::Timeout { why } => why.clone(),
+        error => error.to_string(),
+    });
+    let why = Vec::from_iter(reasons).join("; ");
+    if answers.values().all(|answer| matches!(answer, Err(Error::Unreachable { .. }))) {
+        return Err(Error::Unreachable { why });
+    }
+    if answers.values().all(|answer| matches!(answer, Err(Error::Unreachable { .. } | Error::Timeout { .. })))
+    {
+        return Err(Error::Timeout { why }.before_write());
     }
     let why = if why.is_empty() { "no node knows one".to_owned() } else { why };
     Err(Error::NoLeader { why })

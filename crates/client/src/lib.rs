@@ -7,6 +7,7 @@
 mod admin;
 mod boot_clock;
 mod client;
+mod connector;
 mod debug;
 mod deletions;
 mod download;
@@ -33,6 +34,7 @@ mod revert;
 mod rows;
 mod shared_view;
 mod sse;
+mod status_poll;
 mod target;
 pub mod tls;
 mod token;
@@ -72,5 +74,6 @@ pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::deletions::Deletions;
     pub use crate::download::Receipt;
+    pub use crate::error::{NO_RESPONSE, NOT_IN_TIME};
     pub use crate::jitter::jittered;
 }

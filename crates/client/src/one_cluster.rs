@@ -5,18 +5,19 @@
 //! to work if they differ. From then on, each request names that cluster, so a node that has come to belong to
 //! another one refuses it, and counts as unreachable. If the whole cluster was replaced, the client follows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::lock;
 use crate::download::Download;
+use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::CLUSTER;
-use crate::transport::{RawRequest, SendError};
+use crate::status_poll::StatusPoll;
+use crate::transport::{OVERDUE, RawRequest, SendError};
 use crate::{Client, Error};
 
 /// The time for the other endpoints after the first one has answered, so that a paused node costs little.
@@ -40,14 +41,29 @@ impl Client {
     /// Fails if the endpoints belong to different clusters. All calls for keys, leases and operators do this first.
     /// After one success, it returns at once.
     pub async fn check_endpoints(&self) -> Result<(), Error> {
-        self.inner.transport.keep_login(&self.inner.endpoints).await;
-        if self.inner.endpoints.len() == 1 || lock(&self.inner.home).is_some() {
+        match self.reach_cluster(DEFAULT_TIMEOUT).await {
+            Err(silence) if silence.is_temporary() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Like [`Client::check_endpoints`], but also fails if this has used up the caller's time.
+    pub(crate) async fn reach_cluster(&self, timeout: Duration) -> Result<(), Error> {
+        let deadline = Instant::now() + timeout.max(OVERDUE);
+        let (transport, endpoints) = (&self.inner.transport, self.endpoints());
+        let silence = || transport.timed_out(SendError::TimedOut.why(&endpoints.join(", ")));
+        timeout_at(deadline, transport.keep_login(endpoints)).await.map_err(|_| silence())?;
+        if endpoints.len() == 1 || lock(&self.inner.home).is_some() {
             return Ok(());
         }
-        let mut survey = self.survey().await;
+
+        let mut survey = self.survey(deadline - Instant::now()).await;
+        if survey.is_empty() && Instant::now() >= deadline {
+            return Err(silence());
+        }
         if clusters(&survey).len() > 1 {
             tokio::time::sleep(REJOIN_TIME).await;
-            survey = self.survey().await;
+            survey = self.survey(timeout).await;
         }
 
         let clusters = clusters(&survey);
@@ -121,7 +137,7 @@ impl Client {
 
         // A single node of another cluster is not a replacement, even if the client's own cluster is down at the
         // moment.
-        let survey = self.survey().await;
+        let survey = self.survey(DEFAULT_TIMEOUT).await;
         let clusters = clusters(&survey);
         let endpoints =
             clusters.iter().find(|(other, _)| **other == id).map_or(Vec::new(), |(_, at)| at.clone());
@@ -140,26 +156,14 @@ impl Client {
         lock(&self.inner.home).as_ref()?.id.clone()
     }
 
-    async fn survey(&self) -> EndpointClusters {
-        let mut asked = JoinSet::new();
-        for endpoint in BTreeSet::from_iter(self.inner.endpoints.clone()) {
-            let client = self.clone();
-            asked.spawn(async move { (client.full_status_of(&endpoint).await, endpoint) });
-        }
-
+    async fn survey(&self, timeout: Duration) -> EndpointClusters {
         let mut survey = EndpointClusters::new();
-        let mut deadline = None;
-        loop {
-            let next = match deadline {
-                None => asked.join_next().await,
-                Some(deadline) => timeout_at(deadline, asked.join_next()).await.ok().flatten(),
-            };
-            let Some(answer) = next else { return survey };
-            if let Ok((Ok(status), endpoint)) = answer {
-                deadline = deadline.or(Some(Instant::now() + GRACE));
-                survey.insert(endpoint, status.cluster_id);
-            }
+        let mut poll = StatusPoll::new(self, timeout);
+        poll.begin_round();
+        while let Some((endpoint, status)) = poll.next(GRACE).await {
+            survey.extend(status.map(|status| (endpoint, status.cluster_id)));
         }
+        survey
     }
 }
 

@@ -22,6 +22,7 @@ use crate::client::lock;
 use crate::jitter::jittered;
 use crate::leader::Route;
 use crate::reply::{self, Refusal, ReplyKind};
+use crate::status_poll::StatusPoll;
 use crate::target::Target;
 use crate::transport::{RawRequest, SendError};
 use crate::{Client, Error, Value};
@@ -153,22 +154,23 @@ impl Deadline {
 impl Client {
     /// Sends a write until it succeeds, fails permanently, or the deadline passes.
     pub(crate) async fn write(&self, write: Write) -> Outcome {
-        self.check_endpoints().await?;
+        self.reach_cluster(write.timeout).await.map_err(Error::before_write)?;
         let mut deadline = Deadline::after(write.timeout);
+        let mut poll = StatusPoll::new(self, write.timeout);
         let mut earlier = EarlierAttempts::default();
         let mut key = None;
         loop {
             let route = tokio::select! { biased;
                 Some(outcome) = earlier.outcome() => return outcome,
-                route = self.route() => route,
+                route = self.route(&mut poll) => route,
             };
             let attempt = match route {
                 Err(error @ Error::Unreachable { .. }) if !earlier.may_apply() => return Err(error),
                 Err(error) => Attempt::refused(error),
                 // The search for the leader took all the time.
-                Ok(_) if deadline.remaining().is_zero() => {
-                    Attempt::refused(Error::NoLeader { why: "it was not found in time".to_owned() })
-                }
+                Ok(_) if deadline.remaining().is_zero() => Attempt::refused(
+                    Error::Timeout { why: SendError::TimedOut.why("the leader") }.before_write(),
+                ),
                 Ok(route) => {
                     if !earlier.may_apply() {
                         key = self.key_of(&write)?;
@@ -230,9 +232,9 @@ impl Client {
                 self.remember(None);
                 let why = error.why(&route.node);
                 return match error {
-                    SendError::NotSent(_) => {
+                    SendError::NotSent(_) | SendError::NotConnected => {
                         *lock(&self.inner.unreachable_leader) = Some(route.node.clone());
-                        Attempt::refused(Error::NoLeader { why })
+                        Attempt::refused(Error::Timeout { why }.before_write())
                     }
                     SendError::Broken(_) | SendError::TimedOut => Attempt::Failed(Error::Unknown { why }),
                 };
@@ -261,7 +263,7 @@ impl Client {
 
     /// Reads from any node, until the deadline passes.
     pub(crate) async fn read(&self, read: Read) -> Outcome {
-        self.check_endpoints().await?;
+        self.reach_cluster(read.timeout).await?;
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
         let mut last: Option<Error> = None;
         let mut overdue = OverdueReads::new();
@@ -276,7 +278,10 @@ impl Client {
             }
             if !deadline.pause(None).await {
                 let why = "no node answered".to_owned();
-                return Err(last.unwrap_or(Error::Timeout { why }));
+                return Err(match last.unwrap_or(Error::Timeout { why }) {
+                    Error::Timeout { why } => self.inner.transport.timed_out(why),
+                    error => error,
+                });
             }
         }
     }
@@ -427,7 +432,7 @@ impl Failures {
         let why = error.why(node);
         match error {
             SendError::NotSent(_) => self.unreachable.push(why),
-            SendError::Broken(_) | SendError::TimedOut => self.silent = Some(why),
+            SendError::NotConnected | SendError::Broken(_) | SendError::TimedOut => self.silent = Some(why),
         }
     }
 

@@ -10,13 +10,13 @@ use std::time::Duration;
 use http::{HeaderValue, StatusCode};
 use serde::Deserialize;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, timeout_at};
 
-use crate::client::lock;
+use crate::client::{CALL_TIMEOUT, lock};
 use crate::jitter::jittered;
 use crate::transport::{RawRequest, Transport};
 use crate::{Error, reply};
 
-const TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after an attempt at which some node could not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause if no node renews this token, because it is of another kind, or they have an older version.
@@ -73,12 +73,14 @@ impl Token {
         let mut asked = JoinSet::new();
         for endpoint in endpoints {
             let (transport, endpoint, request) = (anonymous.clone(), endpoint.clone(), request.clone());
-            asked.spawn(async move { transport.send(&endpoint, &request, TIMEOUT).await.ok() });
+            asked.spawn(async move { transport.send_hedged(&endpoint, &request, CALL_TIMEOUT).await.ok() });
         }
 
         let mut answers = 0;
-        while let Some(response) = asked.join_next().await {
+        let mut deadline = Instant::now() + CALL_TIMEOUT;
+        while let Ok(Some(response)) = timeout_at(deadline, asked.join_next()).await {
             let Ok(Some(response)) = response else { continue };
+            deadline = deadline.min(Instant::now() + anonymous.overdue_after());
             answers += usize::from(
                 !response.status().is_server_error() && response.status() != StatusCode::TOO_MANY_REQUESTS,
             );

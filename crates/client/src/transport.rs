@@ -1,6 +1,8 @@
 //! Sends one request over a pooled HTTP/1.1 connection. A failure says whether the node may have seen the
 //! request.
 
+use std::future::pending;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,23 +12,23 @@ use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{Client as HttpClient, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::lock;
+use crate::connector::Connector;
+use crate::error::NOT_IN_TIME;
 use crate::password::Password;
 use crate::tls::Stamp;
 use crate::token::Token;
 use crate::{Error, Tls};
 
-/// The time in which a node must accept a connection. A running node does so at once. Without this limit, a
-/// host that is gone would cost the whole deadline.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
-/// A silent connection is probed this often, and given up after this many probes without an answer.
-const KEEPALIVE: Duration = Duration::from_secs(10);
-const KEEPALIVE_RETRIES: u32 = 3;
+/// A nearby node that has not responded after this time may be frozen or gone, so the client also tries elsewhere.
+pub(crate) const OVERDUE: Duration = Duration::from_secs(1);
 /// Idle connections are closed before the server closes them. Otherwise a request could be sent into a
 /// connection that is just being closed, and its outcome would be unknown without need.
 const POOL_IDLE: Duration = Duration::from_secs(10);
@@ -39,6 +41,8 @@ const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
 pub(crate) enum SendError {
     /// The request was not sent, so the node cannot have acted on it.
     NotSent(String),
+    /// The request was not sent, because the connection was still being opened.
+    NotConnected,
     /// The request may have arrived.
     Broken(String),
     /// The request was sent, and no response came in time.
@@ -50,7 +54,7 @@ impl SendError {
         match self {
             SendError::NotSent(why) => format!("{node}: {why}"),
             SendError::Broken(why) => format!("the connection to {node} broke: {why}"),
-            SendError::TimedOut => format!("{node} did not answer in time"),
+            SendError::NotConnected | SendError::TimedOut => format!("{node} {NOT_IN_TIME}"),
         }
     }
 }
@@ -91,15 +95,27 @@ pub(crate) struct Transport {
     pub member: Option<HeaderValue>,
 }
 
-type Connections = HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>;
+type Connections = HttpClient<HttpsConnector<Connector>, Full<Bytes>>;
 
 /// The connections that were made with the present certificates.
 struct Pool {
     tls: Tls,
-    current: Mutex<(Stamp, Connections)>,
+    connector: Connector,
+    current: Mutex<(Stamp, Arc<ClientConfig>, Connections)>,
 }
 
 impl Pool {
+    fn new(tls: Tls, connector: Connector, stamp: Stamp, config: Arc<ClientConfig>) -> Arc<Self> {
+        let connections = Self::connect_with(&connector, &config);
+        Arc::new(Self { tls, connector, current: Mutex::new((stamp, config, connections)) })
+    }
+
+    /// A pool with the same certificates, and no connections yet.
+    fn empty_copy(&self) -> Arc<Self> {
+        let (stamp, config, _) = lock(&self.current).clone();
+        Self::new(self.tls.clone(), Connector::default(), stamp, config)
+    }
+
     fn connections(&self) -> Connections {
         // The stamp is taken before the files are read, so that a change in between is noticed next time.
         let stamp = self.tls.stamp();
@@ -108,25 +124,18 @@ impl Pool {
         if current.0 != stamp
             && let Ok(config) = self.tls.config()
         {
-            *current = (stamp, Self::connect_with(config));
+            let connections = Self::connect_with(&self.connector, &config);
+            *current = (stamp, config.into(), connections);
         }
-        current.1.clone()
+        current.2.clone()
     }
 
-    fn connect_with(tls: ClientConfig) -> Connections {
-        let mut connector = HttpConnector::new();
-        connector.enforce_http(false);
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        // A download may wait long for its next part, but not for a host that is gone.
-        connector.set_keepalive(Some(KEEPALIVE));
-        connector.set_keepalive_interval(Some(KEEPALIVE));
-        connector.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
+    fn connect_with(connector: &Connector, tls: &ClientConfig) -> Connections {
         let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls)
+            .with_tls_config(tls.clone())
             .https_or_http()
             .enable_http1()
-            .wrap_connector(connector);
+            .wrap_connector(connector.clone());
         // hyper itself repeats a request only if a pooled connection closed before any byte was written. That
         // is as safe as after a refused connection.
         HttpClient::builder(TokioExecutor::new())
@@ -138,8 +147,22 @@ impl Pool {
 
 impl Transport {
     pub(crate) fn new(authorization: Option<Authorization>, tls: &Tls) -> Result<Self, Error> {
-        let current = Mutex::new((tls.stamp(), Pool::connect_with(tls.config()?)));
-        Ok(Self { pool: Arc::new(Pool { tls: tls.clone(), current }), authorization, member: None })
+        let pool = Pool::new(tls.clone(), Connector::default(), tls.stamp(), tls.config()?.into());
+        Ok(Self { pool, authorization, member: None })
+    }
+
+    /// [`OVERDUE`] at this client's distance, for a request that may need round trips for TCP, TLS and itself.
+    pub(crate) fn overdue_after(&self) -> Duration {
+        OVERDUE + 3 * self.pool.connector.connect_time()
+    }
+
+    /// The error of a call whose time has run out without any response.
+    pub(crate) fn timed_out(&self, why: String) -> Error {
+        if self.pool.connector.reaches_no_host() {
+            Error::Unreachable { why }
+        } else {
+            Error::Timeout { why }
+        }
     }
 
     /// Makes sure that the token, if there is one, is exchanged for a newer one in time.
@@ -166,13 +189,79 @@ impl Transport {
         raw: &RawRequest,
         limit: Duration,
     ) -> Result<Response<Bytes>, SendError> {
-        let request = self.authorized(build(node, raw)?);
-        tokio::time::timeout(limit, self.exchange(request)).await.unwrap_or(Err(SendError::TimedOut))
+        self.send_unless(node, raw, limit, pending()).await
     }
 
-    /// Sends `raw` to `node`. Returns when the reply begins.
-    pub(crate) async fn begin(&self, node: &str, raw: &RawRequest) -> Result<Response<Incoming>, SendError> {
-        self.request(self.authorized(build(node, raw)?)).await
+    /// Like [`Transport::send`], but sends nothing if `give_up` ends before there is a connection.
+    pub(crate) async fn send_unless(
+        &self,
+        node: &str,
+        raw: &RawRequest,
+        limit: Duration,
+        give_up: impl Future<Output = ()>,
+    ) -> Result<Response<Bytes>, SendError> {
+        let deadline = Instant::now() + limit;
+        let give_up = async { timeout_at(deadline, give_up).await.unwrap_or_default() };
+        let exchange = async {
+            let (parts, body) = self.begin(node, raw, give_up).await?.into_parts();
+            let body = Limited::new(body, MAX_REPLY_BYTES).collect().await;
+            let body = body.map_err(|error| SendError::Broken(root_cause(error.as_ref())))?;
+            Ok(Response::from_parts(parts, body.to_bytes()))
+        };
+        timeout_at(deadline, exchange).await.unwrap_or(Err(SendError::TimedOut))
+    }
+
+    /// Sends a small read, and again whenever it is overdue, because a load balancer may have chosen a frozen node, or a
+    /// firewall may have forgotten the connection. The first result counts.
+    pub(crate) async fn send_hedged(
+        &self,
+        node: &str,
+        raw: &RawRequest,
+        limit: Duration,
+    ) -> Result<Response<Bytes>, SendError> {
+        debug_assert_eq!(raw.method, Method::GET, "it must be harmless to repeat");
+        let mut first = pin!(self.send(node, raw, limit));
+        let mut hedges = JoinSet::new();
+        let mut delay = self.overdue_after();
+        loop {
+            tokio::select! { biased;
+                result = &mut first => return result,
+                Some(Ok(result)) = hedges.join_next() => return result,
+                () = sleep(delay) => delay *= 2,
+            }
+            // In the same pool, it would take over the first attempt's connection, which the next request needs.
+            let transport = Self { pool: self.pool.empty_copy(), ..self.clone() };
+            let (node, raw) = (node.to_owned(), raw.clone());
+            hedges.spawn(async move { transport.send(&node, &raw, limit).await });
+        }
+    }
+
+    /// Sends `raw` to `node`, unless `give_up` ends before there is a connection. Returns when the reply begins.
+    pub(crate) async fn begin(
+        &self,
+        node: &str,
+        raw: &RawRequest,
+        give_up: impl Future<Output = ()>,
+    ) -> Result<Response<Incoming>, SendError> {
+        let mut request = self.authorized(build(node, raw)?);
+        // hyper reports the connection before it writes, and only while `response` is being polled.
+        let mut connection = capture_connection(&mut request);
+        let mut response = self.start(request);
+
+        let result = tokio::select! { biased;
+            result = &mut response => result,
+            () = async { drop(connection.wait_for_connection_metadata().await) } => response.await,
+            () = give_up => {
+                if connection.connection_metadata().is_none() {
+                    return Err(SendError::NotConnected);
+                }
+                response.await
+            }
+        };
+        result.map_err(|error| match error.is_connect() {
+            true => SendError::NotSent(root_cause(&error)),
+            false => SendError::Broken(root_cause(&error)),
+        })
     }
 
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {
@@ -191,20 +280,6 @@ impl Transport {
     #[inline(never)]
     fn start(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
         self.pool.connections().request(request)
-    }
-
-    async fn request(&self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, SendError> {
-        self.start(request).await.map_err(|error| match error.is_connect() {
-            true => SendError::NotSent(root_cause(&error)),
-            false => SendError::Broken(root_cause(&error)),
-        })
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Bytes>, SendError> {
-        let (parts, body) = self.request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_REPLY_BYTES).collect().await;
-        let body = body.map_err(|error| SendError::Broken(root_cause(error.as_ref())))?;
-        Ok(Response::from_parts(parts, body.to_bytes()))
     }
 }
 

@@ -1,6 +1,8 @@
 //! The format of a cluster's log, which decides whether an upgrade can still be rolled back.
 
 use http::Method;
+use std::time::Duration;
+
 use serde::Deserialize;
 
 use crate::options::DEFAULT_TIMEOUT;
@@ -37,6 +39,8 @@ pub(crate) struct FullStatus {
     pub log_format: Option<LogFormat>,
     #[serde(default)]
     pub cluster_id: Option<String>,
+    #[serde(default)]
+    pub silent_members: Vec<String>,
     #[serde(flatten)]
     pub leader_reason: Option<LeaderReason>,
 }
@@ -51,7 +55,15 @@ impl FullStatus {
 
 impl Client {
     pub(crate) async fn full_status_of(&self, endpoint: &str) -> Result<FullStatus, Error> {
-        reply::parse_status(&self.get_from(endpoint, "/status").await?)
+        self.full_status_within(endpoint, DEFAULT_TIMEOUT).await
+    }
+
+    pub(crate) async fn full_status_within(
+        &self,
+        endpoint: &str,
+        limit: Duration,
+    ) -> Result<FullStatus, Error> {
+        reply::parse_status(&self.get_from(endpoint, "/status", limit).await?)
     }
 
     /// Returns `None` if the node at `endpoint` has no cluster yet, or runs a version that does not report formats.

@@ -23,16 +23,14 @@ use crate::requests::Deadline;
 use crate::rows::Row;
 use crate::sse::{Event, Parser};
 use crate::target::Target;
-use crate::transport::{RawRequest, SendError, Transport, root_cause};
+use crate::transport::{OVERDUE, RawRequest, SendError, Transport, root_cause};
 use crate::{Change, Client, Error, KeyRange, ReadOptions};
 
 /// A node sends at least an empty event every 10 s. A node that is silent for longer has lost this connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A watch probes its node at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_millis(1500);
-/// The timeout of a probe, unless the node has needed longer to begin the watch.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time in which a node must begin its reply. A node that is behind waits for the others.
+/// The longest time after which a watch also tries the next node. A node that is behind waits for the others.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default time for which a watch tries to reconnect before it returns an error.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,6 +60,10 @@ pub struct Watch {
     /// The index of the endpoint that is asked first.
     node: usize,
     stream: Option<Stream>,
+    /// The attempts to open a stream after `revision`. An overdue one continues beside the next.
+    opening: JoinSet<Opened>,
+    /// The time at which the newest attempt is overdue, while it is being awaited.
+    overdue_at: Option<Instant>,
     reconnect_timeout: Duration,
     /// The deadline for reconnecting, counted from the last sign of life from a node.
     reconnect_deadline: Option<Deadline>,
@@ -74,6 +76,14 @@ struct Stream {
     heard_at: Instant,
     /// Ends when the node no longer answers. It runs by itself, because a caller may cancel each wait.
     probing: JoinSet<()>,
+}
+
+/// The end of an attempt to open a stream.
+struct Opened {
+    /// The index of its endpoint.
+    node: usize,
+    took: Duration,
+    response: Result<Response<Incoming>, SendError>,
 }
 
 /// A failure after which the watch tries another node.
@@ -118,6 +128,8 @@ impl Client {
             is_seen: listed == revision,
             node: self.inner.reader.load(Ordering::Relaxed),
             stream: None,
+            opening: JoinSet::new(),
+            overdue_at: None,
             reconnect_timeout: DEFAULT_TIMEOUT,
             reconnect_deadline: None,
         };
@@ -177,7 +189,7 @@ impl Watch {
                     if stream.opened_at.elapsed() > STABLE_AFTER {
                         // The node may have been gone for as long as it takes to notice that.
                         self.reconnect_deadline =
-                            Some(Deadline::after(self.reconnect_timeout.saturating_sub(PROBE_TIMEOUT)));
+                            Some(Deadline::after(self.reconnect_timeout.saturating_sub(OVERDUE)));
                     }
                     self.fail_over(Error::Timeout { why }).await?;
                     continue;
@@ -235,20 +247,40 @@ impl Watch {
         Ok(())
     }
 
-    async fn open(&mut self) -> Result<Result<Stream, Retryable>, Error> {
-        self.client.check_endpoints().await?;
-        let endpoints = &self.client.inner.endpoints;
-        let node = &endpoints[self.node % endpoints.len()];
+    fn begin_attempt(&mut self) {
+        let (client, node) = (self.client.clone(), self.node);
         let target = Target::new("/v1/watch").with_range(&self.range).with("since", self.revision);
         let mut headers = self.cluster.headers();
         // A cluster that was put back from a copy of its files has the same id, but lacks that revision.
         headers.extend(self.is_seen.then(|| ("last-event-id", self.revision.to_string())));
         let request = RawRequest { headers, ..RawRequest::get(target.as_str()) };
+        self.opening.spawn(async move {
+            let asked_at = Instant::now();
+            let response = timeout(IDLE_TIMEOUT, client.begin(&client.endpoints()[node], &request)).await;
+            Opened { node, took: asked_at.elapsed(), response: response.unwrap_or(Err(SendError::TimedOut)) }
+        });
+    }
+
+    async fn open(&mut self) -> Result<Result<Stream, Retryable>, Error> {
+        self.client.check_endpoints().await?;
         // One paused node must not use up much more than the rest of the reconnect timeout.
         let left = self.reconnect_deadline.as_ref().map_or(self.reconnect_timeout, Deadline::remaining);
-        let (asked_at, limit) = (Instant::now(), left.clamp(2 * PROBE_TIMEOUT, BEGIN_TIMEOUT));
-        let begun = timeout(limit, self.client.begin(node, &request));
-        let response = match begun.await.unwrap_or(Err(SendError::TimedOut)) {
+        // A caller may cancel each wait, which must neither add an attempt nor prolong it.
+        if self.overdue_at.is_none() {
+            self.begin_attempt();
+        }
+        let overdue_at =
+            *self.overdue_at.get_or_insert(Instant::now() + left.clamp(2 * OVERDUE, BEGIN_TIMEOUT));
+        let opened = timeout_at(overdue_at, self.opening.join_next()).await;
+        self.overdue_at = None;
+
+        let endpoints = self.client.endpoints();
+        let Ok(Some(Ok(opened))) = opened else {
+            let why = SendError::TimedOut.why(&endpoints[self.node]);
+            return Ok(Err(Retryable(self.client.inner.transport.timed_out(why))));
+        };
+        let node = &endpoints[opened.node];
+        let response = match opened.response {
             Ok(response) => response,
             Err(error @ SendError::NotSent(_)) => {
                 return Ok(Err(Retryable(Error::Unreachable { why: error.why(node) })));
@@ -257,9 +289,11 @@ impl Watch {
         };
         let (head, body) = response.into_parts();
         if head.status.is_success() {
+            self.node = opened.node;
+            self.opening = JoinSet::new();
             self.cluster.learn(&head.headers);
             let (now, mut probing) = (Instant::now(), JoinSet::new());
-            let limit = PROBE_TIMEOUT.max(3 * (now - asked_at));
+            let limit = self.client.inner.transport.overdue_after().max(OVERDUE + 2 * opened.took);
             probing.spawn(until_unresponsive(self.client.inner.transport.anonymous(), node.clone(), limit));
             return Ok(Ok(Stream {
                 body,
@@ -277,7 +311,7 @@ impl Watch {
     /// Switches to the next node. Returns the error if no node has responded for too long.
     async fn fail_over(&mut self, error: Error) -> Result<(), Error> {
         self.stream = None;
-        self.node = self.node.wrapping_add(1);
+        self.node = (self.node + 1) % self.client.endpoints().len();
         let reconnect_timeout = self.reconnect_timeout;
         let reconnect_deadline =
             self.reconnect_deadline.get_or_insert_with(|| Deadline::after(reconnect_timeout));
@@ -318,7 +352,9 @@ async fn until_unresponsive(transport: Transport, node: String, limit: Duration)
     loop {
         sleep(PROBE_INTERVAL).await;
         // Any response will do. A node that refuses new connections may still serve this one.
-        if let Err(SendError::TimedOut) = transport.send(&node, &RawRequest::get("/livez"), limit).await {
+        if let Err(SendError::NotConnected | SendError::TimedOut) =
+            transport.send(&node, &RawRequest::get("/livez"), limit).await
+        {
             return;
         }
     }

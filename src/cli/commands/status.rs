@@ -80,7 +80,11 @@ impl Status {
         if self.watch {
             return endpoints::block_on(live::watch(&client));
         }
-        let (rows, unreachable) = endpoints::run(Call::Read, async { Ok(collect(&client).await) })?;
+        endpoints::run(Call::Read, self.show(&client))
+    }
+
+    async fn show(&self, client: &Client) -> Result<(), Failure> {
+        let (rows, unreachable) = collect(client).await;
         if rows.is_empty() {
             let why = unreachable.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
             return Err(Error::Unreachable { why }.into());
@@ -88,8 +92,7 @@ impl Status {
         let silent = silent(&rows);
         // These flags are for scripts that poll.
         let is_gate = self.ready || self.all_ready;
-        let health =
-            if is_gate { None } else { endpoints::run(Call::Read, async { Ok(health(&rows).await) })? };
+        let health = if is_gate { None } else { health(&rows).await };
         let format = self.format.format_with(Format::Jsonl);
         let mut nodes =
             rows.iter().map(|row| row.json(health.as_ref())).chain(silent.iter().map(silent_json));
@@ -114,7 +117,7 @@ impl Status {
         if let Some(format) = format.filter(|format| format.rollback_possible && has_notes) {
             output::note(log_format::describe(format));
         }
-        if let Err(mixed) = endpoints::run(Call::Read, async { Ok(client.check_endpoints().await) })? {
+        if let Err(mixed) = client.check_endpoints().await {
             return Err(Failure::error(&mixed).hint(mixed.hint().unwrap_or_default()));
         }
         if let Some(row) = rows.iter().find(|row| self.ready && row.ready.is_err()) {
@@ -124,7 +127,7 @@ impl Status {
             return Err(Failure::error(format!("{} is ready, but {AWAIT_PEERS}", row.status.node_id)));
         }
         if self.all_ready {
-            endpoints::run(Call::Read, require_all_voters(&rows, &silent))?;
+            require_all_voters(&rows, &silent).await?;
         }
         if rows.iter().any(|row| row.status.leads() || row.status.leader_id.is_some()) {
             return Ok(());

@@ -5,10 +5,15 @@
 //! own address, if the user's credentials may be sent there.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
+use bellwether_client::internal::NOT_IN_TIME;
 use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
+
+/// A member counts as silent if it takes this much longer than the endpoints did.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct MemberResponse {
     /// The endpoint, or the member's advertised address.
@@ -34,7 +39,9 @@ pub async fn ask(client: &Client) -> Vec<MemberResponse> {
         };
         Some(MemberResponse { client: node.ok()?, url, status })
     };
-    let mut responses: Vec<MemberResponse> = client.status().await.into_iter().filter_map(asked).collect();
+    let began = Instant::now();
+    let mut responses = Vec::from_iter(client.status_with_slow_nodes().await.into_iter().filter_map(asked));
+    let limit = MEMBER_TIMEOUT + began.elapsed();
 
     let responders =
         || responses.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));
@@ -50,7 +57,7 @@ pub async fn ask(client: &Client) -> Vec<MemberResponse> {
 
     let others = others
         .into_iter()
-        .map(|(name, (url, endpoint, known))| query_member(client, name, url, endpoint, known));
+        .map(|(name, (url, endpoint, known))| query_member(client, name, url, endpoint, known, limit));
     let others = join_all(others).await;
     responses.extend(others.into_iter().flatten());
     responses
@@ -72,9 +79,10 @@ async fn query_member(
     url: &str,
     endpoint: &str,
     known: &NodeStatus,
+    limit: Duration,
 ) -> Option<MemberResponse> {
     let relayed = client.through(endpoint, name).ok()?;
-    match relayed.status_of(endpoint).await {
+    match status_within(&relayed, endpoint, limit).await {
         // An older version ignores the name, and responds itself.
         Ok(status) if status.node_id == name => {
             Some(MemberResponse { url: url.to_owned(), client: relayed, status: Ok(status) })
@@ -92,10 +100,15 @@ async fn query_member(
         _ => {
             let direct = client.of([url]).ok()?;
             let foreign = || Error::Unreachable { why: format!("{url} belongs to another cluster") };
-            let status = direct.status_of(url).await;
+            let status = status_within(&direct, url, limit).await;
             let status = status
                 .and_then(|status| is_of_same_cluster(&status, known).then_some(status).ok_or_else(foreign));
             Some(MemberResponse { url: url.to_owned(), status, client: direct })
         }
     }
+}
+
+async fn status_within(client: &Client, url: &str, limit: Duration) -> Result<NodeStatus, Error> {
+    let status = tokio::time::timeout(limit, client.status_of(url)).await;
+    status.map_err(|_| Error::Timeout { why: format!("{url} {NOT_IN_TIME}") })?
 }

@@ -9,6 +9,7 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::error::SPEAKS_TLS;
 use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
+use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME};
 
 use crate::cli::ui::output::{self, shell};
 use crate::cli::ui::pointers;
@@ -130,6 +131,7 @@ impl From<Problem> for Failure {
     }
 }
 
+const CHECK_NETWORK: &str = "nothing was changed; the nodes may be frozen, or the network, a firewall or the name server may hold requests up";
 const USE_HTTPS: &str = "write https:// in --endpoint, and add --cacert for a private CA";
 
 impl From<Error> for Failure {
@@ -140,6 +142,12 @@ impl From<Error> for Failure {
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
             Error::Unreachable { why } if why.contains(SPEAKS_TLS) => (Exit::Error, Some(USE_HTTPS)),
             Error::NoLeader { why } if why.contains(SPEAKS_TLS) => (Exit::NoLeader, Some(USE_HTTPS)),
+            Error::Unreachable { why }
+                if why.contains(NOT_IN_TIME)
+                    && !ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
+            {
+                (Exit::Error, Some(CHECK_NETWORK))
+            }
             Error::Unreachable { why } => (Exit::Error, Some(hint_for(ConnectFault::named_in(why)))),
             // With TLS 1.3, a client learns of the refusal only after it has sent its request.
             Error::NoLeader { why }
@@ -156,6 +164,7 @@ impl From<Error> for Failure {
                 (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
             }
             Error::Conflict { .. } => (Exit::PreconditionFailed, None),
+            Error::NoLeader { why } if why.starts_with(NO_RESPONSE) => (Exit::NoLeader, Some(CHECK_NETWORK)),
             Error::NoLeader { .. } => (
                 Exit::NoLeader,
                 Some("nothing was changed; `bellwether status` shows which nodes are running"),

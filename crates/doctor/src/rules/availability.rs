@@ -120,7 +120,7 @@ pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
             cluster.members.iter().any(|it| it.node_id == *node && it.member_id != member.member_id);
         let is_starting =
             state.is_some_and(|facts| facts.member_id.is_some() || facts.uptime_seconds < JOIN_SECONDS);
-        let (title, advice) = if let Some(advice) = state.and_then(advice_on_secret) {
+        let (title, advice) = if let Some(advice) = state.copied().and_then(advice_on_secret) {
             ("has not rejoined", advice)
         } else if is_accepted || is_starting || cluster.nodes.iter().any(|it| it.stateful_set.is_some()) {
             ("is catching up", "Leave it running, and stop no other node until it is ready.".to_owned())

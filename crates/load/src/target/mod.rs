@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 
 pub use address::{Access, Address};
@@ -94,13 +96,21 @@ pub trait Session {
     async fn recover(&mut self);
 }
 
-/// The timeout for asking a node whether it is the leader. A node that hangs is skipped.
-const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Once a node has responded, the others have this much longer. A node that hangs is skipped.
+const LEADER_CHECK_GRACE: Duration = Duration::from_secs(1);
 
-/// Whether a node reports in time that it leads. A node that is down or hangs does not count as the leader,
-/// because the others will name one.
-async fn confirms_leadership(request_future: impl Future<Output = Result<bool>>) -> bool {
-    matches!(timeout(LEADER_CHECK_TIMEOUT, request_future).await, Ok(Ok(true)))
+/// Asks all nodes at once, and returns the first to report that it leads.
+async fn first_leader(answers: impl Iterator<Item = impl Future<Output = Result<bool>>>) -> Option<usize> {
+    let mut answers =
+        FuturesUnordered::from_iter(answers.enumerate().map(|(node, it)| async move { (node, it.await) }));
+    let mut limit = crate::load::RESPONSE_TIMEOUT;
+    loop {
+        match timeout(limit, answers.next()).await.ok()?? {
+            (node, Ok(true)) => return Some(node),
+            (_, Ok(false)) => limit = LEADER_CHECK_GRACE,
+            (_, Err(_)) => {}
+        }
+    }
 }
 
 /// Chooses the node for a route. Asks for the leader only if the route needs it.

@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 use super::group::spread;
-use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, confirms_leadership, node_for};
+use super::{Address, Driver, Freshness, Group, Route, Session, Swap, Target, first_leader, node_for};
 use grpc::{Channel, Replies, Requests};
 
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -122,12 +122,9 @@ impl Target for EtcdTarget {
     }
 
     async fn leader(&self) -> Result<usize> {
-        for (node, address) in self.nodes.iter().enumerate() {
-            if confirms_leadership(self.is_leader(address)).await {
-                return Ok(node);
-            }
-        }
-        bail!("no member says that it leads; see whether all endpoints are named and a majority runs")
+        let leader = first_leader(self.nodes.iter().map(|address| self.is_leader(address))).await;
+        leader
+            .context("no member says that it leads; see whether all endpoints are named and a majority runs")
     }
 
     async fn session(&self, route: Route) -> Result<EtcdSession> {

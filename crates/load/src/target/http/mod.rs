@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::task::LocalSet;
 
 use super::group::spread;
-use super::{Address, Freshness, Group, Route, Session, Swap, Target, confirms_leadership, node_for};
+use super::{Address, Freshness, Group, Route, Session, Swap, Target, first_leader, node_for};
 pub use link::Link;
 use link::SharedLink;
 
@@ -86,12 +86,8 @@ impl Target for HttpTarget {
     }
 
     async fn leader(&self) -> Result<usize> {
-        for node in 0..self.nodes.len() {
-            if confirms_leadership(self.is_leader(node)).await {
-                return Ok(node);
-            }
-        }
-        bail!("no node says that it leads; see whether all are named and a majority runs")
+        let leader = first_leader((0..self.nodes.len()).map(|node| self.is_leader(node))).await;
+        leader.context("no node says that it leads; see whether all are named and a majority runs")
     }
 
     async fn session(&self, route: Route) -> Result<HttpSession> {

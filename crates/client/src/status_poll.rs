@@ -1,0 +1,149 @@
+//! Asks all endpoints for their status at once.
+//!
+//! Silence alone does not tell a frozen node from a slow link. So a round lasts until some node has responded, or
+//! until the caller's deadline. Only then do the others get a short grace period. Their requests continue even after
+//! that, and count in the next round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::options::DEFAULT_TIMEOUT;
+use crate::transport::{OVERDUE, SendError};
+use crate::upgrade::FullStatus;
+use crate::{Client, Error, NodeStatus};
+
+/// The time for which a person can be expected to wait for a node that is farther away than the others.
+const SLOW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Status = Result<FullStatus, Error>;
+
+pub(crate) struct StatusPoll<'a> {
+    client: &'a Client,
+    endpoints: BTreeSet<&'a String>,
+    deadline: Instant,
+    requests: JoinSet<(String, Status)>,
+    /// The endpoints of `requests`.
+    pending: BTreeSet<String>,
+    round_began: Instant,
+    /// `None` until a node has responded in this round.
+    round_ends: Option<Instant>,
+}
+
+impl<'a> StatusPoll<'a> {
+    pub fn new(client: &'a Client, timeout: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            client,
+            endpoints: client.endpoints().iter().collect(),
+            deadline: now + timeout,
+            requests: JoinSet::new(),
+            pending: BTreeSet::new(),
+            round_began: now,
+            round_ends: None,
+        }
+    }
+
+    pub fn begin_round(&mut self) {
+        self.round_began = Instant::now();
+        self.round_ends = None;
+        // A round that the deadline cuts short would blame nodes that had no time to respond.
+        self.deadline = self.deadline.max(self.round_began + OVERDUE);
+        self.ask_idle();
+    }
+
+    fn ask_idle(&mut self) {
+        let limit = self.deadline.saturating_duration_since(Instant::now());
+        for &endpoint in &self.endpoints {
+            if self.pending.insert(endpoint.clone()) {
+                let (client, endpoint) = (self.client.clone(), endpoint.clone());
+                self.requests.spawn(async move {
+                    let status = client.full_status_within(&endpoint, limit).await;
+                    (endpoint, status)
+                });
+            }
+        }
+    }
+
+    /// The next result, or `None` at the end of the round. An endpoint that has failed may come again.
+    pub async fn next(&mut self, grace: Duration) -> Option<(String, Status)> {
+        loop {
+            let until = self.round_ends.unwrap_or_else(|| Instant::now() + OVERDUE).min(self.deadline);
+            let Ok(joined) = timeout_at(until, self.requests.join_next()).await else {
+                if self.round_ends.is_some() || until == self.deadline {
+                    return None;
+                }
+                // A node that has refused the connection may be back.
+                self.ask_idle();
+                continue;
+            };
+
+            // A task can only be lost while the runtime shuts down.
+            let (endpoint, status) = joined?.ok()?;
+            self.pending.remove(&endpoint);
+            if status.is_ok() && self.round_ends.is_none() {
+                self.round_ends = Some(Instant::now() + grace.max(self.round_began.elapsed() / 2));
+            }
+            return Some((endpoint, status));
+        }
+    }
+
+    /// An error for each endpoint that has not responded yet.
+    pub fn silent<T>(&self) -> impl Iterator<Item = (String, Result<T, Error>)> {
+        let error = |endpoint| self.client.inner.transport.timed_out(SendError::TimedOut.why(endpoint));
+        self.pending.iter().map(move |endpoint| (endpoint.clone(), Err(error(endpoint))))
+    }
+
+    async fn finish_round(&mut self, statuses: &mut BTreeMap<String, Status>) {
+        while let Some((endpoint, status)) = self.next(OVERDUE).await {
+            statuses.insert(endpoint, status);
+        }
+        statuses.extend(self.silent());
+    }
+}
+
+impl Client {
+    /// The status of each endpoint, in the order of the endpoints. A paused node delays the result by about a second.
+    pub async fn status(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
+        self.poll_status(false).await
+    }
+
+    /// Like [`Client::status`], but waits longer for a late node, unless the others miss a member, too.
+    #[doc(hidden)]
+    pub async fn status_with_slow_nodes(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
+        self.poll_status(true).await
+    }
+
+    async fn poll_status(&self, awaits_slow_nodes: bool) -> Vec<(String, Result<NodeStatus, Error>)> {
+        let mut statuses = BTreeMap::new();
+        let mut poll = StatusPoll::new(self, DEFAULT_TIMEOUT);
+        poll.begin_round();
+        poll.finish_round(&mut statuses).await;
+
+        if awaits_slow_nodes && statuses.values().flatten().all(|status| status.silent_members.is_empty()) {
+            poll.round_ends = Some(poll.round_began + SLOW_NODE_TIMEOUT);
+            poll.finish_round(&mut statuses).await;
+        }
+        let status_of =
+            |endpoint| statuses[endpoint].as_ref().map(|it| it.node.clone()).map_err(Error::clone);
+        self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint))).collect()
+    }
+
+    /// Returns when a connection to `node` is overdue, and another endpoint has shown that it could take the request.
+    pub(crate) async fn until_another_serves(&self, node: &str, limit: Duration) {
+        sleep(self.inner.transport.overdue_after()).await;
+        let mut poll = StatusPoll::new(self, limit);
+        poll.endpoints.retain(|endpoint| *endpoint != node);
+        loop {
+            poll.begin_round();
+            while let Some((_, status)) = poll.next(Duration::ZERO).await {
+                if status.is_ok_and(|status| status.node.leads() || status.node.leader_id.is_some()) {
+                    return;
+                }
+            }
+            sleep(OVERDUE / 4).await;
+        }
+    }
+}
