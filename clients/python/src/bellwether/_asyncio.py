@@ -13,7 +13,7 @@ from . import _keys, _locks, _register, _settings, _view, _watch
 from ._errors import ClosedError
 from ._leases import URGENT_SECONDS
 from ._session import Session
-from ._steps import Job, Sleep, Steps, T, describe
+from ._steps import Begin, Job, Sleep, Step, Steps, T, describe
 from ._tls import File
 from ._values import Change, Leader
 
@@ -72,6 +72,7 @@ class _Driver:
         # The event loop keeps only weak references to its tasks.
         self.tasks: set[_Task] = set()
         self._releases: set[asyncio.Task[Any]] = set()
+        self._requests: set[asyncio.Task[None]] = set()
 
     async def run(self, steps: Steps[T], *, outlives_close: bool = False) -> T:
         self.follow_loop()
@@ -92,7 +93,7 @@ class _Driver:
         finally:
             steps.close()
 
-    async def _take(self, step: httpx.Request | Sleep | Job) -> object:
+    async def _take(self, step: Step) -> object:
         if isinstance(step, Sleep):
             await asyncio.sleep(step.seconds)
             return None
@@ -101,10 +102,21 @@ class _Driver:
             if self._is_closed:
                 task.cancel()
             return task
+        if isinstance(step, Begin):
+            request = asyncio.create_task(self._deliver(step))
+            self._requests.add(request)
+            request.add_done_callback(self._requests.discard)
+            return None
         try:
             return await self._http.send(step)
         except (httpx.RequestError, OSError) as error:
             return error
+
+    async def _deliver(self, step: Begin) -> None:
+        try:
+            step.on_result(await self._http.send(step.request))
+        except Exception as error:  # noqa: BLE001 - the client may have been closed meanwhile
+            step.on_result(error)
 
     async def run_shielded(self, steps: Steps[T], *, is_cancelled: bool = False) -> T | None:
         """Finishes a release in the background if the caller is cancelled, which must neither wait nor keep a lock."""
@@ -127,8 +139,9 @@ class _Driver:
 
         tasks, self.tasks = self.tasks, set()
         if is_forked:
-            _INHERITED.append((self._http, self._releases, [task.running for task in tasks]))
+            _INHERITED.append((self._http, self._releases, self._requests, [task.running for task in tasks]))
         self._http, self._releases = httpx.AsyncClient(**self._options), set()
+        self._requests = set()
         self._process, self._loop = os.getpid(), loop
         for task in tasks:
             task.stop()
@@ -156,6 +169,9 @@ class _Driver:
         ending = asyncio.gather(*endings, *self._releases, *(task.running for task in tasks), return_exceptions=True)
         with suppress(asyncio.TimeoutError):
             await asyncio.wait_for(ending, URGENT_SECONDS)
+        for request in self._requests:
+            request.cancel()
+        await asyncio.gather(*self._requests, return_exceptions=True)
         await self._http.aclose()
 
 

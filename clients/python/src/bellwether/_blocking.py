@@ -14,7 +14,7 @@ import httpx
 from . import _keys, _locks, _register, _settings, _sockets, _view, _watch
 from ._errors import ClosedError
 from ._session import Session
-from ._steps import Job, Sleep, Steps, T, describe, now, until
+from ._steps import Begin, Job, Sleep, Step, Steps, T, describe, now, until
 from ._tls import File
 from ._values import Change, Leader
 
@@ -94,7 +94,7 @@ class _Driver:
         finally:
             steps.close()
 
-    def _take(self, step: httpx.Request | Sleep | Job, cancelled: threading.Event) -> object:
+    def _take(self, step: Step, cancelled: threading.Event) -> object:
         if isinstance(step, Sleep):
             return cancelled.wait(step.seconds)
         if isinstance(step, Job):
@@ -103,11 +103,27 @@ class _Driver:
             if self._closed.is_set():
                 task.cancel()
             return task
-        step.extensions = {**step.extensions, "trace": _sockets.trace}
+        if isinstance(step, Begin):
+            try:
+                threading.Thread(target=self._deliver, args=[step], name="bellwether", daemon=True).start()
+            except RuntimeError:
+                # An interpreter that is exiting starts no thread, but may still have locks to release.
+                self._deliver(step)
+            return None
+        return self._send(step)
+
+    def _send(self, request: httpx.Request) -> object:
+        request.extensions = {**request.extensions, "trace": _sockets.trace}
         try:
-            return self._http.send(step)
+            return self._http.send(request)
         except (httpx.RequestError, OSError) as error:
             return error
+
+    def _deliver(self, step: Begin) -> None:
+        try:
+            step.on_result(self._send(step.request))
+        except Exception as error:  # noqa: BLE001 - the client may have been closed meanwhile
+            step.on_result(error)
 
     def follow_fork(self) -> None:
         """In a new process, opens new connections, and starts the jobs again that it inherits."""

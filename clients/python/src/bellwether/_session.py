@@ -13,7 +13,8 @@ begun, it stays with its cluster and skips strangers, unless another cluster has
 import hashlib
 import math
 import uuid
-from collections.abc import Mapping
+from collections import deque
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -22,13 +23,15 @@ import httpx
 from . import _errors
 from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
 from ._settings import Login, Settings
-from ._steps import Sleep, Steps, now
+from ._steps import Begin, Sleep, Steps, now
 from ._values import Json, to_json
 
 # The pauses between attempts double. The longest is much shorter than an election.
 FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
-# A node that does not report its status in this time is paused or cut off.
+# A node that takes this much longer for its status than another is probably paused or cut off.
 STATUS_SECONDS = 2.0
+# A search for the leader has at least this long to open a connection, from which the next call profits if need be.
+CONNECT_SECONDS = 5.0
 # The client waits longer than the node does, because the node's response says more than a timeout.
 GRACE_SECONDS = 0.25
 # The `patience` of a small request on which a waiter or a view depends.
@@ -173,27 +176,18 @@ class Session:
 
     def _survey(self, deadline: float) -> Steps[list[tuple[str, Json]]]:
         """Returns the status of at least one endpoint. Once the cluster is known, its leader ends the search."""
-        answers: list[tuple[str, Json]] = []
-        failures: list[str] = []
-        for node in self._endpoints:
-            # After the leader, a node is asked only for its cluster, which is not worth a long wait.
-            has_leader = any(status["role"] == "leader" for _, status in answers)
-            limit = 0 if has_leader else min(STATUS_SECONDS, (deadline - now()) / 2)
-            try:
-                response = yield from _send(node, "GET", "/status?limit=0", max(limit, GRACE_SECONDS))
-                status = _status(node, response)
-            except (UnavailableError, _NoAnswerError) as error:
-                self._leave(node)
-                failures.append(str(error))
-                continue
-
-            answers.append((node, status))
+        survey = _Survey(self._endpoints, deadline)
+        while (answer := (yield from survey.next())) is not None:
+            node, status = answer
             is_usable = status["role"] == "leader" and node != self._full_node
             if is_usable and self._cluster and _fingerprint(status) == self._cluster:
                 break
-        if not answers:
-            raise UnavailableError("; ".join(failures))
-        return answers
+
+        for node in survey.failures:
+            self._leave(node)
+        if not survey.answers:
+            raise UnavailableError("; ".join(survey.failures.values()))
+        return list(survey.answers.items())
 
     def _adopt(self, clusters: Mapping[str, list[str]]) -> None:
         """Begins with the only cluster that answers, or follows the one that has replaced this session's."""
@@ -271,12 +265,81 @@ class Session:
             self._login_ends_at = 0.0
 
 
+class _Survey:
+    """Asks one endpoint after the other for its status, and the next one early if an answer is overdue.
+
+    Silence alone does not tell a paused node from a slow link, so only the deadline ends the wait for the first answer.
+    No request is cancelled: a late one still leaves an open connection for the next attempt.
+    """
+
+    def __init__(self, endpoints: Sequence[str], deadline: float) -> None:
+        self.answers: dict[str, Json] = {}
+        self.failures: dict[str, str] = {}
+        self._endpoints = endpoints
+        self._unasked = deque(endpoints)
+        self._pending: set[str] = set()
+        # Other threads append to this.
+        self._results: deque[tuple[str, object]] = deque()
+        self._began = self._asked_at = now()
+        self._deadline = max(deadline, now() + GRACE_SECONDS)
+        self._head_start = min(GRACE_SECONDS, (self._deadline - now()) / (2 * len(endpoints)))
+        # How long after the last request the survey ends.
+        self._grace = math.inf
+
+    def next(self) -> Steps[tuple[str, Json] | None]:
+        """Returns the next answer, or `None` at the end."""
+        while self._pending or self._unasked:
+            waited = now() - self._asked_at
+            if self._results:
+                node, result = self._results.popleft()
+                if self._record(node, result):
+                    return node, self.answers[node]
+            elif self._unasked and (not self._pending or waited > self._head_start):
+                yield self._ask(self._unasked.popleft())
+            elif waited > self._grace or now() > self._deadline:
+                break
+            elif not self.answers and waited > STATUS_SECONDS + self._asked_at - self._began:
+                # A node may be back, or a load balancer may choose another one.
+                self._unasked.extend(self._endpoints)
+            else:
+                yield Sleep(min(0.001 + waited / 10, FIRST_PAUSE))
+        return None
+
+    def _ask(self, node: str) -> Begin:
+        self._pending.add(node)
+        self._asked_at = now()
+        if node not in self.answers:
+            self.failures.setdefault(node, f"{node} did not answer in time")
+        timeout = httpx.Timeout(min(max(self._deadline - now(), CONNECT_SECONDS), LONGEST_ATTEMPT)).as_dict()
+        request = httpx.Request("GET", f"{node}/status?limit=0", extensions={"timeout": timeout})
+        return Begin(request, lambda result: self._results.append((node, result)))
+
+    def _record(self, node: str, result: object) -> bool:
+        self._pending.discard(node)
+        try:
+            status = _status(node, _response(node, result))
+        except (UnavailableError, _NoAnswerError) as error:
+            self.failures[node] = str(error)
+            return False
+
+        self.answers[node] = status
+        self.failures.pop(node, None)
+        # After the leader, a node is asked only for its cluster, which is not worth a long wait.
+        grace = GRACE_SECONDS if status["role"] == "leader" else min(STATUS_SECONDS, (self._deadline - now()) / 2)
+        self._grace = min(self._grace, now() - self._asked_at + grace)
+        return True
+
+
 def _send(
     node: str, method: str, target: str, limit: float, body: bytes = b"", headers: Mapping[str, str] | None = None
 ) -> Steps[httpx.Response]:
     # A node that cannot be reached must not use up the time for which a request may wait on the server.
     timeout = httpx.Timeout(limit, connect=min(limit, STATUS_SECONDS)).as_dict()
     result = yield httpx.Request(method, node + target, content=body, headers=headers, extensions={"timeout": timeout})
+    return _response(node, result)
+
+
+def _response(node: str, result: object) -> httpx.Response:
     if isinstance(result, httpx.Response):
         return result
     why = f"{node}: {str(result) or type(result).__name__}"

@@ -9,7 +9,7 @@ from typing import Any, Protocol, TypeAlias, TypeVar, get_args
 import httpx
 
 T = TypeVar("T")
-Steps: TypeAlias = Generator["httpx.Request | Sleep | Job", Any, T]
+Steps: TypeAlias = Generator["Step", Any, T]
 """A request results in its response, or in the network's error. Any other exception is raised in the steps."""
 
 
@@ -32,6 +32,17 @@ class Job:
     """Whether it does so even if the child never uses the client."""
 
 
+@dataclass(frozen=True)
+class Begin:
+    """Sends a request without waiting for it. Unlike a job, this also works while the client is being closed."""
+
+    request: httpx.Request
+    on_result: Callable[[object], None]
+
+
+Step: TypeAlias = httpx.Request | Sleep | Job | Begin
+
+
 class Task(Protocol):
     def cancel(self) -> None: ...
 
@@ -44,7 +55,7 @@ class Task(Protocol):
 
 def until(is_over: Callable[[], bool], steps: Steps[None]) -> Steps[None]:
     """Carries out the steps, but none after `is_over` holds."""
-    advance: Callable[[Any], httpx.Request | Sleep | Job] = steps.send
+    advance: Callable[[Any], Step] = steps.send
     result = None
     while not is_over():
         try:
