@@ -30,7 +30,7 @@ jobs:
           - {name: load, steps: benches sizing overload soak health}
           - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}
-          - {name: network, steps: network}
+          - {name: network, steps: network distant}
           - {name: clients, steps: clients recipes python schema conformance browser}
           - {name: containers, steps: containers kubelet}
           - {name: hosts, steps: hosts}
