@@ -57,6 +57,7 @@ class Host:
             ip link add {link} up master hub type veth peer eth0 netns {link}
             ip -n {link} address add {ADDRESSES[name]}/24 dev eth0
             ip -n {link} link set eth0 up
+            ip -n {link} link set lo up
         """)
         known = "".join(f"{address} {host}\n" for host, address in ADDRESSES.items())
         (self.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{known}")
