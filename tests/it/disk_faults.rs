@@ -599,15 +599,12 @@ async fn a_leader_hands_over_while_a_write_waits_for_its_slow_disk() {
     let cluster = &lab.cluster;
     let old = cluster.wait_leader().await;
     cluster.put(old, "/key/a?ack=all", "0").await.expect(200);
-    // After a whole second, the leader would hand over by itself.
-    lab.slow_disk(old, ".seg", 750).await;
+    // After a second, the leader also begins to hand over by itself.
+    lab.slow_disk(old, ".seg", 1200).await;
 
-    let last_index = async || cluster.get(old, "/status").await.json()["lastLogIndex"].clone();
-    let before = last_index().await;
-    let has_begun =
-        || async { (last_index().await != before).then_some(()).ok_or("no new entry".to_owned()) };
+    let before = cluster.get(old, "/status").await.json()["lastLogIndex"].clone();
     let (written, moved) = tokio::join!(cluster.put(old, "/key/a", "1"), async {
-        eventually(WAIT_TIMEOUT, has_begun).await;
+        cluster.wait_status(old, |status| status["lastLogIndex"] != before).await;
         cluster.post(old, "/v1/leader", "").await
     });
     written.expect(200);

@@ -100,16 +100,25 @@ impl LeaderTransfer {
             return Err(not_leader(&self.consensus));
         }
         let deadline = Instant::now() + timeout;
-        let to = self.choose_transferee(to)?;
-        if to == self.consensus.me() {
-            self.consensus.transfer(to, initiator == TransferInitiator::Operator).await;
-        } else {
-            self.catch_up_and_transfer(to, "as requested", initiator).await?;
+        let (me, transferee) = (self.consensus.me(), self.choose_transferee(to)?);
+        let mut has_transferred = true;
+        if transferee == me {
+            self.consensus.transfer(me, initiator == TransferInitiator::Operator).await;
+        } else if let Err(error) = self.catch_up_and_transfer(transferee, "as requested", initiator).await {
+            // A leader whose disk stalls hands over by itself, which may be all that was asked for.
+            if self.leads() {
+                return Err(error);
+            }
+            has_transferred = false;
         }
+
         wait_until(deadline, || self.consensus.view().leader.is_some()).await;
         let view = self.consensus.view();
         let why = match view.leading_member() {
-            Some(leader) if leader.id == to => return Ok(leader.name.clone()),
+            Some(leader) if to.map_or(leader.id != me, |to| leader.id == to) => {
+                return Ok(leader.name.clone());
+            }
+            _ if !has_transferred => return Err(not_leader(&self.consensus)),
             Some(leader) => format!("{} leads now", leader.name),
             None => format!("there is no leader after {timeout:?}"),
         };
@@ -170,8 +179,7 @@ impl LeaderTransfer {
         let answers =
             || self.consensus.view().member(to).is_some_and(|it| it.answered_within(asked.elapsed()));
         let has_everything = || self.consensus.is_caught_up(to);
-        let missing =
-            || if self.leads() { transferee_unavailable("that voter") } else { not_leader(&self.consensus) };
+        let missing = || transferee_unavailable("that voter");
         if !wait_until(asked + prompt, answers).await {
             return Err(missing());
         }
