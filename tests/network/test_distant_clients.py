@@ -30,13 +30,13 @@ COMMANDS = [
     "bellwether put b 1; bellwether del b",
     "bellwether put c 1 --endpoint ${BELLWETHER_ENDPOINT##*,} --timeout 20s",
     "bellwether incr n; test $(bellwether get n) = 1",
-    """echo '{"then": [{"put": "t", "value": 1}]}' | bellwether txn""",
-    "shows app/a bellwether watch --prefix app/ --since 1",
+    "bellwether txn --put t 1",
+    "shows app/a bellwether watch --prefix app/ --initial",
     "bellwether put r/a 1; bellwether revert --prefix r/ --at 2 --yes",
     "bellwether export app/ > app.json; bellwether import app.json --prefix copy/",
     """echo '{{ get("app/a") }}' > a.j2; bellwether template a.j2""",
     "bellwether lock job -- true; bellwether lock --list",
-    "bellwether elect chief 1 -- true",
+    "bellwether elect chief --value 1 -- true",
     "bellwether register service/a 1 -- true",
     "bellwether lease grant --ttl 30s; bellwether lease list",
     "bellwether status --all-ready",
@@ -79,7 +79,7 @@ HOLDERS = [
     f"{sys.executable} -c '{ASYNCIO}'",
     """bellwether lock rust --ttl 20s -- sh -ec 'touch rust.holds
         until [ -e over ]; do bellwether incr rust --timeout 20s; n=$((n + 1)); done; test $(bellwether get rust) = $n'""",
-    "touch watch.holds; shows after bellwether watch failover --since 1",
+    "touch watch.holds; shows after bellwether watch failover --initial",
 ]
 
 
@@ -96,7 +96,7 @@ def name_server(at, address, seconds, directory):
         time.sleep(seconds)
         connection.sendto(head + question + record * wants_ipv4, sender)
 
-    (directory / "resolv.conf").write_text(f"nameserver {at}\n")
+    (directory / "resolv.conf").write_text(f"nameserver {at}\noptions timeout:10\n")
     run("mount", "--bind", directory / "resolv.conf", "/etc/resolv.conf")
     with socketserver.ThreadingUDPServer((at, 53), answer) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -145,7 +145,8 @@ class Site:
         self.hosts.close()
 
 
-@pytest.mark.parametrize(("round_trip_ms", "lookup_seconds"), [(600, 0), (0, 2), (600, 2)])
+# Five seconds are what a silent first name server costs.
+@pytest.mark.parametrize(("round_trip_ms", "lookup_seconds"), [(600, 0), (0, 2), (600, 5)])
 def test_every_client_gets_there(tmp_path, round_trip_ms, lookup_seconds):
     with (
         contextlib.closing(Site(tmp_path, round_trip_ms)) as site,

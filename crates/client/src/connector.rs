@@ -10,14 +10,17 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::client::lock;
+use crate::resolver::Resolver;
 
 /// The head start of one address over the next, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// A longer handshake was held up by an outage, and says nothing about the distance.
+const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
 /// A download may wait long for its next part, but not for a host that is gone.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(10))
@@ -25,35 +28,27 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_retries(3);
 
 #[derive(Clone, Default)]
-pub(crate) struct Connector(Arc<Mutex<History>>);
-
-#[derive(Default)]
-struct History {
-    has_resolved: bool,
-    /// The time for the lookup and the TCP handshake of the last connection.
-    connect_time: Option<Duration>,
+pub(crate) struct Connector {
+    pub resolver: Resolver,
+    /// The time for the TCP handshake of the last connection.
+    connect_time: Arc<Mutex<Option<Duration>>>,
 }
 
 impl Connector {
     pub fn connect_time(&self) -> Duration {
-        lock(&self.0).connect_time.unwrap_or_default()
+        lock(&self.connect_time).unwrap_or_default()
     }
 
     /// Whether addresses have been tried, and none has ever accepted a connection.
     pub fn reaches_no_host(&self) -> bool {
-        let history = lock(&self.0);
-        history.has_resolved && history.connect_time.is_none()
+        self.resolver.has_resolved() && lock(&self.connect_time).is_none()
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<TcpStream>> {
+        let addresses = self.resolver.resolve(&uri).await?;
         let began = Instant::now();
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
-        let addresses = lookup_host((host, port)).await?.collect();
-        lock(&self.0).has_resolved = true;
-
         let stream = connect_to_any(addresses).await?;
-        lock(&self.0).connect_time = Some(began.elapsed());
+        *lock(&self.connect_time) = Some(began.elapsed().min(MAX_ROUND_TRIP));
 
         // The connection also works on a system that lacks one of these options.
         let _ = stream.set_nodelay(true);

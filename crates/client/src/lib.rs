@@ -30,6 +30,7 @@ mod queue;
 mod register;
 mod reply;
 mod requests;
+mod resolver;
 mod revert;
 mod rows;
 mod shared_view;

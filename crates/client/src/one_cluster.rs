@@ -49,8 +49,12 @@ impl Client {
 
     /// Like [`Client::check_endpoints`], but also fails if this has used up the caller's time.
     pub(crate) async fn reach_cluster(&self, timeout: Duration) -> Result<(), Error> {
-        let deadline = Instant::now() + timeout.max(OVERDUE);
         let (transport, endpoints) = (&self.inner.transport, self.endpoints());
+        if timeout == DEFAULT_TIMEOUT {
+            transport.resolve_first(endpoints).await;
+        }
+
+        let deadline = Instant::now() + timeout.max(OVERDUE);
         let silence = || transport.timed_out(SendError::TimedOut.why(&endpoints.join(", ")));
         timeout_at(deadline, transport.keep_login(endpoints)).await.map_err(|_| silence())?;
         if endpoints.len() == 1 || lock(&self.inner.home).is_some() {

@@ -117,6 +117,7 @@ impl Client {
     }
 
     async fn poll_status(&self, awaits_slow_nodes: bool) -> Vec<(String, Result<NodeStatus, Error>)> {
+        self.inner.transport.resolve_first(self.endpoints()).await;
         let mut statuses = BTreeMap::new();
         let mut poll = StatusPoll::new(self, DEFAULT_TIMEOUT);
         poll.begin_round();

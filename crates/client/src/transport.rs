@@ -19,7 +19,7 @@ use rustls::ClientConfig;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::lock;
+use crate::client::{CALL_TIMEOUT, lock};
 use crate::connector::Connector;
 use crate::error::NOT_IN_TIME;
 use crate::password::Password;
@@ -113,7 +113,7 @@ impl Pool {
     /// A pool with the same certificates, and no connections yet.
     fn empty_copy(&self) -> Arc<Self> {
         let (stamp, config, _) = lock(&self.current).clone();
-        Self::new(self.tls.clone(), Connector::default(), stamp, config)
+        Self::new(self.tls.clone(), self.connector.clone(), stamp, config)
     }
 
     fn connections(&self) -> Connections {
@@ -154,6 +154,16 @@ impl Transport {
     /// [`OVERDUE`] at this client's distance, for a request that may need round trips for TCP, TLS and itself.
     pub(crate) fn overdue_after(&self) -> Duration {
         OVERDUE + 3 * self.pool.connector.connect_time()
+    }
+
+    /// Looks the endpoints up before the default timeout begins, unless that has succeeded before. The system spends
+    /// just that long on a silent name server, and many calls offer no other timeout.
+    pub(crate) async fn resolve_first(&self, endpoints: &[String]) {
+        let resolver = &self.pool.connector.resolver;
+        if !resolver.has_resolved() {
+            // The request itself reports a failure.
+            let _ = timeout_at(Instant::now() + CALL_TIMEOUT, resolver.resolve_any(endpoints)).await;
+        }
     }
 
     /// The error of a call whose time has run out without any response.
