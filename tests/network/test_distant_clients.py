@@ -30,7 +30,7 @@ COMMANDS = [
     "bellwether put b 1; bellwether del b",
     "bellwether put c 1 --endpoint ${BELLWETHER_ENDPOINT##*,} --timeout 20s",
     "bellwether incr n; test $(bellwether get n) = 1",
-    "bellwether txn --put t 1",
+    "bellwether txn --put t=1",
     "shows app/a bellwether watch --prefix app/ --initial",
     "bellwether put r/a 1; bellwether revert --prefix r/ --at 2 --yes",
     "bellwether export app/ > app.json; bellwether import app.json --prefix copy/",
