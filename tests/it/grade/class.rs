@@ -174,3 +174,46 @@ fn a_saved_zero_ends_when_an_archive_appears_beside_the_graded_directory() {
     fs::write(dir.join("in/a/solution.zip"), "").expect("written");
     expect_row(r#""a",,2.5,not graded"#);
 }
+
+#[test]
+#[ignore = "several gradings: .ci/run slow"]
+fn the_commands_run_where_the_student_ran_them() {
+    let example = read("examples/node/node.py");
+    for (command, files, directory) in [
+        ("cd src && python3 node.py", &["assignment.toml", "src/node.py"][..], "a"),
+        ("cd src && python3 node.py", &["hw3/src/node.py"], "a/hw3"),
+        ("(cd src; python3 node.py )", &["hw3/assignment.toml", "hw3/src/node.py"], "a/hw3"),
+        ("python3 node.py", &["hw2/node.py", "hw3/assignment.toml", "hw3/node.py"], "a/hw3"),
+        ("python3 node.py", &["handout/assignment.toml", "hw3/node.py"], "a/hw3"),
+        ("python3 node.py", &["hw3/node.py", "hw3/old/assignment.toml", "hw3/old/node.py"], "a/hw3"),
+    ] {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = temporary.path();
+        let assignment = format!("command = '{command}'\nstages = ['routes']\ntimeout = '300ms'");
+        fs::write(dir.join("assignment.toml"), assignment).expect("written");
+        for file in files.iter().map(|file| dir.join("in/a").join(file)) {
+            fs::create_dir_all(file.parent().expect("a directory")).expect("made");
+            fs::write(file, &example).expect("written");
+        }
+
+        let printed = output_text(&grade_class(dir).output().expect("it runs"));
+        let row = format!(r#""a",1,1,passed,,,1,"{directory}""#);
+        assert!(text_of(dir, "grades/grades.csv").contains(&row), "{command} with {files:?}: {printed}");
+        assert!(!printed.contains("may be in"), "{printed}");
+    }
+}
+
+#[test]
+#[ignore = "several stages: .ci/run slow"]
+fn a_row_with_a_failure_names_the_other_copies() {
+    let (temporary, example) = (tempfile::tempdir().expect("a directory"), read("examples/node/node.py"));
+    let dir = temporary.path();
+    let assignment = ASSIGNMENT.replace(r#""routes""#, r#""routes", "durability""#).replace("10s", "1m");
+    fs::write(dir.join("assignment.toml"), assignment).expect("written");
+    submit(dir, "a", "", &example);
+    submit(dir, "a/final", "", &example);
+
+    let printed = output_text(&grade_class(dir).output().expect("it runs"));
+    assert!(printed.contains(r#"failed: durability; the work may be in "final""#), "{printed}");
+    assert!(text_of(dir, "grades/index.html").contains("the work may be in"));
+}

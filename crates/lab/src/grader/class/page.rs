@@ -54,7 +54,7 @@ pub fn page(class: &Class<'_>) -> String {
 }
 
 fn line(row: &Row, stages: usize) -> String {
-    let (name, note) = (escape(&row.name), escape(&row.note));
+    let (name, note) = (escape(&row.name), escape(&row.with_other_copies(&row.note)));
     if !row.is_graded() {
         return format!(
             "<tr><th><bdi>{name}</bdi><td><td colspan=\"{stages}\">not graded<td class=\"note\">{note}\n"

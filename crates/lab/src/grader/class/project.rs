@@ -1,12 +1,14 @@
 //! Finds the directory of a submission in which the assignment's commands can run.
 //!
-//! Students pack their directory, or one above it, and often the handout beside it. The files that the commands name
-//! mark the right one. If several have them, a guess could grade the handout, so the teacher must choose.
+//! Students pack their directory, or one above it, and often the handout beside it. The only assignment file marks
+//! the right one, because `lab grade` ran there. Otherwise the files that the commands name do. If several have them, a
+//! guess could grade the handout, so the teacher must choose.
 
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use super::super::assignment::{self, Assignment};
+use super::super::excerpt;
 use super::is_clutter;
 use super::submission::MAX_ENTRIES;
 
@@ -22,28 +24,46 @@ const MANIFESTS: [(&str, &str); 5] = [
 ];
 
 /// The words of the assignment's commands that may be files of a submission.
-fn named_files(assignment: &Assignment) -> Vec<&str> {
-    let commands = assignment.command.iter().chain(assignment.rules.build.iter().flatten());
-    let words =
-        commands.filter_map(|it| it.to_str()).flat_map(|it| it.split([' ', '\n', ';', '&', '"', '\'']));
+fn named_files(assignment: &Assignment) -> Vec<PathBuf> {
     let file_of = |word| MANIFESTS.iter().find(|(tool, _)| *tool == word).map_or(word, |(_, file)| *file);
-    let is_inside = |file: &&str| {
-        Path::new(file).components().all(|it| matches!(it, Component::Normal(_) | Component::CurDir))
-    };
-    words.map(file_of).filter(is_inside).collect()
+    let mut files = Vec::new();
+    for command in [&assignment.command].into_iter().chain(&assignment.rules.build) {
+        let words = command
+            .iter()
+            .filter_map(|it| it.to_str())
+            .flat_map(|it| it.split([' ', '\n', ';', '&', '"', '\'']));
+        let mut words = words.filter(|word| !word.is_empty());
+        let mut directory = PathBuf::new();
+        while let Some(word) = words.next() {
+            match word {
+                "cd" => directory.extend(words.next()),
+                _ => files.push(directory.join(file_of(word))),
+            }
+        }
+    }
+    files.retain(|file| file.components().all(|it| matches!(it, Component::Normal(_) | Component::CurDir)));
+    files
 }
 
 /// All candidates, relative to the submission.
 pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
     let found = outermost_with(submission, &named_files(assignment));
-    if !found.is_empty() {
-        return found;
+    match &outermost_with(submission, &[assignment::FILE_NAME.into()])[..] {
+        [only] if found.iter().any(|it| it.starts_with(only)) => vec![only.clone()],
+        // A command such as `gcc *.c` names no file.
+        [only] if found.is_empty() && !shares_program(submission, &submission.join(only)) => {
+            vec![only.clone()]
+        }
+        _ => found,
     }
-    // A command such as `gcc *.c` names no file.
-    match &outermost_with(submission, &[assignment::FILE_NAME])[..] {
-        [only] if !shares_program(submission, &submission.join(only)) => vec![only.clone()],
-        _ => Vec::new(),
-    }
+}
+
+/// Names the directories with the program other than the one that runs, which may be only a draft.
+pub fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String> {
+    let chosen = find(submission, assignment);
+    let found = all_with(submission, &named_files(assignment));
+    let others: Vec<_> = found.iter().filter(|it| !chosen.contains(it)).map(|it| format!("{it:?}")).collect();
+    (!others.is_empty()).then(|| format!("the work may be in {}", excerpt(&others.join(" or "), 200)))
 }
 
 /// A reason to think that a submission without any point has its work elsewhere than in the directory that ran.
@@ -54,10 +74,11 @@ pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> O
         file.extension().is_some_and(|it| ARCHIVES.iter().any(|archive| it == *archive))
             && !file.with_extension("").is_dir()
     };
-    let has_file_name = files.iter().any(|file| Path::new(file).extension().is_some() && !file.contains('*'));
+    let has_file_name =
+        files.iter().any(|file| file.extension().is_some() && !file.to_string_lossy().contains('*'));
 
-    if let [_, inner, ..] = &found[..] {
-        Some(format!("{inner:?} has the program, too; remove the wrong one"))
+    if let Some(copies) = other_copies(submission, assignment) {
+        Some(format!("{copies}; keep only the right directory"))
     } else if let Some(archive) = directories(submission).iter().flat_map(|it| entries(it)).find(is_packed) {
         Some(format!("it has the archive {:?}; unpack and remove that", archive.file_name()?))
     } else {
@@ -67,14 +88,14 @@ pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> O
     }
 }
 
-fn outermost_with(submission: &Path, files: &[&str]) -> Vec<PathBuf> {
+fn outermost_with(submission: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
     let mut found = all_with(submission, files);
     found.dedup_by(|inner, outer| inner.starts_with(outer));
     found
 }
 
 /// The directories with one of these files, relative to the submission, each right before those inside it.
-fn all_with(submission: &Path, files: &[&str]) -> Vec<PathBuf> {
+fn all_with(submission: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
     let mut found = directories(submission);
     found.retain(|it| files.iter().any(|file| it.join(file).is_file()));
     found.sort();

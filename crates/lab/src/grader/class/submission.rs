@@ -63,7 +63,7 @@ impl Grade {
 pub struct Submission {
     pub name: String,
     pub file_name: OsString,
-    root: PathBuf,
+    pub root: PathBuf,
     /// The directories that may have the program, relative to the submission.
     projects: Vec<PathBuf>,
     /// The directory for its result.

@@ -8,6 +8,7 @@ use bellwether_base::text::cell;
 use super::super::assignment::Assignment;
 use super::super::output::is_error;
 use super::super::report::{Outcome, Points};
+use super::project;
 use super::submission::{Grade, Submission};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub struct Row {
     has_started: bool,
     /// The first failure or remark, or the reason why there is no grade.
     pub(super) note: String,
+    /// Where else the work may be, if a stage has not passed.
+    other_copies: Option<String>,
 }
 
 impl Row {
@@ -59,7 +62,14 @@ impl Row {
         };
         let Submission { name, file_name, .. } = submission.clone();
         let directory = if cells.is_empty() { String::new() } else { submission.directory() };
-        Self { name, file_name, directory, cells, max_points: assignment.max_points(), has_started, note }
+        let has_failure = cells.iter().any(|cell| !cell.mark.is_pass());
+        let other_copies = has_failure.then(|| project::other_copies(&submission.root, assignment)).flatten();
+        let max_points = assignment.max_points();
+        Self { name, file_name, directory, cells, max_points, has_started, note, other_copies }
+    }
+
+    pub(super) fn with_other_copies(&self, text: &str) -> String {
+        self.other_copies.as_ref().map_or(text.to_owned(), |copies| format!("{text}; {copies}"))
     }
 
     pub fn is_graded(&self) -> bool {
@@ -108,7 +118,7 @@ impl Row {
                 text += &format!("; {word}: {}", stages.join(", "));
             }
         }
-        text
+        self.with_other_copies(&text)
     }
 }
 
