@@ -102,6 +102,14 @@ fn a_stage_whose_situation_does_not_arise_says_what_it_needs() {
 }
 
 #[test]
+#[ignore = "all rounds of a stage: .ci/full long"]
+fn a_node_that_hangs_up_before_a_vote_can_be_late_is_tested() {
+    let changes = [("plumbing.serve(", "plumbing.TIMEOUT /= 3\nplumbing.serve(")];
+    let stage = &grade(&changes, "raft 9", "1", "late-reply")[0];
+    assert!(stage["outcome"] == "passed" && stage["untested"] == false, "{stage:#}");
+}
+
+#[test]
 #[ignore = "half an hour: .ci/full grader"]
 fn ten_gradings_without_each_task() {
     const RUNS: usize = 10;

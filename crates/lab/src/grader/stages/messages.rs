@@ -122,9 +122,10 @@ async fn late_entry(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
-    let confirmation = trial.rounds(async |_| late_confirmation(trial).await).await?;
-    let vote = trial.rounds(async |_| late_vote(trial).await).await?;
-    Ok(confirmation.min(vote))
+    let coverage = trial.rounds(async |_| late_confirmation(trial).await).await?;
+    // Many designs rule a late vote out, for example by giving up on a request before the next term.
+    trial.rounds(async |_| late_vote(trial).await).await?;
+    Ok(coverage)
 }
 
 /// The reply for one entry arrives when the leader has appended another, which no follower has.

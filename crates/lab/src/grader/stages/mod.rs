@@ -131,7 +131,7 @@ pub static STAGES: [Stage; 23] = stages! {
     Raft "late-leader", "a request of an old term is refused", "the Raft paper, 5.1", FAILOVER, messages::late_leader,
         "an entry that arrives when its leader has been replaced";
     Raft "late-reply", "a reply counts only for its request", "the Raft paper, figure 2", FAILOVER, messages::late_reply,
-        "a reply that arrives when the log has grown, and a vote that arrives in the next term";
+        "a reply that arrives when the log has grown";
     Raft "two-candidates", "a node votes once in a term", "the Raft paper, 5.2", FAILOVER, votes::two_candidates,
         "two candidates in one term, who ask a third node and each other";
     Raft "saved-vote", "a vote survives a crash", "the Raft paper, figure 2", FAILOVER, votes::saved_vote,
