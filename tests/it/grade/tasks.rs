@@ -110,6 +110,19 @@ fn a_node_that_hangs_up_before_a_vote_can_be_late_is_tested() {
 }
 
 #[test]
+#[ignore = "a long stage: .ci/full long"]
+fn linearizability_spends_no_time_on_retries() {
+    // Each attempt has a key of its own. This node spoils the first attempt, and crashes in a second one.
+    let spoiling = "        if sum('price' in key for key in self.data) > 1:
+            plumbing.os._exit(1)
+        if 'new' in str(command[2]):
+            return False
+        term, index =";
+    let stage = &grade(&[("        term, index =", spoiling)], "raft", "1", "linearizability")[0];
+    assert!(stage["outcome"] == "passed" && stage["untested"] == false, "{stage:#}");
+}
+
+#[test]
 #[ignore = "half an hour: .ci/full grader"]
 fn ten_gradings_without_each_task() {
     const RUNS: usize = 10;

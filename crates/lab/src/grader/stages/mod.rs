@@ -117,7 +117,7 @@ pub static STAGES: [Stage; 23] = stages! {
     Raft "durability", "no acknowledged write is lost", "Synchronous vs Asynchronous Replication", FAILOVER, commits::durability,
         "a crash of all nodes after an acknowledged write";
     Raft "linearizability", "the leader returns the newest value", "Trade-offs", FAILOVER, reads::linearizability,
-        "a read at a leader that does not know yet that it was replaced";
+        "reads and writes while leaders are replaced";
     Raft "stale-candidate", "a node that lacks a write cannot win", "the Raft paper, 5.4.1", FAILOVER, logs::stale_candidate,
         "a node that asks for a vote without an acknowledged write";
     Raft "long-log", "a long log of an old term cannot win", "the Raft paper, 5.4.1", FAILOVER, logs::long_log,

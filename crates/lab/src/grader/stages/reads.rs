@@ -11,6 +11,7 @@ use super::super::{Api, name};
 use super::clients::{Clients, PAUSE};
 use super::coup::{Coup, VOTE_TRIGGERS, VoteTrigger};
 use super::steering::HANDLING_TIME;
+use super::trial::ROUNDS;
 use super::votes::expect_one_leader;
 use super::waits::{NO_ELECTION, SLACK, returned};
 use super::{Coverage, Flaw, Graded, Trial};
@@ -69,8 +70,11 @@ pub async fn linearizability(trial: &Trial<'_>) -> Graded<Coverage> {
     clients.work_during(replace_leaders(trial, &clients)).await?;
     clients.check()?;
 
-    // A leader that checks its quorum has stepped down on waking, whatever it does about reads.
-    trial.rounds_with_any_trigger(async |trigger, number| depose(trial, trigger, number).await).await
+    // A leader that checks its quorum has stepped down on waking, whatever it does about reads. One attempt
+    // with the longest delay finds most of those. Retries use up the time limit, so they are left to `deposed_leader`.
+    trial.reset();
+    depose(trial, VoteTrigger::Timeout, ROUNDS - 1).await?;
+    Ok(Coverage::Tested)
 }
 
 /// Freezes the leader behind a cut until it is replaced, so that it wakes up with old data. Then kills the next one.

@@ -18,7 +18,7 @@ use super::{Flaw, Graded, Stage};
 /// The number of retries of a stage that failed because of a spurious election.
 pub const FLAKY_RETRIES: usize = 2;
 /// The number of attempts to set up a scenario, which an election or a timeout at the wrong moment can spoil.
-const ROUNDS: usize = 3;
+pub const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coverage {
