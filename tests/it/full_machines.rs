@@ -77,6 +77,25 @@ async fn a_deletion_that_does_not_fit_is_refused_and_works_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn keys_and_locks_can_go_far_below_the_reserve() {
+    let env = [SMALL[0], ("MIN_FREE_BYTES", "24MiB"), LONGER_ELECTION_TIMEOUT];
+    let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&env).await else { return };
+    let lock = cluster.post(0, "/v1/locks/job?ttl=100s", "").await.json();
+    for key in ["one?", "junk/a?", "junk/b?", "service?ttl=3s&"] {
+        cluster.put(0, &format!("/key/{key}forward=true"), "1").await.expect(200);
+    }
+    disks.iter().for_each(|disk| disk.fill(5 << 20));
+    cluster.ask_until(0, Request::put("/key/more?forward=true", "1"), 507).await;
+
+    cluster.ask_until(0, Request::delete("/key/one?forward=true"), 200).await;
+    let release = format!("/v1/locks/job?lease={}", lock["lease"].as_str().expect("an id"));
+    cluster.ask_until(0, Request::delete(release), 200).await;
+    cluster.ask_until(0, Request::get("/key/service?consistency=linearizable"), 404).await;
+    run_ok(&["del", "--prefix", "junk/", "--compact", "--endpoint", &cluster.url(0)]);
+    cluster.wait_equal_hashes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_a_full_disk_catches_up_on_a_deletion_in_parts() {
     let env = [&SMALL[..], &[LONGER_ELECTION_TIMEOUT]].concat();
     let Some(SmallDiskCluster { disks, cluster }) = SmallDiskCluster::started(&env).await else { return };

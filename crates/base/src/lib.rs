@@ -9,6 +9,7 @@
 //! - [`error`]: the reasons for which a request fails. Each tells the caller whether anything may have changed.
 //! - [`advice`]: instructions for operators about a data directory.
 //! - [`proto`]: the messages of the log, of the data directory, and between members.
+//! - `free_space`: the thresholds of free disk space, in their order.
 //! - [`clients`]: each client's share of a node's limits.
 //! - [`at`], [`text`], [`shell`], [`limits`], [`problem`]: what nodes, commands and the crates for files share.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
@@ -21,6 +22,8 @@ pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
+#[doc(hidden)]
+pub mod free_space;
 pub mod limits;
 pub mod metrics;
 pub mod problem;

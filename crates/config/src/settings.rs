@@ -7,6 +7,7 @@ use clap::builder::BoolishValueParser;
 
 use super::listen::ListenSettings;
 use super::{LogFormat, TlsSettings, units};
+use bellwether_base::free_space;
 use bellwether_base::types::{Ack, DEFAULT_LEADER_PRIORITY, DefaultConsistency, ElectionPolicy};
 
 /// Bytes in a mebibyte, the unit of the defaults below.
@@ -21,8 +22,6 @@ const MAX_REQUEST_BYTES: usize = 3 << 19;
 pub(super) const ELECTION_TIMEOUT_MS: u64 = 350;
 /// The default of etcd: ten minutes.
 const WATCH_PROGRESS_INTERVAL_MS: u64 = 10 * 60 * 1000;
-/// Free space that remains for purging the log and the state, which need a little disk space to work.
-const MIN_FREE_BYTES: u64 = 64 * MIB;
 /// Corruption is rare, and a comparison reads the whole database with a tenth of a core. With a few minutes in
 /// between, nobody notices the comparisons, and a corrupt node does not serve for long.
 const HASH_CHECK_INTERVAL_MS: u64 = 5 * 60 * 1000;
@@ -216,7 +215,7 @@ pub struct Settings {
     pub max_connections: usize,
 
     /// The minimum of free disk space. Below it, writes that grow the data are refused
-    #[arg(long, env = "BELLWETHER_MIN_FREE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = MIN_FREE_BYTES)]
+    #[arg(long, env = "BELLWETHER_MIN_FREE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = free_space::RESERVE_BYTES)]
     pub min_free_bytes: u64,
 
     /// The maximum size of keys and history. Above it, writes that grow the data are refused; 0 means no

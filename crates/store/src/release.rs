@@ -15,13 +15,10 @@ use super::database::{RowsWriter, redb_error};
 use super::pages::PAGE_BYTES;
 use super::row::RowId;
 use super::worker::Flusher;
+use bellwether_base::free_space;
 
 /// The size of the rows that one step of a repack reads, in bytes.
 const STEP_BYTES: usize = if cfg!(test) { 100_000 } else { 1024 * 1024 };
-/// A step and the commit after it need less free space than this, in bytes.
-const STEP_ROOM_BYTES: u64 = 4 * 1024 * 1024;
-/// A commit that changes no row needs less than this, in bytes.
-const COMMIT_ROOM_BYTES: u64 = 2 * 1024 * 1024;
 /// A repack rewrites all rows, so it is due only after one row in this many was removed.
 const REPACK_DIVISOR: u64 = 16;
 
@@ -57,8 +54,8 @@ impl Flusher {
     /// the repack.
     pub(super) fn release_space(&mut self) -> io::Result<bool> {
         // While an older view is open, the pages that a commit replaces stay in use, so it would only take space.
-        let may_commit = self.has_free(COMMIT_ROOM_BYTES) && self.database.view_count() == 1;
-        if may_commit && self.has_free(STEP_ROOM_BYTES) {
+        let may_commit = self.has_free(free_space::COMMIT_BYTES) && self.database.view_count() == 1;
+        if may_commit && self.has_free(free_space::REPACK_BYTES) {
             self.guarded(Self::advance_repack)?;
         }
         if !self.reclaimable.may_have_free_pages {
@@ -76,7 +73,7 @@ impl Flusher {
             self.reclaimable = Reclaimable { may_have_free_pages: false, ..Reclaimable::packed() };
         })?;
         self.reclaimable.may_have_free_pages = !(is_released && frees_all);
-        Ok(frees_all && self.reclaimable.repack_from.is_some() && self.has_free(STEP_ROOM_BYTES))
+        Ok(frees_all && self.reclaimable.repack_from.is_some() && self.has_free(free_space::REPACK_BYTES))
     }
 
     pub(super) fn has_free(&self, bytes: u64) -> bool {

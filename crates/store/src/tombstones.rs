@@ -7,12 +7,11 @@ use bytes::Bytes;
 
 use super::pages::PAGE_BYTES;
 use super::{KeyRange, Store};
+use bellwether_base::free_space;
 use bellwether_base::proto::log::{Command, CommandBatch, Delete, Txn, command::Op, txn_op};
 
 /// A tombstone's id, its numbers and its share of the inner pages, in bytes.
 const OVERHEAD_BYTES: u64 = 32;
-/// The space that a member keeps for its log and for the sweep itself.
-pub(super) const SPARE_BYTES: u64 = 32 << 20;
 /// The keys that are measured under one lock, which takes some tens of microseconds.
 const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 1024 };
 
@@ -106,7 +105,7 @@ impl Store {
             (state.tail.is_empty(), sweep.reached, sweep.is_behind(state.compacted))
         };
         let Some(mut free) = progress().2.then(|| shared.disk.free_bytes()).flatten() else { return Ok(()) };
-        let needed = |bytes: u64| SPARE_BYTES + 2 * (bytes + self.stats().tail_bytes);
+        let needed = |bytes: u64| free_space::SWEEP_BYTES + 2 * (bytes + self.stats().tail_bytes);
         if free >= needed(self.max_tombstone_bytes()) {
             return Ok(());
         }

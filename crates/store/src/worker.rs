@@ -26,6 +26,7 @@ use bellwether_base::env::Workers;
 use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::workers::Worker;
+use bellwether_base::free_space;
 
 /// A tail of this size, in bytes, is flushed at once. One transaction also has at most about this
 /// size, unless a single log entry is larger. Larger transactions would delay the log's fsyncs on
@@ -38,8 +39,6 @@ pub(super) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 
 const CHECKPOINT_DIVISOR: u64 = 8;
 /// Like [`CHECKPOINT_DIVISOR`], for the checkpoint when the node stops and has nothing else to do.
 const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
-/// No checkpoint is begun on a disk with less free space than this, in bytes.
-const CHECKPOINT_MIN_FREE_BYTES: u64 = 256 * 1024 * 1024;
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -160,8 +159,7 @@ impl Flusher {
         // must not be removed.
         let may_sweep = self.checkpoint_writer.is_none() && self.rebuilding.is_none();
         // While an older view is open, such as that of a backup, a sweep only takes space.
-        let is_affordable =
-            || self.database.view_count() == 1 || self.has_free(super::tombstones::SPARE_BYTES);
+        let is_affordable = || self.database.view_count() == 1 || self.has_free(free_space::SWEEP_BYTES);
         let goal = self.shared.sweep_goal(&meta).filter(|_| may_sweep && is_affordable());
         if entries.is_empty() && goal.is_none() {
             self.schedule_remaining_work();
@@ -297,7 +295,8 @@ impl Flusher {
 
     fn is_checkpoint_due(&self, rows: u64, divisor: u64) -> bool {
         let versions = self.shared.state.read().index.size().1;
-        let has_room = || self.shared.disk.free_bytes().is_none_or(|free| free >= CHECKPOINT_MIN_FREE_BYTES);
+        let has_room =
+            || self.shared.disk.free_bytes().is_none_or(|free| free >= free_space::CHECKPOINT_BYTES);
         self.new_rows > 0 && self.new_rows >= rows.max(versions / divisor) && has_room()
     }
 

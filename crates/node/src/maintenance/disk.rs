@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::health::Health;
 use crate::writes::Writes;
 use bellwether_base::env::{Disk, Workers};
+use bellwether_base::free_space;
 use bellwether_base::types::LogIndex;
 use bellwether_raft::Consensus;
 use bellwether_raft::election::Condition;
@@ -21,8 +22,6 @@ const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the free space is checked. The log and the database together must not write more than
 /// `min_free_bytes` in this time.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// With less free space than this many reserves, the node gives space back, before it has to refuse writes.
-const TIGHT_RESERVES: u64 = 2;
 
 /// A larger log keeps only the entries that some member still lacks. Otherwise it would be a second copy of a bulk
 /// load. The entries that stay let members compare their histories.
@@ -97,7 +96,7 @@ impl DiskSpace {
     }
 
     fn is_tight(&self) -> bool {
-        self.has_less_free_than(self.config.min_free_bytes.saturating_mul(TIGHT_RESERVES))
+        self.has_less_free_than(self.config.min_free_bytes.saturating_mul(free_space::TIGHT_RESERVES))
     }
 
     /// Lets deletions free a full disk, which has no room for a smaller copy of the database.

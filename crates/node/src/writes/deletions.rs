@@ -9,10 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
+use bellwether_base::free_space;
 use bellwether_store::{Deletion, Store};
-
-/// Deletions leave a quarter of the reserve to the log and to compactions, but these never need more bytes than this.
-const MAX_KEPT_BYTES: u64 = 16 << 20;
 
 pub struct DeletionRoom {
     disk: Arc<dyn Disk>,
@@ -35,7 +33,7 @@ impl Drop for Reservation {
 
 impl DeletionRoom {
     pub fn new(disk: Arc<dyn Disk>, store: Store, min_free_bytes: u64) -> Self {
-        let kept_bytes = MAX_KEPT_BYTES.min(min_free_bytes / 4);
+        let kept_bytes = free_space::DELETION_BYTES.min(min_free_bytes / 4);
         Self { disk, store, kept_bytes, is_ample: false.into(), reserved: Arc::default() }
     }
 

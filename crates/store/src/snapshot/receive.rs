@@ -18,17 +18,13 @@ use crate::times;
 use crate::types::{AppliedState, Lease};
 use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
+use bellwether_base::free_space;
 
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
 const INCOMING_FILE: &str = "snapshot.incoming";
 
 /// The number of responses that are copied into a database at once.
 const RESPONSES_PER_BATCH: usize = 1000;
-
-/// A snapshot leaves this many bytes free, for the database's own pages and for what the log writes meanwhile.
-const SPARE_BYTES: u64 = 2 * 1024 * 1024;
-/// With less free space than this, the pages in the database's cache matter.
-const TIGHT_BYTES: u64 = 32 * 1024 * 1024;
 
 /// A snapshot that is being received: written to disk, checked, and then turned into a database.
 ///
@@ -95,7 +91,11 @@ impl SnapshotWriter {
     }
 
     fn require_room(&self, bytes: u64) -> io::Result<()> {
-        if self.disk.free_bytes().is_none_or(|free| free >= bytes.saturating_add(SPARE_BYTES)) {
+        if self
+            .disk
+            .free_bytes()
+            .is_none_or(|free| free >= bytes.saturating_add(free_space::SNAPSHOT_SPARE_BYTES))
+        {
             return Ok(());
         }
         let why = format!(
@@ -109,7 +109,7 @@ impl SnapshotWriter {
     /// Checks the snapshot again on the way. Its file gives its space back while the database grows.
     fn copy_into(&self, database: &Database, compresses: bool) -> io::Result<()> {
         let require_pages = |bytes: usize| {
-            if self.disk.free_bytes().is_some_and(|free| free < TIGHT_BYTES) {
+            if self.disk.free_bytes().is_some_and(|free| free < free_space::SNAPSHOT_TIGHT_BYTES) {
                 database.write_cached_pages()?;
             }
             // Pages may be half empty.
