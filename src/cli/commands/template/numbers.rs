@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Kwargs, Rest, ValueKind};
-use minijinja::{Environment, Error, State, Value, context, filters, machinery};
+use minijinja::{AutoEscape, Environment, Error, State, Value, context, filters, machinery};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 
@@ -61,6 +61,10 @@ impl Spellings {
         for (name, filter) in ["sort", "min", "max"].into_iter().zip(orderings) {
             let this = self.clone();
             environment.add_filter(name, move |state: &State, items: Value, options: Kwargs| {
+                if !this.occur_in(&items) {
+                    return filter(state, items, options);
+                }
+
                 let mut originals: BTreeMap<Value, VecDeque<Value>> = BTreeMap::new();
                 let mut numbers = Vec::new();
                 for item in items.try_iter()? {
@@ -100,7 +104,15 @@ impl Spellings {
         let source = operators.fold("operands[0]".to_owned(), |left, (at, operator)| {
             format!("{left} {operator} operands[{at}]")
         });
-        let result = state.env().compile_expression_owned(source)?.eval(context! { operands });
+        // A bare expression would ignore an `autoescape` block, in which `~` and `+` keep a safe string safe.
+        let source = format!("{{% autoescape mode %}}{{% set result = {source} %}}{{% endautoescape %}}");
+        let mode = match state.auto_escape() {
+            AutoEscape::Html => "html",
+            AutoEscape::Json => "json",
+            _ => "none",
+        };
+        let rendered = state.env().template_from_str(&source)?.render_captured(context! { operands, mode });
+        let result = rendered.map(|it| it.state().lookup("result").expect("it was set"));
         // A new error gets the line of the user's template.
         result.map_err(|error| match error.detail() {
             Some(detail) => Error::new(error.kind(), detail.to_owned()),
@@ -115,14 +127,26 @@ impl Spellings {
         (spelling.as_ptr() == text.as_ptr()).then(|| number.clone())
     }
 
-    fn as_numbers(&self, value: &Value) -> Value {
+    fn occur_in(&self, value: &Value) -> bool {
         let items = || value.try_iter().into_iter().flatten();
         match value.kind() {
+            ValueKind::Seq | ValueKind::Iterable => items().any(|item| self.occur_in(&item)),
+            ValueKind::Map => items()
+                .any(|name| self.occur_in(&name) || value.get_item(&name).is_ok_and(|it| self.occur_in(&it))),
+            kind => kind == ValueKind::String && self.number(value).is_some(),
+        }
+    }
+
+    fn as_numbers(&self, value: &Value) -> Value {
+        let items = || value.try_iter().into_iter().flatten();
+        let field = |name: Value| (name.clone(), self.as_numbers(&value.get_item(&name).unwrap_or_default()));
+        match value.kind() {
+            // The pairs of `groupby` also have names for their parts.
+            ValueKind::Seq if value.get_attr("grouper").is_ok_and(|it| !it.is_undefined()) => {
+                Value::from_pairs([0.into(), 1.into(), "grouper".into(), "list".into()].map(field))
+            }
             ValueKind::Seq | ValueKind::Iterable => items().map(|item| self.as_numbers(&item)).collect(),
-            ValueKind::Map => Value::from_pairs(items().map(|name| {
-                let field = self.as_numbers(&value.get_item(&name).unwrap_or_default());
-                (name, field)
-            })),
+            ValueKind::Map => Value::from_pairs(items().map(field)),
             _ => self.number(value).unwrap_or_else(|| value.clone()),
         }
     }

@@ -268,6 +268,8 @@ fn shown(value: &Value, spellings: &Spellings) -> TemplateValue {
 
 #[cfg(test)]
 mod tests {
+    use bellwether_testkit::Rng;
+
     use super::*;
 
     /// Renders with these values instead of a cluster's. Other keys do not exist.
@@ -334,6 +336,45 @@ mod tests {
             let values = [("x", "3"), ("host", "\"a:1\""), ("map", "{\"a\":1,\"b\":2}")];
             assert_eq!(render(source, &values).expect(source), text);
         }
+    }
+
+    /// Each `@` of a form becomes another expression.
+    fn random_expression(rng: &mut Rng, depth: usize) -> String {
+        const VALUES: &str = "0; 2; 0.5; true; none; '1.10'; '<'; '<'|safe; [2, 1]; (2, 1); ['b', 'A']; app; \
+            app.missing; app.servers; app.servers|groupby('zone'); app.items(); range(3); (1 if false)";
+        const FORMS: &str = "(@); [@, @]; -@; (not @); @ + @; @ - @; @ * @; @ / @; @ // @; @ % @; @ ** 2; @ ~ @; \
+            (@ == @); (@ != @); (@ < @); (@ >= @ > 0); (@ in @); @ and @; @ or @; (@ if @ else @); @ is eq(@); \
+            @ is lt(@); @ is defined; @|sort; @|min; @|max; @|sort(attribute='grouper', reverse=true); \
+            @|max(attribute='zone'); @|select('>', 1); @|map(attribute='zone'); @|reverse; @|join; @|e; @|default(1)";
+        let choices: Vec<&str> = if depth == 0 { VALUES } else { FORMS }.split("; ").collect();
+        let mut expression = choices[rng.below(choices.len())].to_owned();
+        while expression.contains('@') {
+            let below = rng.below(depth);
+            expression = expression.replacen('@', &random_expression(rng, below), 1);
+        }
+        expression
+    }
+
+    #[test]
+    fn an_unused_key_changes_no_output_and_no_exit_code() {
+        let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+        let mut rng = Rng::new(seed);
+        let values = [("app", r#"{"servers":[{"zone":"b"},{"zone":"a"}]}"#), ("version", "1.10")];
+        let outcome = |source: &str| render(source, &values).map_err(|failure| failure.exit());
+        for _ in 0..3000 {
+            let mode = ["none", "html", "json"][rng.below(3)];
+            let source = "{% set app = get('app') %}{% autoescape 'MODE' %}{{ @ }}{% endautoescape %}";
+            let source = source.replace("MODE", mode).replace('@', &random_expression(&mut rng, 3));
+            let with_unused = "{% set unused = get('version') %}".to_owned() + &source;
+            assert_eq!(outcome(&with_unused), outcome(&source), "TEST_SEED={seed}: {source}");
+        }
+    }
+
+    #[test]
+    fn groups_sort_whatever_numbers_they_hold() {
+        let source = "{% for group in list('')|groupby('name')|sort(attribute='grouper', reverse=true) %}\
+                      {{ group.grouper }}={{ group.list[0].value }} {% endfor %}";
+        assert_eq!(render(source, &[("a", "1.10"), ("b", "2")]).expect("rendered"), "b=2 a=1.10 ");
     }
 
     #[test]
