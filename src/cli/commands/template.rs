@@ -121,6 +121,7 @@ impl Template {
             match text {
                 Ok(text) => {
                     if !is_published || last.as_ref() != Some(&text) {
+                        keys.note_binary(&text);
                         is_published = self.publish(&text, signals).await?;
                     }
                     last = Some(text);

@@ -42,6 +42,18 @@ async fn a_stored_number_calculates_rightly_and_prints_as_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn replaced_bytes_get_a_note() {
+    let user = User::new().await;
+    user.write("bytes", b"a\xff");
+    user.run_ok("bellwether put tls/key --raw - < bytes").await;
+    for (source, is_noted) in [("{{ get('tls/key') }}", true), ("{{ list('tls/')|length }}", false)] {
+        user.write("a.tmpl", source);
+        let ran = user.run_ok("bellwether template a.tmpl").await;
+        assert_eq!(ran.stderr.contains("not UTF-8, such as those in \"tls/key\""), is_noted, "{ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_keys_are_followed_with_few_files_whatever_the_user_may_read() {
     let user = User::new().await;
     user.write(

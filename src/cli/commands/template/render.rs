@@ -18,6 +18,7 @@ use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBeha
 use tokio::sync::{mpsc, oneshot};
 
 use super::numbers::{self, Spellings};
+use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 use bellwether_base::text::strip_bom;
 
@@ -88,6 +89,20 @@ pub struct Keys {
 }
 
 impl Keys {
+    /// Names a key whose bytes the rendered text may have replaced.
+    pub fn note_binary(&self, text: &str) {
+        let is_binary =
+            |it: &&KeyValue| it.key.as_str().is_none() || str::from_utf8(it.value.as_bytes()).is_err();
+        if text.contains(char::REPLACEMENT_CHARACTER)
+            && let Some(entry) = self.found.values().flatten().find(is_binary)
+        {
+            output::note(format_args!(
+                "note: a template replaces bytes that are not UTF-8, such as those in {:?}",
+                entry.key.to_string()
+            ));
+        }
+    }
+
     async fn read(&mut self, client: &Client, call: Call) -> Result<Vec<KeyValue>, Error> {
         if !self.found.contains_key(&call) {
             let options =
