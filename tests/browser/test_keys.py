@@ -456,6 +456,16 @@ def test_an_import_keeps_plain_text_and_makes_no_lock_or_ttl_permanent(page, clu
     assert cluster.run("ls", "moved/", "--count") == "2\n"
 
 
+def test_an_import_names_the_fields_that_it_erases(page, cluster, tmp_path):
+    cluster.run("put", "partial/db", '{"host":"a","pool":{"idle":1,"max":2}}')
+    file = tmp_path / "keys.json"
+    file.write_text('{"db":{"pool":{"max":9}}}')
+    page.goto(f"{cluster.url}/#keys?prefix=partial/")
+    expect(page.get_by_label("Prefix")).to_have_value("partial/")
+    page.get_by_label("File to import").set_input_files(file)
+    expect(page.get_by_role("dialog")).to_contain_text("partial/db loses 2 fields: host, pool.idle.")
+
+
 IMPORTS = pathlib.Path("tests/it/commands_data/imports.jsonl").read_text().splitlines()
 
 

@@ -33,12 +33,15 @@ export async function importFile(file, folder, desk) {
   const lasting = entries.filter(({ key, lease }) => !lease && !QUEUE_ENTRY.test(key));
   const isUnchanged = (entry, asText) => entry.before && isSame(entry.before, stored(entry, asText));
   const changes = (asText) => lasting.filter((entry) => !isUnchanged(entry, asText));
+  const losses = changes(false).map(describeLoss).filter(Boolean);
   const notes = [
     lasting.length > changes(false).length && `Unchanged: ${plural(lasting.length - changes(false).length, "key")}.`,
     entries.length > lasting.length &&
       `Left out, because they were meant to end with a lease: ${plural(entries.length - lasting.length, "key")}.`,
     changes(false).some(({ before }) => before?.lease) && "Keys that get a new value lose their time to live.",
     lasting.some(gainsOnlyQuotes) && "A value that only gains quotes stays as it is, because it may be plain text.",
+    ...losses.slice(0, SHOWN),
+    losses.length > SHOWN && `Fields are also lost in ${plural(losses.length - SHOWN, "other key")}.`,
   ].filter(Boolean);
   const hasStrings = lasting.some((entry) => !isSame(stored(entry, true), stored(entry, false)));
   if (changes(false).length === 0) return tell(["Nothing to import.", ...notes].join(" "));
@@ -129,6 +132,19 @@ function stored(entry, asText) {
 /** Plain text that was edited to 1.20 is a number from then on, but the file still has a string. */
 function gainsOnlyQuotes({ value, isExact, before }) {
   return !isExact && before && !before.encoding && value.startsWith('"') && isSame(before, { value, encoding: "text" });
+}
+
+/** A file that only overrides some settings would keep the others if they were keys. */
+function describeLoss({ key, value, isExact, before }) {
+  const lost = !isExact && before ? lostFields(JSON.parse(before.value), JSON.parse(value)) : [];
+  return lost.length > 0 && visible(`${key} loses ${plural(lost.length, "field")}: ${lost.join(", ")}.`);
+}
+
+function lostFields(before, after) {
+  const [old, kept] = [before, after].map((it) => (it instanceof Object && !Array.isArray(it) ? it : {}));
+  return Object.keys(old).flatMap((name) =>
+    Object.hasOwn(kept, name) ? lostFields(old[name], kept[name]).map((field) => `${name}.${field}`) : [name],
+  );
 }
 
 function withoutLayout(json) {

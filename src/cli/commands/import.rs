@@ -221,6 +221,7 @@ impl Import {
             since: self.since,
             preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format()))),
             kinds: Kinds { format: source.inexact_format(), is_raw: self.raw },
+            variables: &source.variables,
             quotes: RefCell::default(),
             includes_leased: self.permanent,
             bar,

@@ -155,3 +155,20 @@ async fn a_format_that_cannot_keep_a_law_says_so() {
         assert_eq!((&*user.read(file), &stored(&user, "app/").await), (text, &before));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_names_what_it_destroys() {
+    let user = User::new().await;
+    user.put("app/db/host", "1").await;
+    user.put("app/shop", r#"{"host":1,"pool":{"idle":1e400,"max":2},"tls":{"ca":1}}"#).await;
+    for (file, text, said) in [
+        ("a.env", "DB_HOST=2", r#"DB_HOST replaces the value of "app/db/host""#),
+        ("a.yaml", "shop: {pool: {max: 9}, tls: null}", r#"fields "host", "pool.idle", "tls.ca""#),
+    ] {
+        user.write(file, text);
+        for (flag, destroys) in [("--dry-run", true), ("", true), ("", false)] {
+            let ran = user.run_ok(&format!("bellwether import {file} --into app/ {flag}")).await;
+            assert_eq!(ran.stderr.contains(said), destroys, "{ran:?}");
+        }
+    }
+}

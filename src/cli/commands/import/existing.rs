@@ -83,8 +83,8 @@ impl Existing<'_> {
         Ok(None)
     }
 
-    /// Gives the variables of a `.env` file the names of their keys.
-    pub async fn rename_variables(&self, entries: &mut [Entry]) -> Result<(), Failure> {
+    /// Gives the variables of a `.env` file the names of their keys. Returns the variable of each key with another name.
+    pub async fn rename_variables(&self, entries: &mut [Entry]) -> Result<BTreeMap<String, String>, Failure> {
         let mut names: BTreeMap<_, _> = entries.iter().map(|entry| (entry.key.clone(), Vec::new())).collect();
         let mut pages = self.keys_below(self.prefix, PAGE_ROWS);
         while let Some(page) = unless_denied(pages.next().await)?.flatten() {
@@ -95,9 +95,13 @@ impl Existing<'_> {
             }
         }
 
+        let mut variables = BTreeMap::new();
         for entry in entries {
             match &names[&entry.key][..] {
-                [name] => entry.key.clone_from(name),
+                [name] if *name != entry.key => {
+                    let variable = std::mem::replace(&mut entry.key, name.clone());
+                    variables.insert(format!("{}{name}", self.prefix), variable);
+                }
                 all @ [one, other, ..] if !all.contains(&entry.key) => {
                     let [one, other] = [one, other].map(|name| format!("{}{name}", self.prefix));
                     return Err(ambiguous(&entry.key, &one, &other));
@@ -105,7 +109,7 @@ impl Existing<'_> {
                 _ => {}
             }
         }
-        Ok(())
+        Ok(variables)
     }
 
     fn keys_below(&self, prefix: &str, rows: usize) -> Pages {

@@ -4,7 +4,7 @@
 //! can be read only once, such as a pipe, is copied first. JSON Lines stay on disk both times, and other formats are
 //! read into memory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufReader, Read, Seek};
@@ -25,6 +25,8 @@ pub struct Source {
     content: Content,
     /// `None` if the file gives each key and the bytes of its value exactly.
     document: Option<Document>,
+    /// The keys that a `.env` file calls by another name, with that name.
+    pub variables: BTreeMap<String, String>,
 }
 
 enum Content {
@@ -72,7 +74,7 @@ impl Source {
                 }
             }
         };
-        Ok(Self { name, prefix: prefix.to_owned(), content, document })
+        Ok(Self { name, prefix: prefix.to_owned(), content, document, variables: BTreeMap::new() })
     }
 
     pub fn inexact_format(&self) -> Option<FileFormat> {
@@ -86,7 +88,8 @@ impl Source {
         };
         let existing = Existing { client, prefix: &self.prefix };
         if matches!(document.format, FileFormat::Env | FileFormat::DockerEnv) {
-            return existing.rename_variables(entries).await;
+            self.variables = existing.rename_variables(entries).await?;
+            return Ok(());
         }
 
         let values = existing.values_among(&document.parents).await?;

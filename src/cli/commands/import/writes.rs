@@ -11,8 +11,8 @@ use std::fmt::{self, Display, Formatter};
 
 use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
 use indicatif::ProgressBar;
-use serde::de::IgnoredAny;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::quotes::AddedQuotes;
 use crate::cli::Failure;
@@ -22,6 +22,8 @@ use bellwether_formats::{Entry, Kinds};
 
 /// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
 const RETRIES: u32 = 3;
+/// Objects are compared to this depth, because each level parses all those below it again.
+const MAX_DEPTH: usize = 64;
 
 /// The current and the desired state of a key.
 pub struct Change {
@@ -126,10 +128,21 @@ fn looks_like_queue_entry(key: &str) -> bool {
 }
 
 /// A file that only overrides some settings would keep the others if they were keys.
-fn lost_field(before: &Value, after: &Value) -> Option<String> {
-    let fields = |value: &Value| value.parse::<BTreeMap<String, IgnoredAny>>().ok();
-    let kept = fields(after)?;
-    fields(before)?.into_keys().find(|field| !kept.contains_key(field))
+fn lost_fields(before: &[u8], after: &[u8], depth: usize) -> Vec<String> {
+    let [old, new] = [before, after]
+        .map(|json| serde_json::from_slice::<BTreeMap<String, &RawValue>>(json).unwrap_or_default());
+    let mut lost = Vec::new();
+    for (name, value) in old {
+        match new.get(&name) {
+            None => lost.push(name),
+            Some(kept) if depth < MAX_DEPTH => {
+                let inner = lost_fields(value.get().as_bytes(), kept.get().as_bytes(), depth + 1);
+                lost.extend(inner.iter().map(|field| format!("{name}.{field}")));
+            }
+            Some(_) => {}
+        }
+    }
+    lost
 }
 
 pub struct Writes<'a> {
@@ -140,6 +153,7 @@ pub struct Writes<'a> {
     /// In a dry run, it gets the changes instead of the cluster.
     pub preview: Option<RefCell<Preview>>,
     pub kinds: Kinds,
+    pub variables: &'a BTreeMap<String, String>,
     pub quotes: RefCell<AddedQuotes>,
     pub includes_leased: bool,
     pub bar: ProgressBar,
@@ -173,10 +187,8 @@ impl Writes<'_> {
             }
             if self.kinds.format.is_some() {
                 self.quotes.borrow_mut().add(&key, present, &after);
-                if let Some(field) = present.and_then(|present| lost_field(present, &after)) {
-                    let note =
-                        format!("note: the object of {key:?} is replaced by one without the field {field:?}");
-                    self.bar.suspend(|| output::note(note));
+                if let Some(present) = present.filter(|present| present.as_bytes() != after.as_bytes()) {
+                    self.note_losses(&key, present, &after);
                 }
             }
             changes.push(Change { key, before, after: Some(after) });
@@ -185,6 +197,22 @@ impl Writes<'_> {
         let tally = self.apply(changes).await?;
         self.bar.inc(count);
         Ok(Tally { ephemeral, ..tally })
+    }
+
+    /// Names the data that a change destroys although the file does not mention it.
+    fn note_losses(&self, key: &str, before: &Value, after: &Value) {
+        if let Some(variable) = self.variables.get(key) {
+            self.bar.suspend(|| output::note(format_args!("note: {variable} replaces the value of {key:?}")));
+        }
+
+        let lost = lost_fields(before.as_bytes(), after.as_bytes(), 0);
+        if !lost.is_empty() {
+            let fields = if lost.len() == 1 { "field" } else { "fields" };
+            let names = lost.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(", ");
+            let note =
+                format!("note: the object of {key:?} is replaced by a value without the {fields} {names}");
+            self.bar.suspend(|| output::note(note));
+        }
     }
 
     /// Applies changes, or only shows them in a dry run.
