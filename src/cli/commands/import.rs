@@ -104,7 +104,8 @@ pub struct Import {
     #[arg(long)]
     dry_run: bool,
 
-    /// Remove the keys below --into that the file does not have. With --etcd: those that etcd does not have
+    /// Remove the keys below --into that the file does not have. Keys with a lease stay, unless the file is JSON Lines
+    /// or a dump. With --etcd: remove those that etcd does not have
     #[arg(long, requires = "place")]
     delete: bool,
 
@@ -152,6 +153,13 @@ impl Import {
             output::note(format_args!(
                 "note: left out, because they were meant to end and would now stay forever: {}. --permanent imports them",
                 output::keys(tally.ephemeral)
+            ));
+        }
+        if tally.spared > 0 {
+            output::note(format_args!(
+                "note: --delete keeps {} with a lease, because this format cannot hold leases. `bellwether del` \
+                 removes such keys",
+                output::keys(tally.spared)
             ));
         }
         if tally.lost_ttls > 0 {
@@ -253,12 +261,18 @@ impl Import {
         let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
         let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
         let mut tally = Tally::default();
+        let mut spared = 0;
         while let Some(page) = pages.next().await? {
             // No file has the queue entries of locks and elections, and their holders are still running.
             let mut others =
                 page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
                     // Only clients of etcd can delete a key that is not text.
                     let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
+                    // Only an exact format can mark a lease, so the others are exported with --skip-leased.
+                    if entry.lease.is_some() && writes.kinds.format.is_some() {
+                        spared += 1;
+                        return None;
+                    }
                     Some(Change { key, before: Some(entry), after: None })
                 });
             loop {
@@ -269,7 +283,7 @@ impl Import {
                 tally.add(writes.apply(batch).await?);
             }
         }
-        Ok(tally)
+        Ok(Tally { spared, ..tally })
     }
 
     /// Adds a hint on how to continue after an import has failed partway.

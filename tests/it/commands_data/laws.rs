@@ -172,3 +172,19 @@ async fn an_import_names_what_it_destroys() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_format_without_leases_deletes_no_key_that_has_one() {
+    let user = User::new().await;
+    user.put("app/port", "1").await;
+    for format in FORMATS {
+        let script = format!(
+            "set -e; bellwether put app/live 1 --ttl 10m; bellwether export app/ --skip-leased --output {format} > keys
+            bellwether put app/extra 1; bellwether import keys --format {format} --into app/ --delete"
+        );
+        let ran = user.run_ok(&script).await;
+        let kept: &[&str] = if format == "jsonl" { &["port"] } else { &["live", "port"] };
+        assert_eq!(Vec::from_iter(stored(&user, "app/").await.into_keys()), kept, "{format}");
+        assert_eq!(ran.stderr.contains("keeps 1 key with a lease"), format != "jsonl", "{ran:?}");
+    }
+}

@@ -78,6 +78,8 @@ pub struct Tally {
     pub lost_ttls: u64,
     /// The keys of the file that are left out, because they were meant to end with a lease.
     pub ephemeral: u64,
+    /// The keys that are not removed, because they have a lease.
+    pub spared: u64,
 }
 
 impl Tally {
@@ -89,6 +91,7 @@ impl Tally {
         self.conflicts += other.conflicts;
         self.lost_ttls += other.lost_ttls;
         self.ephemeral += other.ephemeral;
+        self.spared += other.spared;
     }
 
     pub fn to_json(self) -> serde_json::Value {
