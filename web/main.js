@@ -5,7 +5,7 @@ import { anyMember, contactProblem, isLab, isReached, members, on, start } from 
 import { setAttribute, setText, visible } from "./shared/dom.js";
 import { originStatus } from "./shared/feed.js";
 import { clusterName, health, VERDICTS, watchHealth } from "./shared/health.js";
-import { ask, logIn, logOut, user } from "./shared/http.js";
+import { ask, hasProxyLogin, logIn, logOut, user } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
 import { shorten } from "./keys/names.js";
@@ -107,7 +107,7 @@ function showBanner() {
 
 function showUser() {
   const button = document.getElementById("who");
-  button.hidden = !user() && originStatus() !== 401;
+  button.hidden = !user() && !hasProxyLogin() && originStatus() !== 401;
   setText(button, user() ? `${shorten([user()])[0]}: log out` : "Log in");
 }
 
@@ -127,7 +127,7 @@ async function lookForLab() {
 }
 
 document.getElementById("who").addEventListener("click", () => {
-  if (!user()) return logIn(null);
+  if (!user()) return logIn(null, { mayUseProxy: false });
   logOut();
   // Reloading closes the streams, and discards the keys and values that this user has read.
   location.reload();

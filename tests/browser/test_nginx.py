@@ -1,5 +1,6 @@
 """The manual's recipes for nginx, with the real program."""
 
+import base64
 import pathlib
 import re
 import socket
@@ -38,10 +39,14 @@ def own(tmp_path):
 
 
 @pytest.fixture
-def proxy(etc, own):
+def proxy(etc, own, request):
+    """Its parameter, if it has one, is a login that it adds to each request."""
     (port,) = free_ports(1)
     server = recipe("reference/networking.md", "auth_basic", etc)
     server = server.replace("node-1:4000", f"127.0.0.1:{own.port}").replace("listen 80", f"listen 127.0.0.1:{port}")
+    if login := getattr(request, "param", None):
+        header = f'proxy_set_header Authorization "Basic {base64.b64encode(login.encode()).decode()}";'
+        server = server.replace("proxy_buffering", f"{header} proxy_buffering")
     (etc / "conf.d/kv.conf").write_text(server)
     (etc / "users").write_text("office:{PLAIN}door\n")
     with subprocess.Popen(["nginx", "-c", etc / "nginx.conf"]) as nginx:
@@ -67,6 +72,34 @@ def test_the_console_works_below_a_path_behind_a_login(page, own, proxy, has_use
     page.get_by_label("Value").fill("2")
     page.get_by_role("button", name="Save", exact=True).click()
     eventually(lambda: own.run("get", key, "--user", "root:change-me") == "2\n")
+
+
+@pytest.mark.expects(LOGIN_REQUEST, "favicon.ico")
+@pytest.mark.parametrize(("proxy", "is_right"), [("guest:rabbit", True), ("guest:wrong", False)], indirect=["proxy"])
+def test_the_console_tries_the_login_that_a_proxy_adds(page, own, proxy, is_right):
+    own.run("put", "a", "1")
+    own.run("role", "add", "reader")
+    own.run("role", "grant-permission", "reader", "read", "", "--prefix")
+    own.run("user", "add", "guest", text="rabbit")
+    own.run("user", "grant-role", "guest", "reader")
+    own.run("auth", "enable", text="change-me")
+    logins = []
+    page.on("request", lambda request: logins.append(request.headers.get("x-bellwether-authorization")))
+
+    page.goto(f"http://office:door@{proxy}/livez")
+    page.goto(f"http://{proxy}/#keys/a")
+    if is_right:
+        expect(page.get_by_label("Value")).to_have_value("1")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        page.get_by_role("button", name="Log in").click()
+
+    log_in(page, "root", "change-me")
+    expect(page.get_by_role("button", name="root: log out")).to_be_visible()
+    expect(page.get_by_label("Value")).to_have_value("1")
+    page.get_by_label("Value").fill("2")
+    page.get_by_role("button", name="Save", exact=True).click()
+    eventually(lambda: own.run("get", "a", "--user", "root:change-me") == "2\n")
+    assert is_right or logins.count("proxy") == 1
 
 
 @pytest.mark.expects("status of 403", "favicon.ico")

@@ -8,6 +8,7 @@ export const HOME = location.origin + location.pathname.replace(/\/(ui\/index\.h
 
 const TOKEN = "bellwether.token";
 const USER = "bellwether.user";
+const LOGIN_HEADER = "X-Bellwether-Authorization";
 
 /** Longer than any member takes to reply that the outcome is unknown. */
 const TIMEOUT_MS = 20_000;
@@ -25,6 +26,12 @@ let login = null;
 let declined = false;
 /** The user whose data the page may be showing, even after the token has expired. */
 let lastUser = user();
+/** Whether the members accept a login that a proxy adds. Null until the page has tried it. */
+let isProxyAccepted = null;
+
+export function hasProxyLogin() {
+  return isProxyAccepted === true;
+}
 
 export function user() {
   return sessionStorage.getItem(USER);
@@ -38,7 +45,8 @@ export function logOut() {
 /** The header with the login. At the page's own origin, the browser may need `Authorization` for a proxy. */
 export function authorization(url, isAnonymous = false) {
   const token = !isAnonymous && sessionStorage.getItem(TOKEN);
-  if (url.startsWith(`${HOME}/`)) return { "X-Bellwether-Authorization": token ? `Bearer ${token}` : "none" };
+  const fallback = isProxyAccepted && !isAnonymous ? "proxy" : "none";
+  if (url.startsWith(`${HOME}/`)) return { [LOGIN_HEADER]: token ? `Bearer ${token}` : fallback };
   return token ? { Authorization: `Bearer ${token}` } : {};
 }
 
@@ -93,7 +101,7 @@ async function send(node, path, options) {
       method,
       body,
       keepalive,
-      headers: { ...headers, ...route.headers, ...credentials },
+      headers: { ...credentials, ...headers, ...route.headers },
       cache: "no-store",
       signal: AbortSignal.timeout(timeoutMs),
     });
@@ -143,12 +151,22 @@ export function call(node, path, body, options = {}) {
 }
 
 /** Resolves to whether the user has logged in. */
-export function logIn(node) {
-  login ??= askForLogin(node).finally(() => (login = null));
+export function logIn(node, { mayUseProxy = true } = {}) {
+  login ??= askForLogin(node, mayUseProxy).finally(() => (login = null));
   return login;
 }
 
-async function askForLogin(node) {
+/** A refused login counts as a wrong password, so the page never sends it again. */
+async function tryProxyLogin() {
+  if (isProxyAccepted === false || lastUser !== null) return false;
+  isProxyAccepted = (await send(null, "/v1/members", { headers: { [LOGIN_HEADER]: "proxy" } })).ok;
+  if (isProxyAccepted) dispatchEvent(new Event("bellwether-login"));
+  return isProxyAccepted;
+}
+
+async function askForLogin(node, mayUseProxy) {
+  if (mayUseProxy && (await tryProxyLogin())) return true;
+
   let text = "This cluster requires authentication. The login is valid until you close this tab.";
   for (;;) {
     const answer = await askFirst({
