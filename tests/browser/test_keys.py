@@ -100,7 +100,7 @@ def test_a_key_is_deleted_once_somebody_has_said_so(page, cluster):
     assert cluster.get("old") == 1
     page.get_by_role("button", name="Delete", exact=True).click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    expect(page.get_by_role("heading", name="New key")).to_be_visible()
+    expect(page.get_by_text("This key does not exist.")).to_be_visible()
     expect(row(page, "old")).to_have_count(0)
     assert cluster.get("old") is None
 

@@ -7,13 +7,14 @@ import { makeHistory } from "./history.js";
 import { ask, sameCluster, why } from "../shared/http.js";
 import { fitsInPath, keyPath } from "./requests.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
+import { findSyntaxError } from "./syntax.js";
 import { isJson, valueOf } from "./text.js";
 import { makeTimeToLive } from "./ttl.js";
 
 /** Longer values are cut until the user asks for all: browsers are slow with long lines. */
 const CUT_AT = 20_000;
 
-/** `open(key)` shows another key, or none. `changed()` is called after each write. `leave()` focuses the list. */
+/** `open(key)` shows another key. `changed()` is called after each write. `leave()` focuses the list. */
 export function makeEditor(desk, { open, changed, leave }) {
   /** The key, its value and its entity tag. They are null for a key that does not exist yet. */
   let key = null;
@@ -25,6 +26,10 @@ export function makeEditor(desk, { open, changed, leave }) {
   let filled = "";
   /** The revision of the member at the last request. */
   let looked = 0;
+  /** Whether the last read found no such key, which may still have a history. */
+  let isMissing = false;
+  /** The open folder, with which the name of a new key begins. */
+  let folder = "";
 
   const title = el("h2");
   const facts = el("p", { class: "quiet" });
@@ -77,6 +82,8 @@ export function makeEditor(desk, { open, changed, leave }) {
   }
 
   const focus = () => (key === null ? name : field).focus();
+  /** On a narrow screen, the editor is below the list. */
+  const reveal = () => form.scrollIntoView({ block: "nearest" });
   /** Keeps the focus in the editor when the control that had it has disappeared. */
   const keepFocus = () => {
     if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
@@ -98,9 +105,9 @@ export function makeEditor(desk, { open, changed, leave }) {
     setText(title, isNew && key === null ? "New key" : visible(key));
     nameField.hidden = key !== null;
     remove.hidden = download.hidden = facts.hidden = isNew;
-    history.show(isNew ? null : { key, revision: stored.revision, version: stored.version, value: stored });
-    if (isNew) return;
+    if (isNew) return history.show(key !== null && isMissing ? { key, isMissing } : null);
     const { kind, size, revision, version, createRevision } = stored;
+    history.show({ key, revision, version });
     const times = version === 1 ? "written once" : `written ${number(version)} times since revision ${createRevision}`;
     const rights = isReader() ? ". You may only read this key" : "";
     setText(facts, `Revision ${revision}, ${times}, ${bytes(size)}${kind === "json" ? "" : `, ${kind}`}${rights}`);
@@ -129,9 +136,22 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   const isText = () => stored?.kind === "text";
   const isEdited = () => field.value !== filled || (stored !== null && plain.checked !== isText());
+  /** Quotes would turn a typo in an object, a list or a number into a string that its readers cannot use. */
+  const mayBeString = () => {
+    const wasOtherType = stored?.kind === "json" && typeof stored.value !== "string";
+    return !wasOtherType && field.value.trim() !== "" && !/^[ \t]*[{["]/m.test(field.value);
+  };
   const checkText = () => {
     quotes.hidden =
-      plain.checked || field.readOnly || field.value.length > CUT_AT || field.value.trim() === "" || isJson(field.value);
+      plain.checked || field.readOnly || field.value.length > CUT_AT || !mayBeString() || isJson(field.value);
+  };
+  const showSyntaxError = ({ offset, line, column, problem }) => {
+    const advice = mayBeString() ? " Choose Plain text, or add quotes." : "";
+    tellNotice(`The key was not saved: this is not JSON. Line ${line}, column ${column}: ${problem}.${advice}`);
+    // A field scrolls to its cursor only when it gains the focus.
+    field.blur();
+    field.setSelectionRange(offset, offset);
+    field.focus();
   };
   const quote = () => {
     field.value = JSON.stringify(field.value);
@@ -153,18 +173,21 @@ export function makeEditor(desk, { open, changed, leave }) {
     element.inert = false;
     [stored, etag] = [null, null];
     tellNotice("");
+    isMissing = reply.status === 404;
     if (reply.ok) take(reply);
-    else
-      tellNotice(
-        reply.status === 404
-          ? "This key does not exist. Save a value to create it."
-          : `Cannot read the key: ${why(reply)}`,
-      );
+    else if (isMissing) tellNotice("This key does not exist. Save a value to create it.");
+    else tellNotice(`Cannot read the key: ${why(reply)}`);
     looked = desk.node().says?.revision ?? 0;
     draw();
     fill();
   };
   const readAgain = () => read(() => desk.request("GET", key));
+  // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
+  // write is not known yet.
+  const readAfter = (written) => {
+    const query = new URLSearchParams({ consistency: "stale", min_revision: written.json.revision ?? 0 });
+    return read(() => ask(desk.node(), `${keyPath(key)}?${query}`));
+  };
 
   const show = async (wanted) => {
     if (wanted !== null && wanted === key && stored) return;
@@ -173,10 +196,17 @@ export function makeEditor(desk, { open, changed, leave }) {
     // Until the reply is there, the form and the history show another key.
     element.inert = key !== null;
     if (key !== null) return readAgain();
+    name.value = folder;
     [stored, etag] = [null, null];
     tellNotice("");
     draw();
     fill();
+  };
+
+  const setFolder = (opened) => {
+    // A name that the user has typed stays.
+    if (name.value === folder) name.value = opened;
+    folder = opened;
   };
 
   const write = async (raw, kind, condition) => {
@@ -196,10 +226,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     ttl.reset();
     changed();
     key = target;
-    // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
-    // write is not known yet.
-    const query = new URLSearchParams({ consistency: "stale", min_revision: reply.json.revision ?? 0 });
-    await read(() => ask(desk.node(), `${keyPath(key)}?${query}`));
+    await readAfter(reply);
     if (key !== target) return;
     setText(saved, "Saved.");
     keepFocus();
@@ -211,9 +238,13 @@ export function makeEditor(desk, { open, changed, leave }) {
     return stored ? { "If-Match": etag, ...cluster } : { "If-None-Match": "*" };
   };
   const store = (text) => {
-    if (key === null && name.value === "") return name.focus();
+    if (key === null && ["", folder].includes(name.value)) {
+      tellNotice("Enter a name for the key.");
+      return name.focus();
+    }
     if (stored && !isEdited()) return putBack(stored);
-    if (!plain.checked && !isJson(text)) return tellNotice("The key was not saved: this is not JSON. Choose Plain text, or add quotes.");
+    const error = !plain.checked && findSyntaxError(text);
+    if (error) return showSyntaxError(error);
     const hasWindowsLines = isText() && stored.raw.includes("\r\n") && !/(?<!\r)\n/.test(stored.raw);
     return write(hasWindowsLines ? text.replaceAll("\n", "\r\n") : text, plain.checked ? "text" : "json", condition());
   };
@@ -228,14 +259,16 @@ export function makeEditor(desk, { open, changed, leave }) {
       danger: true,
     });
     if (!sure) return;
-    const reply = await desk.request("DELETE", key, { headers: condition() });
+    const target = key;
+    const reply = await desk.request("DELETE", target, { headers: condition() });
     if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
     else if (!reply.ok) tellNotice(failure(reply, "The key", "deleted"));
     if (!reply.ok) return;
-    fill();
-    open(null);
-    leave();
     changed();
+    if (key !== target) return;
+    leave();
+    await readAfter(reply);
+    reveal();
   };
 
   /** Looks again when the member has applied something since. */
@@ -274,7 +307,7 @@ export function makeEditor(desk, { open, changed, leave }) {
       button: "Discard",
       danger: true,
     });
-  return { element, show, follow, focus, isEdited, confirmDiscard };
+  return { element, show, setFolder, follow, focus, reveal, isEdited, confirmDiscard };
 }
 
 /** A write without a definite refusal may still take effect. */

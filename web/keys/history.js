@@ -30,17 +30,20 @@ export function makeHistory(desk, putBack) {
   const load = async () => {
     const shown = newest;
     // One more than is shown, to compare the last one with.
-    const query = new URLSearchParams({ limit: AT_ONCE + 1, consistency: "stale", min_revision: newest.revision });
+    const query = new URLSearchParams({ limit: AT_ONCE + 1, consistency: "stale", min_revision: newest.revision ?? 0 });
     if (oldest !== null) query.set("before", oldest);
     const reply = await ask(desk.node(), `/v1/history/${keyInPath(newest.key)}?${query}`);
     // Another key was opened, or this one has changed.
     if (shown !== newest) return;
+    // A key that never existed has no history.
+    element.hidden = reply.status === 404;
     if (!reply.ok) return setText(end, why(reply));
     const rows = rawItems(reply.text, "versions").map(readVersion);
     const page = rows.slice(0, AT_ONCE);
     const canReturn = ({ revision, value }) => value && revision !== newest.revision && mayWrite(newest.key);
     versions.append(...page.map((row, index) => makeVersion(row, rows[index + 1], canReturn(row) ? putBack : null)));
     oldest = page.at(-1)?.revision ?? oldest;
+    if (newest.isMissing) element.open = true;
     more.hidden = rows.length <= AT_ONCE;
     if (!more.hidden) return;
     const isWhole = reply.json.oldestRevision === 0 || page.at(-1)?.version === 1;
@@ -49,19 +52,20 @@ export function makeHistory(desk, putBack) {
 
   return {
     element,
-    /** A key is {key, revision, version}, or null when there is none. */
+    /** A key is {key, revision, version} or {key, isMissing}, or null when there is none. */
     show(current) {
-      element.hidden = current === null;
       const isSame = current && newest && current.key === newest.key && current.revision === newest.revision;
       if (isSame) return;
+      element.hidden = current === null || Boolean(current.isMissing);
       newest = current;
       oldest = null;
       versions.replaceChildren();
       setText(end, "");
       more.hidden = false;
       if (!current) return;
-      setText(summary, current.version === 1 ? "History: one version" : `History: ${number(current.version)} versions`);
-      if (element.open) load();
+      const count = current.version === 1 ? "one version" : `${number(current.version)} versions`;
+      setText(summary, current.isMissing ? "History of the deleted key" : `History: ${count}`);
+      if (element.open || current.isMissing) load();
     },
   };
 }

@@ -25,6 +25,7 @@ export function makeKeysScreen(section) {
     // Opening a folder must not discard what the user has typed into the editor.
     const isOtherKey = wanted.key !== place.key;
     place = wanted;
+    editor.setFolder(folderOf(place.prefix));
     return Promise.all([browser.show(place), isOtherKey && editor.show(place.key)]);
   };
 
@@ -44,7 +45,9 @@ export function makeKeysScreen(section) {
 
     const focused = document.activeElement;
     await show(wanted);
-    if (edits && place === wanted && document.activeElement === focused) editor.focus();
+    if (place !== wanted) return;
+    if ("key" in change) editor.reveal();
+    if (edits && document.activeElement === focused) editor.focus();
   };
 
   const desk = makeDesk();
@@ -103,9 +106,10 @@ export function makeKeysScreen(section) {
       // The tab of this screen names no key, and leads back to the edit.
       const staysAtEdit = losesEdit(wanted.key) && (location.hash === "#keys" || !(await editor.confirmDiscard()));
       if (staysAtEdit) history.replaceState(null, "", addressOf(place));
-      else show(wanted);
+      const shown = staysAtEdit || show(wanted);
       findReadable();
-      refresh();
+      await Promise.all([shown, refresh()]);
+      if (place === wanted && place.key !== null) editor.reveal();
     },
     update() {
       desk.update();
