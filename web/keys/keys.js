@@ -13,9 +13,9 @@ import { makeDesk } from "./requests.js";
 const POLL_INTERVAL_MS = 1000;
 
 export function makeKeysScreen(section) {
-  /** {key, prefix, isFlat}. The key is undefined until the screen is opened. */
-  let place = { key: undefined, prefix: "", isFlat: false };
-  /** Whether the place was reached by typing a prefix. */
+  /** {key, prefix, isFlat, search}. The key is undefined until the screen is opened. */
+  let place = { key: undefined, prefix: "", isFlat: false, search: "" };
+  /** Whether the place was reached by typing a prefix or a search. */
   let wasTyped = false;
   /** The member from which the list was read, and its revision. */
   let looked = "";
@@ -39,7 +39,7 @@ export function makeKeysScreen(section) {
     const address = addressOf(wanted);
     // A write may end after the user has left the screen, and must not change the URL then.
     const isNew = !section.hidden && address !== addressOf(place);
-    // All keystrokes of a prefix make one entry in the history.
+    // All keystrokes in a row make one entry in the history.
     if (isNew) history[replaces ? "replaceState" : "pushState"](null, "", address);
     wasTyped = isTyped;
 
@@ -82,7 +82,7 @@ export function makeKeysScreen(section) {
     if (isBusy || section.hidden || document.hidden || !node?.says || now === looked) return;
     isBusy = true;
     looked = now;
-    await Promise.all([browser.load(), editor.follow()]).finally(() => (isBusy = false));
+    await Promise.all([browser.refresh(), editor.follow()]).finally(() => (isBusy = false));
   };
   setInterval(refresh, POLL_INTERVAL_MS);
 

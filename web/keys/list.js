@@ -89,7 +89,7 @@ export function makeList(pick, leave) {
         (item, row) => {
           item.row = row;
           setText(item.firstElementChild, visible(row.shown));
-          setText(item.lastElementChild, row.folder ? plural(row.count, "key") : visible(row.excerpt));
+          setText(item.lastElementChild, row.folder ? plural(row.count, "key") : visible(row.excerpt ?? ""));
           item.classList.toggle("fresh", row.revision > seen);
         },
       );
