@@ -6,6 +6,7 @@ import os
 import select
 import signal
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -203,3 +204,63 @@ def test_a_release_that_fails_goes_on_in_the_background(cluster, client):
         for node in (1, 2, 3):
             cluster.cli("node", "start", f"node-{node}")
         eventually(lambda: client.list("locks/") == {})
+
+
+def test_one_lock_serves_many_blocks_and_threads(client):
+    lock = client.lock("count")
+
+    def count(_):
+        with lock as held:
+            assert held.key in client.list("locks/count/")
+            client.put("count", client.get("count", 0) + 1)
+
+    with ThreadPoolExecutor(3) as threads:
+        list(threads.map(count, range(9)))
+        # A framework may begin a block on one thread, and end it on another.
+        threads.submit(lock.__enter__).result()
+    lock.__exit__(None, None, None)
+    assert client.list() == {"count": 9}
+
+
+def test_a_task_that_lost_a_shared_lock_does_not_release_its_successor(cluster):
+    async def succeed(lock, holds, may_end):
+        async with lock as held:
+            holds.set()
+            await may_end.wait()
+            await held.put("written", True)
+
+    async def main():
+        async with bellwether.AsyncClient() as client:
+            lock, holds, may_end = client.lock("a"), asyncio.Event(), asyncio.Event()
+            with pytest.raises(bellwether.LockLostError):
+                async with lock as held:
+                    successor = asyncio.create_task(succeed(lock, holds, may_end))
+                    await client.delete(held.key)
+                    await asyncio.wait_for(holds.wait(), DEADLINE_SECONDS)
+            may_end.set()
+            await successor
+            assert await lock(client.get)("written")
+
+    asyncio.run(main())
+
+
+def test_a_waiter_outlasts_the_rotation_of_its_password(cluster, tmp_path, monkeypatch):
+    def run(line, password):
+        subprocess.run([os.environ["BELLWETHER"], *line.split()], input=password, check=True)
+
+    run("put locks/a/holder 1", b"")
+    run("auth enable", b"old")
+    file = tmp_path / "password"
+    file.write_text("old")
+    with monkeypatch.context() as patch:
+        patch.setenv("BELLWETHER_PASSWORD_FILE", str(file))
+        client = bellwether.Client(user="root")
+
+    with ThreadPoolExecutor(1) as threads, client:
+        waiter = threads.submit(client.lock("a")(lambda: "held"))
+        eventually(lambda: len(client.list("locks/a/")) == 2)
+        run("user passwd root --user root:old", b"new")
+        time.sleep(3)
+        file.write_text("new")
+        run("del locks/a/holder --user root:new", b"")
+        assert waiter.result(DEADLINE_SECONDS) == "held"

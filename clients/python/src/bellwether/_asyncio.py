@@ -12,6 +12,7 @@ import httpx
 from . import _keys, _locks, _register, _settings, _view, _watch
 from ._errors import ClosedError
 from ._leases import URGENT_SECONDS
+from ._reusable import AsyncReusable
 from ._session import Session
 from ._steps import Begin, Job, Sleep, Step, Steps, T, describe
 from ._tls import File
@@ -312,7 +313,9 @@ class AsyncClient:
         cancel_on_loss: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLock]:
         """See `Client.lock`. With `cancel_on_loss`, a loss cancels the block, which then raises `LockLostError`."""
-        return self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost, cancel_on_loss)
+        return AsyncReusable(
+            lambda: self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost, cancel_on_loss)
+        )
 
     def elect(
         self,
@@ -325,7 +328,7 @@ class AsyncClient:
         cancel_on_loss: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLock]:
         """See `Client.elect`, and `lock`."""
-        return self._hold("elections", name, lambda: value, ttl, wait, on_lost, cancel_on_loss)
+        return AsyncReusable(lambda: self._hold("elections", name, lambda: value, ttl, wait, on_lost, cancel_on_loss))
 
     @asynccontextmanager
     async def _hold(
@@ -338,7 +341,6 @@ class AsyncClient:
         on_lost: Callable[[], object] | None,
         cancel_on_loss: bool,
     ) -> AsyncIterator[AsyncLock]:
-        # A decorator runs this again for each call, and each must have its own place in the queue.
         contender = _locks.Contender(self._core, kind, name, value(), ttl, wait)
         canceller = _Canceller()
         callbacks = [it for it in (on_lost, canceller.cancel if cancel_on_loss else None) if it]

@@ -13,6 +13,7 @@ import httpx
 
 from . import _keys, _locks, _register, _settings, _sockets, _view, _watch
 from ._errors import ClosedError
+from ._reusable import Reusable
 from ._session import Session
 from ._steps import Begin, Job, Sleep, Step, Steps, T, describe, now, until
 from ._tls import File
@@ -327,8 +328,10 @@ class Client:
         If this process dies, the lock is free after `ttl` seconds. `LockTimeoutError` is raised if another client holds
         it for longer than `wait`, and `LockLostError` at the end of the block if it may have been lost. `on_lost` is
         called on another thread as soon as that is so. Operators see the `label` beside this host and process.
+
+        Like a `threading.Lock`, the result can be used again and shared by threads, but is not reentrant.
         """
-        return self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost)
+        return Reusable(lambda: self._hold("locks", name, lambda: _locks.holder(label), ttl, wait, on_lost))
 
     def elect(
         self,
@@ -340,7 +343,7 @@ class Client:
         on_lost: Callable[[], object] | None = None,
     ) -> AbstractContextManager[Lock]:
         """Like `lock`, but for the leadership of an election. `leader` returns the `value` to other clients."""
-        return self._hold("elections", name, lambda: value, ttl, wait, on_lost)
+        return Reusable(lambda: self._hold("elections", name, lambda: value, ttl, wait, on_lost))
 
     @contextmanager
     def _hold(
@@ -352,7 +355,6 @@ class Client:
         wait: float | None,
         on_lost: Callable[[], object] | None,
     ) -> Iterator[Lock]:
-        # A decorator runs this again for each call, and each must have its own place in the queue.
         contender = _locks.Contender(self._core, kind, name, value(), ttl, wait)
         try:
             yield Lock(self._driver, self._driver.run(contender.acquire([on_lost] if on_lost else [])))

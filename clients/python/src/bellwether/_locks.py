@@ -24,6 +24,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from ._errors import (
+    AuthError,
     CompactedError,
     Error,
     LockLostError,
@@ -52,6 +53,8 @@ RETRY_SECONDS = 0.2
 WATCH_AFTER_SECONDS = 0.2
 # A holder that has waited for longer describes itself again, so that its age does not include the wait.
 NOTABLE_WAIT_SECONDS = 1.0
+# A password and its file cannot change at the same moment, so a waiter accepts refused logins for this long.
+ROTATION_SECONDS = 60
 
 TAKEN_AWAY = "its lease has ended, or somebody has released it"
 
@@ -276,6 +279,7 @@ class Contender:
 
     def _wait_for_turn(self) -> Steps[Place]:
         deadline, is_waiting = now() + self._wait, False
+        refused_at: float | None = None
         while True:
             try:
                 if self._place and self._place.loss():
@@ -284,6 +288,7 @@ class Contender:
                 place = self._place or (yield from self._new_place())
                 is_waiting = True
                 before = yield from place.line_up(self._value)
+                refused_at = None
                 if place.token:
                     return place
                 while before and now() < deadline and not place.loss():
@@ -296,6 +301,12 @@ class Contender:
                 if now() >= deadline or not is_waiting:
                     raise UnavailableError(str(error), error.code) from None
                 log.warning("still waiting for %s/%s: %s", self._kind, self._name, error)
+            except AuthError as error:
+                refused_at = refused_at or now()
+                may_rotate = is_waiting and self._session.has_password_file and "permission denied" not in str(error)
+                if not may_rotate or now() >= min(deadline, refused_at + ROTATION_SECONDS):
+                    raise
+                yield Sleep(RETRY_SECONDS)
             except CompactedError:
                 continue
             except RefusedError as error:
@@ -362,6 +373,11 @@ class LockState:
     def token(self) -> int:
         """The fencing token, which grows from holder to holder. Systems that you change should refuse smaller ones."""
         return self._core.token
+
+    @property
+    def key(self) -> str:
+        """The key that exists while the lock is held. Its create revision is `token`."""
+        return self._core.key
 
     @property
     def is_lost(self) -> bool:

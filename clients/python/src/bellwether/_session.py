@@ -145,6 +145,10 @@ class Session:
             yield Sleep(pause)
             pause = min(pause * 2, LONGEST_PAUSE)
 
+    @property
+    def has_password_file(self) -> bool:
+        return bool(self._login and self._login.file)
+
     def suspect_node(self) -> None:
         """Lets the next call look for the leader again."""
         self._leave(self._node)
