@@ -16,7 +16,7 @@ use crate::cli::ui::output::{self, shell};
 const COMMANDS: &[(&str, &str)] = &[
     (
         "set, write, mset, create, kv put, kv set",
-        "use `bellwether put KEY --raw TEXT`, without --raw for JSON, or with - < FILE for a file. It takes --ttl, --if-absent and --if-match",
+        "use `bellwether put KEY --string TEXT`, without --string for JSON, or with - < FILE for a file. It takes --ttl, --if-absent and --if-match",
     ),
     ("read, cat, exists, describe, kv get, ttl, pttl", "use `bellwether get KEY`, which also notes a TTL"),
     ("mget", "use `bellwether txn --get KEY --get KEY`"),

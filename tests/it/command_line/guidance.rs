@@ -131,3 +131,11 @@ async fn names_and_passwords_may_both_have_colons() {
         assert_eq!(user.run(&format!("echo c:d | {put}")).await.code, Some(7));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hint_for_set_stores_a_string() {
+    let user = User::new().await;
+    user.run_ok(quoted(&user.run("bellwether set color red").await.stderr)).await;
+    let stored = user.node.get(0, "/key/KEY").await.expect(200).json();
+    assert!(stored["value"] == "TEXT" && stored["encoding"].is_null(), "{stored}");
+}
