@@ -5,6 +5,7 @@ mod completion;
 mod grammar;
 mod guidance;
 mod json;
+mod locks;
 mod messages;
 mod plain_text;
 mod temporary;

@@ -155,6 +155,22 @@ async fn the_tutorial() {
     assert!(run_page("docs/tutorial.md").await > 0);
 }
 
+/// One lease in eight has a leading zero, which its key lacks. So a single holder would prove little.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guide_to_locks_works_for_a_hundred_holders() {
+    let page = "docs/guides/locks.md";
+    let text = read(page);
+    let curl = text.split("\n## ").find(|section| section.starts_with("curl")).expect("a section");
+    let _turn = ONE_PAGE.lock().await;
+    let up = Up::start(&[]).await;
+
+    assert_eq!(Script::parse(page, &text).run(&up), Ok(()));
+    let holder = Script::parse("the section on curl", curl);
+    for _ in 0..100 {
+        assert_eq!(holder.run(&up), Ok(()));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "one cluster for each guide: .ci/run slow"]
 async fn every_guide() {

@@ -1,4 +1,4 @@
-"""Runs the code of the clients guide. The test `docs::every_guide` runs its shell commands."""
+"""Runs the code of the guides to clients and locks. The test `docs::every_guide` runs their shell commands."""
 
 import os
 import re
@@ -12,11 +12,13 @@ import pytest
 from support import ROOT, build_go, fetch
 from testkit import DEADLINE_SECONDS
 
-BLOCKS = re.findall(r"^```(\w*)\n(.*?)^```", (ROOT / "docs/guides/clients.md").read_text(), re.DOTALL | re.MULTILINE)
+
+def blocks(guide):
+    return re.findall(r"^```(\w*)\n(.*?)^```", (ROOT / "docs/guides" / guide).read_text(), re.DOTALL | re.MULTILINE)
 
 
-def code(language, cluster, is_wanted=lambda _: True):
-    text = "\n".join(block for kind, block in BLOCKS if kind == language and is_wanted(block))
+def code(language, cluster, is_wanted=lambda _: True, guide="clients.md"):
+    text = "\n".join(block for kind, block in blocks(guide) if kind == language and is_wanted(block))
     assert text
     return re.sub(r"localhost:400(\d)", lambda it: cluster.endpoints[int(it[1]) - 1].partition("://")[2], text)
 
@@ -26,13 +28,18 @@ def run(*command, cwd=None):
 
 
 def test_each_language_has_a_test():
-    assert {kind for kind, _ in BLOCKS} == {"sh", "python", "rust", "go", "js", "java"}
+    assert {kind for kind, _ in blocks("clients.md")} == {"sh", "python", "rust", "go", "js", "java"}
 
 
 def test_python(cluster, client, tmp_path):
     # pytest runs the module, and then the test in it.
     (tmp_path / "test_guide.py").write_text(code("python", cluster, lambda block: "cacert" not in block))
     run(sys.executable, "-m", "pytest", cwd=tmp_path)
+    assert client.get("config/color") == "blue"
+
+
+def test_python_locks(cluster, client):
+    run(sys.executable, "-c", code("python", cluster, guide="locks.md"))
     assert client.get("backup/progress") == 2
 
 

@@ -64,7 +64,7 @@ const DEPRECATED: [&str; 23] = [
 /// Settings of earlier versions that have another name now.
 const RENAMED: [(&str, &str); 1] = [("worker-threads", "serving-threads")];
 /// Variables that other commands read, or set for the commands that they run.
-const CLIENT_VARIABLES: [&str; 15] = [
+const CLIENT_VARIABLES: [&str; 16] = [
     "BELLWETHER_ENDPOINT",
     "BELLWETHER_ENDPOINTS",
     "BELLWETHER_UP_DIR",
@@ -80,6 +80,7 @@ const CLIENT_VARIABLES: [&str; 15] = [
     "BELLWETHER_REVISION",
     "BELLWETHER_FENCING_TOKEN",
     "BELLWETHER_LEASE",
+    "BELLWETHER_LOCK_KEY",
 ];
 /// The similarity, from 0 to 1, above which a known name is suggested for an unknown one.
 const MIN_SIMILARITY: f64 = 0.7;

@@ -15,8 +15,9 @@ use crate::cli::{Exit, Failure};
 /// The flags that `lock` and `elect` share.
 #[derive(Debug, clap::Args)]
 pub struct HoldArgs {
-    /// How long to wait for others and for the cluster, such as 10s, before exiting with 6 [default: without a limit]
-    #[arg(long, value_name = "TIME", value_parser = endpoints::duration)]
+    /// How long to wait for others and for the cluster, such as 10s, before exiting with 6. With 0s, try once and
+    /// do not wait for a holder [default: without a limit]
+    #[arg(long, value_name = "TIME", value_parser = endpoints::duration_or_zero)]
     pub timeout: Option<Duration>,
 
     /// If this process dies, the lock or leadership is released after this time
@@ -28,6 +29,10 @@ pub struct HoldArgs {
 }
 
 impl HoldArgs {
+    pub fn may_wait(&self) -> bool {
+        self.timeout != Some(Duration::ZERO)
+    }
+
     /// `--timeout` covers both the wait for the cluster and that for others.
     pub async fn acquire(
         &self,
@@ -58,6 +63,7 @@ pub async fn run(
     let env = vec![
         ("BELLWETHER_FENCING_TOKEN", Some(held.fencing_token().to_string().into())),
         ("BELLWETHER_LEASE", Some(held.lease().to_string().into())),
+        ("BELLWETHER_LOCK_KEY", Some(held.key().into())),
     ];
     let job = Job::new(command, env);
     let end = child::run(job, &mut signals, held.lost(), held.ttl() / 5, || held.time_left()).await;

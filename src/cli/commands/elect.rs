@@ -23,7 +23,10 @@ Examples:
   bellwether elect scheduler                    show the machine that leads
   bellwether elect scheduler --watch            print a line whenever that changes
 
-The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. The exit code is \
+The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. It also gets \
+BELLWETHER_LEASE, and BELLWETHER_LOCK_KEY: a key that exists only while it leads, for `bellwether txn --if-exists`.
+
+The exit code is \
 that of the command. If the leadership is lost, the command gets SIGTERM, and after a fifth of --ttl \
 SIGKILL, and the exit code is 1.";
 
@@ -90,7 +93,7 @@ impl Elect {
         let acquire = async {
             tokio::select! { biased;
                 held = elect => held,
-                never = note_own_turn(&client, &self.name, &value) => match never {},
+                never = note_own_turn(&client, &self.name, &value), if self.hold.may_wait() => match never {},
             }
         };
         endpoints::block_on(hold::run(&client, acquire, &self.command))

@@ -23,12 +23,16 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether lock backup -- ./backup.sh            wait for the lock, then run the script
   bellwether lock backup --timeout 10s -- make     give up after 10 seconds
+  bellwether lock backup --timeout 0s -- make      give up if somebody holds the lock
   bellwether lock backup                           show whether somebody holds the lock
   bellwether lock --list                           list all locks with their holders
   bellwether lock backup --release                 take the lock away from a holder that hangs
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later holder. Systems that \
-the command changes can refuse older numbers. The exit code is that of the command. If the lock is lost, \
+the command changes can refuse older numbers. It also gets BELLWETHER_LEASE, and BELLWETHER_LOCK_KEY: a key that \
+exists only while it holds the lock, for `bellwether txn --if-exists`.
+
+The exit code is that of the command. If the lock is lost, \
 the command gets SIGTERM, and SIGKILL after a fifth of --ttl, or at once if the lease has run out during a sleep. \
 The exit code is then 1. The command also ends if this process is killed.";
 
@@ -94,7 +98,7 @@ impl Lock {
         let acquire = async {
             tokio::select! { biased;
                 held = lock => held,
-                never = note_holder(&client, name) => match never {},
+                never = note_holder(&client, name), if self.hold.may_wait() => match never {},
             }
         };
         endpoints::block_on(hold::run(&client, acquire, &self.command))

@@ -17,7 +17,7 @@ use bellwether_api::RequestBody;
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Deleted;
-use bellwether_node::session::{Acquisition, Contender};
+use bellwether_node::session::{Acquisition, Contender, key_in_queue};
 
 /// The longest name of a lock or an election in bytes, as for a file.
 pub const MAX_NAME_BYTES: usize = 255;
@@ -85,11 +85,14 @@ pub struct HeldReply<'a> {
     fencing_token: Revision,
     ttl: i64,
     revision: Revision,
+    /// The holder's key. To guard a transaction, require that its `createRevision` is the fencing token.
+    key: String,
 }
 
 impl<'a> HeldReply<'a> {
     fn of(name: &'a Name, &Acquisition { lease, ttl_s, fencing_token, revision }: &Acquisition) -> Self {
-        Self { name: &name.name, lease: LeaseId(lease), fencing_token, ttl: ttl_s, revision }
+        let key = String::from_utf8_lossy(&key_in_queue(&name.queue, lease)).into_owned();
+        Self { name: &name.name, lease: LeaseId(lease), fencing_token, ttl: ttl_s, revision, key }
     }
 }
 

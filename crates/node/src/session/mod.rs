@@ -56,7 +56,7 @@ pub(crate) use self::facts::is_silent;
 pub use self::idempotency::IdempotencyKey;
 pub use self::kv::Changes;
 pub use self::leases::LeaseState;
-pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry};
+pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry, key_in_queue};
 pub use self::login::{Credentials, Logins, hash_of as password_hash};
 pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};

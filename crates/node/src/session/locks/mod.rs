@@ -72,6 +72,11 @@ pub struct LeaderSeen {
     reader: HistoryReader,
 }
 
+/// The key of a lease's place in a queue, such as `locks/jobs/7fa`.
+pub fn key_in_queue(queue: &[u8], lease: i64) -> Bytes {
+    Queue::of(queue).key(lease)
+}
+
 impl Queue {
     fn of(name: &[u8]) -> Self {
         Self { prefix: [name, b"/"].concat() }
