@@ -7,6 +7,7 @@ mod guidance;
 mod json;
 mod locks;
 mod messages;
+mod password_rotation;
 mod plain_text;
 mod temporary;
 pub mod user;

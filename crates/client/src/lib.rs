@@ -77,4 +77,5 @@ pub mod internal {
     pub use crate::download::Receipt;
     pub use crate::error::{NO_RESPONSE, NOT_IN_TIME};
     pub use crate::jitter::jittered;
+    pub use crate::password::{should_retry, should_retry_login};
 }

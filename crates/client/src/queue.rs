@@ -15,6 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::jitter::jittered;
+use crate::password::should_retry;
 use crate::reply::{Cluster, found, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
@@ -174,7 +175,9 @@ impl Waiter<'_> {
                 Ok(next) => self.next = next,
                 Err(Error::Lost { .. }) if !is_over => self.next = Step::Grant,
                 Err(Error::Compacted { .. }) if !is_over => sleep(jittered(RETRY_INTERVAL)).await,
-                Err(error) if error.is_temporary() && !is_over => sleep(jittered(RETRY_INTERVAL)).await,
+                Err(error) if should_retry(self.client, &error) && !is_over => {
+                    sleep(jittered(RETRY_INTERVAL)).await;
+                }
                 Err(outage @ (Error::Unreachable { .. } | Error::NoLeader { .. })) => {
                     return Err(Error::Timeout { why: format!("not acquired: {outage}") });
                 }

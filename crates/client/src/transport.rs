@@ -268,10 +268,15 @@ impl Transport {
                 response.await
             }
         };
-        result.map_err(|error| match error.is_connect() {
+        let response = result.map_err(|error| match error.is_connect() {
             true => SendError::NotSent(root_cause(&error)),
             false => SendError::Broken(root_cause(&error)),
-        })
+        })?;
+
+        if let Some(Authorization::Password(password)) = &self.authorization {
+            password.record_response(&raw.target, response.status());
+        }
+        Ok(response)
     }
 
     fn authorized(&self, mut request: Request<Full<Bytes>>) -> Request<Full<Bytes>> {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
+use bellwether_client::internal::should_retry;
 use bellwether_client::{Client, Leader, Value};
 use serde_json::json;
 
@@ -127,7 +128,7 @@ async fn follow(client: &Client, name: &str, start: StartArgs, format: Format) -
             }
             (Ok(None), Format::Raw) => output::data("")?,
             (Ok(None), Format::Table) => output::line("nobody leads")?,
-            (Err(error), _) if error.is_temporary() => outage.note(&error),
+            (Err(error), _) if should_retry(client, &error) => outage.note(&error),
             (Err(error), _) => return Err(error.into()),
         }
     }

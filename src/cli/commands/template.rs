@@ -11,7 +11,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bellwether_client::internal::jittered;
+use bellwether_client::internal::{jittered, should_retry};
 use bellwether_client::{Client, Error};
 use tokio::time::sleep;
 
@@ -127,7 +127,7 @@ impl Template {
                     last = Some(text);
                     problem.clear();
                 }
-                Err(RenderError::Cluster(error)) if !error.is_temporary() => return Err(error.into()),
+                Err(RenderError::Cluster(error)) if !should_retry(client, &error) => return Err(error.into()),
                 Err(error) if last.is_none() && !self.keep_going => return Err(error.into()),
                 // The last version stays until the cluster responds and all keys exist again.
                 Err(error) => report_once(error, &mut problem),
@@ -138,7 +138,7 @@ impl Template {
             tokio::select! {
                 changed = next_change(client, &keys, &self.debounce), if has_response => match changed {
                     Ok(()) | Err(Error::Compacted { .. }) => {}
-                    Err(error) if error.is_temporary() => report_once(RenderError::Cluster(error), &mut problem),
+                    Err(error) if should_retry(client, &error) => report_once(RenderError::Cluster(error), &mut problem),
                     Err(error) => return Err(error.into()),
                 },
                 () = sleep(jittered(RETRY_INTERVAL)), if !has_response => {}
@@ -153,7 +153,7 @@ impl Template {
         renderer: &Renderer,
     ) -> Result<(Result<String, RenderError>, Keys), Error> {
         let render = async || match renderer.render(client).await {
-            (Err(RenderError::Cluster(error)), _) => Err(error),
+            (Err(RenderError::Cluster(error)), _) if error.is_temporary() => Err(error),
             rendered => Ok(rendered),
         };
         StartArgs { wait_for_cluster: self.start.wait_for_cluster || self.keep_going }.begin(render).await

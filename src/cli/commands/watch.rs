@@ -3,8 +3,10 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
+use std::time::Duration;
 
 use anstyle::AnsiColor;
+use bellwether_client::internal::{jittered, should_retry};
 use bellwether_client::{Change, Client, Error, KeyRange, ReadOptions};
 
 use crate::cli::Failure;
@@ -17,6 +19,8 @@ use crate::cli::ui::{complete, pointers};
 
 /// The longest value in an environment variable. Linux allows 128 KiB.
 const MAX_VARIABLE_BYTES: usize = 100 * 1024;
+/// The pause after an error, because a node refuses a login at once.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -132,7 +136,10 @@ impl Watch {
 
             match next.and_then(Result::err) {
                 None => outage = Outage::default(),
-                Some(error) if error.is_temporary() => outage.note(&error),
+                Some(error) if should_retry(client, &error) => {
+                    outage.note(&error);
+                    tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
+                }
                 Some(error) => {
                     resume.take_if(|_| matches!(error, Error::Compacted { .. }));
                     return Err(failed(error));

@@ -42,7 +42,9 @@ pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failu
             schedule::prepare(&options.file)?;
             let pause = match saver.step().await {
                 Ok(pause) => pause,
-                Err(failure) => saver.schedule.after_failure("the backup", &options.file, failure)?,
+                Err(failure) => {
+                    saver.schedule.after_failure(&saver.client, "the backup", &options.file, failure)?
+                }
             };
             tokio::time::sleep(pause).await;
         }

@@ -1,15 +1,16 @@
 //! The schedule of full backups, which `snapshot save --every` and `--follow` share.
 //!
 //! Operators assume that a running schedule works. So it continues after a transient failure, such as a cluster that is
-//! down, but exits with an error after a permanent one: a rejected login, or a directory that is not writable. Any
-//! other failure counts as permanent once it has lasted for a day.
+//! down, but exits with an error after a permanent one: a login that stays rejected, or a directory that is not
+//! writable. Any other failure counts as permanent once it has lasted for a day.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use bellwether_client::internal::jittered;
+use bellwether_client::Client;
+use bellwether_client::internal::{jittered, should_retry_login};
 
 use super::Save;
 use super::download::SavedBackup;
@@ -69,8 +70,14 @@ impl Schedule {
     }
 
     /// Reports the failure of `what`, or returns it if the schedule must end.
-    pub fn after_failure(&mut self, what: &str, dir: &Path, failure: Failure) -> Result<Duration, Failure> {
-        let failure = self.failures.record(failure)?;
+    pub fn after_failure(
+        &mut self,
+        client: &Client,
+        what: &str,
+        dir: &Path,
+        failure: Failure,
+    ) -> Result<Duration, Failure> {
+        let failure = self.failures.record(client, failure)?;
         output::note(format_args!("{}: {what} failed: {failure}", dir.display()));
         Ok(self.back_off())
     }
@@ -125,8 +132,8 @@ pub struct FailureStreak {
 
 impl FailureStreak {
     /// Counts a failure. Returns it as an error if the schedule must end.
-    pub fn record(&mut self, failure: Failure) -> Result<Failure, Failure> {
-        if failure.exit() == Exit::Authentication {
+    pub fn record(&mut self, client: &Client, failure: Failure) -> Result<Failure, Failure> {
+        if failure.exit() == Exit::Authentication && !should_retry_login(client, &failure.to_string()) {
             return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
         }
         if self.is_persistent(Instant::now()) {

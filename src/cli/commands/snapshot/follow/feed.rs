@@ -66,7 +66,7 @@ impl<'a> Feed<'a> {
                     if matches!(error, Error::Timeout { .. }) {
                         idle_timeout = (2 * idle_timeout).min(MAX_TIMEOUT);
                     }
-                    failures.record(error.into())?
+                    failures.record(self.client, error.into())?
                 }
             };
             if reported.len() < MAX_REPORTS && reported.insert(failure.to_string()) {

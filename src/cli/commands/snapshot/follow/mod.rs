@@ -276,7 +276,7 @@ async fn save_fulls(
         sleep(pause).await;
         pause = match save_full(options, client, series, &mut end).await {
             Ok(()) => schedule.after_success(),
-            Err(failure) => match schedule.after_failure("the full backup", &series.dir, failure) {
+            Err(failure) => match schedule.after_failure(client, "the full backup", &series.dir, failure) {
                 Ok(pause) => pause,
                 Err(fatal) => return fatal,
             },
