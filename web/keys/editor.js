@@ -13,6 +13,8 @@ import { makeTimeToLive } from "./ttl.js";
 
 /** Longer values are cut until the user asks for all: browsers are slow with long lines. */
 const CUT_AT = 20_000;
+/** The width at which keys.css puts the editor below the list. */
+const ONE_COLUMN = "(max-width: 900px)";
 
 /** `open(key)` shows another key. `changed()` is called after each write. `leave()` focuses the list. */
 export function makeEditor(desk, { open, changed, leave }) {
@@ -82,8 +84,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   }
 
   const focus = () => (key === null ? name : field).focus();
-  /** On a narrow screen, the editor is below the list. */
-  const reveal = () => form.scrollIntoView({ block: "nearest" });
+  const reveal = () => matchMedia(ONE_COLUMN).matches && element.scrollIntoView();
   /** Keeps the focus in the editor when the control that had it has disappeared. */
   const keepFocus = () => {
     if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
