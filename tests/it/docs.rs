@@ -157,6 +157,7 @@ async fn the_tutorial() {
 
 /// One lease in eight has a leading zero, which its key lacks. So a single holder would prove little.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "starts a thousand processes: .ci/run slow"]
 async fn the_guide_to_locks_works_for_a_hundred_holders() {
     let page = "docs/guides/locks.md";
     let text = read(page);
