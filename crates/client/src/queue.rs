@@ -15,6 +15,7 @@ use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::jitter::jittered;
+use crate::options::DEFAULT_TIMEOUT;
 use crate::password::should_retry;
 use crate::reply::{Cluster, found, parse};
 use crate::requests::{Read, Repeat, Write};
@@ -29,7 +30,7 @@ use crate::{
 const POLL_WAIT: Duration = Duration::from_millis(1500);
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The time for which a waiter that gives up waits until its place is gone.
+/// The time for which a waiter that gives up in an outage waits until its place is gone.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this many renewals that were too slow for its TTL, a waiter lets the others go first.
 const MAX_SLOW_RENEWALS: u32 = 3;
@@ -106,7 +107,8 @@ impl Client {
         match waiter.until_first().await {
             Ok(fencing_token) => Ok(Turn { key: waiter.key(), fencing_token, lease: waiter.lease }),
             Err(error) => {
-                let _ = timeout(CLEANUP_TIMEOUT, waiter.lease.revoke()).await;
+                let limit = if error.is_temporary() { CLEANUP_TIMEOUT } else { DEFAULT_TIMEOUT };
+                let _ = timeout(limit, waiter.lease.revoke()).await;
                 Err(error)
             }
         }
