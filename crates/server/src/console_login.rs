@@ -8,11 +8,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 const LOGIN: HeaderName = HeaderName::from_static("x-bellwether-authorization");
 
-/// Replaces the browser's login with the console's. Returns whether the request is the console's.
+/// Replaces the browser's login with the console's, unless the console asks for the one that a proxy may have added.
+/// Returns whether the request is the console's.
 pub fn adopt(headers: &mut HeaderMap) -> bool {
     let Some(login) = headers.remove(LOGIN) else { return false };
-    headers.remove(header::AUTHORIZATION);
-    if login != "none" {
+    if login == "none" {
+        headers.remove(header::AUTHORIZATION);
+    } else if login != "proxy" {
         headers.insert(header::AUTHORIZATION, login);
     }
     true
