@@ -33,7 +33,7 @@ class Writer:
         """The cluster has these voters, takes writes, and has lost none."""
         before = self.acknowledged()
         eventually(lambda: self.acknowledged() != before, what="another write")
-        stored = re.findall(r"written/(\d+)", self.admin.run("bellwether export written/ --output jsonl"))
+        stored = re.findall(r'"value":(\d+)', self.admin.run("bellwether export written/ --output jsonl"))
         assert before - self.excused <= set(stored)
         assert sorted(re.findall(r"(?m)^(\S+) +\S+ +yes", self.admin.run("bellwether member list"))) == voters
 
