@@ -84,6 +84,31 @@ def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
     count_to(host, 5)
 
 
+@pytest.mark.parametrize(
+    ("volume", "directory", "drop_in"),
+    [
+        ("/var/lib/private/kv", "/var/lib/kv", "StateDirectory=kv"),
+        ("/srv/kv", "/srv/kv", "ReadWritePaths=/srv/kv SupplementaryGroups=ops"),
+    ],
+    ids=["state", "group"],
+)
+def test_a_directory_from_a_drop_in_keeps_working(site, volume, directory, drop_in):
+    host = site["node-1"]
+    install(host, "released")
+    mount(host, volume)
+    host.run(f"""
+        sudo install -d -m 770 -g ops {volume}
+        printf '%s\\n' '[Service]' {drop_in} | sudo install -D /dev/stdin /etc/systemd/system/bellwether.service.d/a.conf
+        echo 'data_dir = "{directory}/data"' | sudo tee /etc/bellwether/node.toml
+        sudo systemctl daemon-reload
+        sudo systemctl start bellwether
+    """)
+    count_to(host, 1)
+    for count, package in enumerate(["current", "released"], 2):
+        install(host, package)
+        count_to(host, count)
+
+
 def test_the_archive_replaces_running_units(site):
     host = site["node-1"]
     install(host, "released")
