@@ -54,6 +54,9 @@ def secure(reader, writer):
         sudo systemctl daemon-reload
     """)
     reader.follow("backups: Back up continuously")
+    # A reader who repeats a section must not lose a credential.
+    reader.follow("security: Issue certificates")
+    reader.follow("backups: Back up continuously")
     reader.site["backup"].run("mountpoint /var/lib/bellwether-backup")
     reader.follow("deployment: Clients and load balancers")
     reader.follow("operations: Health checks")

@@ -58,7 +58,7 @@ with bellwether.Client(timeout=20) as kv, kv.lock("blocking", ttl=20):
     count = 0
     while not pathlib.Path("over").exists():
         count += 1
-        assert kv.incr("blocking") == count
+        assert kv.increment("blocking") == count
         time.sleep(0.2)
 """
 ASYNCIO = """
@@ -69,7 +69,7 @@ async def main():
         count = 0
         while not pathlib.Path("over").exists():
             count += 1
-            assert await kv.incr("asyncio") == count
+            assert await kv.increment("asyncio") == count
             await asyncio.sleep(0.2)
 asyncio.run(main())
 """
