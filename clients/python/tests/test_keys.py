@@ -3,6 +3,7 @@
 import asyncio
 import multiprocessing
 import socket
+import threading
 import time
 from contextlib import ExitStack
 
@@ -76,6 +77,24 @@ def test_it_fails_over_from_a_dead_and_a_paused_leader(cluster, client):
     assert client.increment("count") == 1
     cluster.cli("node", "pause", leader_of(cluster))
     assert client.increment("count") == 2
+
+
+def test_a_closed_client_leaves_later_files_alone(secured, tmp_path):
+    """A thread that is still waiting with TLS would use whichever file gets the number of its socket."""
+    paths = [tmp_path / str(number) for number in range(20)]
+    for path in paths:
+        path.write_bytes(b"my own data")
+    with Client(secured.endpoints, cacert=secured.env["BELLWETHER_CACERT"], user="alice", password="rabbit-hole") as kv:
+        before = set(threading.enumerate())
+        view = kv.view("backup/")
+        # Until the view's request has been sent.
+        time.sleep(0.5)
+        threads = set(threading.enumerate()) - before
+
+    with ExitStack() as stack:
+        files = [stack.enter_context(path.open("r+b", buffering=0)) for path in paths]
+        eventually(lambda: threads and not any(thread.is_alive() for thread in threads))
+        assert {file.read() for file in files} == {b"my own data"}, view
 
 
 def test_tls_logins_and_expired_tokens(secured):

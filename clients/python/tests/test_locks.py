@@ -264,3 +264,13 @@ def test_a_waiter_outlasts_the_rotation_of_its_password(cluster, tmp_path, monke
         file.write_text("new")
         run("del locks/a/holder --user root:new", b"")
         assert waiter.result(DEADLINE_SECONDS) == "held"
+
+
+def test_a_lost_block_does_not_release_a_successor_that_began_on_the_same_thread(client):
+    lock = client.lock("a")
+    client.delete(lock.__enter__().key)
+    successor = lock.__enter__()
+    with pytest.raises(bellwether.LockLostError):
+        lock.__exit__(None, None, None)
+    successor.put("written", True)
+    lock.__exit__(None, None, None)

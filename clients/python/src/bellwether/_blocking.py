@@ -63,10 +63,42 @@ class _Task:
         return not self._cancelled.is_set()
 
 
+class _Connections:
+    """Closes its sockets only when no thread uses one.
+
+    Otherwise OpenSSL would go on with the descriptor's number, and read and write the next file that gets it.
+    """
+
+    def __init__(self, options: _settings.HttpOptions) -> None:
+        self._http = httpx.Client(**options)
+        # Unlike a lock, a set is safe if a signal handler closes the client.
+        self._requests: set[httpx.Request] = set()
+        self._is_closing = False
+
+    def send(self, request: httpx.Request) -> object:
+        request.extensions = {**request.extensions, "trace": _sockets.trace}
+        self._requests.add(request)
+        try:
+            if self._is_closing:
+                raise ClosedError("the client is closed")
+            return self._http.send(request)
+        except (httpx.RequestError, OSError) as error:
+            return error
+        finally:
+            self._requests.discard(request)
+            if self._is_closing:
+                self.close()
+
+    def close(self) -> None:
+        self._is_closing = True
+        if not self._requests:
+            self._http.close()
+
+
 class _Driver:
     def __init__(self, options: _settings.HttpOptions) -> None:
         self._options = options
-        self._http = httpx.Client(**options)
+        self._http = _Connections(options)
         self._closed = threading.Event()
         self._process = os.getpid()
         # Has the id of each process that has begun to use this driver. `setdefault` decides between its threads.
@@ -111,18 +143,11 @@ class _Driver:
                 # An interpreter that is exiting starts no thread, but may still have locks to release.
                 self._deliver(step)
             return None
-        return self._send(step)
-
-    def _send(self, request: httpx.Request) -> object:
-        request.extensions = {**request.extensions, "trace": _sockets.trace}
-        try:
-            return self._http.send(request)
-        except (httpx.RequestError, OSError) as error:
-            return error
+        return self._http.send(step)
 
     def _deliver(self, step: Begin) -> None:
         try:
-            step.on_result(self._send(step.request))
+            step.on_result(self._http.send(step.request))
         except Exception as error:  # noqa: BLE001 - the client may have been closed meanwhile
             step.on_result(error)
 
@@ -139,7 +164,7 @@ class _Driver:
 
         # Both processes would read from the same connections, and get each other's responses.
         _INHERITED.append(self._http)
-        self._http, self._closed = httpx.Client(**self._options), threading.Event()
+        self._http, self._closed = _Connections(self._options), threading.Event()
         inherited, self.tasks = [task for task in self.tasks if task.job.is_inherited], set()
         self.adopted_at, self._process = now(), process
         for task in inherited:
@@ -161,7 +186,7 @@ class _Driver:
 
 _DRIVERS: "weakref.WeakSet[_Driver]" = weakref.WeakSet()
 # The connections of parent processes. They are kept, because only their owner may close them.
-_INHERITED: list[httpx.Client] = []
+_INHERITED: list[_Connections] = []
 
 
 def _follow_fork() -> None:

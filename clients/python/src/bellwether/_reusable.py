@@ -26,7 +26,7 @@ class _Blocks(Generic[T]):
         if not running:
             raise RuntimeError("the lock is not held")
         # Frameworks may end a block on another thread or task than the one that began it.
-        entry = next((it for it in reversed(running) if it[0] is owner), running[0])
+        entry = next((it for it in running if it[0] is owner), running[0])
         self._running.remove(entry)
         return entry[1]
 
