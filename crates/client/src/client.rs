@@ -208,7 +208,7 @@ impl Client {
         }
         Err(unanswered.map_or_else(
             || Error::Unreachable { why: unreachable.join("; ") },
-            |why| self.inner.transport.timed_out(why),
+            |why| self.inner.transport.timed_out(self.endpoints(), why),
         ))
     }
 
@@ -308,7 +308,7 @@ impl Client {
         self.within_cluster(node, request, |request| async move {
             self.inner
                 .transport
-                .send_unless(node, &request, limit, self.until_another_serves(node, limit))
+                .send_unless(node, &request, limit, self.until_another_responds(node, limit))
                 .await
         })
         .await
@@ -321,7 +321,7 @@ impl Client {
         request: &RawRequest,
     ) -> Result<Response<Incoming>, SendError> {
         self.within_cluster(node, request, |request| async move {
-            let give_up = timeout(CALL_TIMEOUT, self.until_another_serves(node, CALL_TIMEOUT));
+            let give_up = timeout(CALL_TIMEOUT, self.until_another_responds(node, CALL_TIMEOUT));
             self.inner.transport.begin(node, &request, async { give_up.await.unwrap_or_default() }).await
         })
         .await
@@ -337,7 +337,7 @@ impl Client {
         let sent = self.inner.transport.send_hedged(endpoint, &RawRequest::get(target), limit).await;
         sent.map_err(|error| match error {
             SendError::NotSent(_) => Error::Unreachable { why: error.why(endpoint) },
-            _ => self.inner.transport.timed_out(error.why(endpoint)),
+            _ => self.inner.transport.timed_out(&[endpoint], error.why(endpoint)),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Looks up a node's name and opens the TCP connection. This has no time limit, because the caller has one.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::client::lock;
-use crate::resolver::Resolver;
+use crate::resolver::{Resolver, host_and_port};
 
 /// The head start of one address over the next, as RFC 8305 recommends.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -31,24 +32,28 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 pub(crate) struct Connector {
     pub resolver: Resolver,
     /// The time for the TCP handshake of the last connection.
-    connect_time: Arc<Mutex<Option<Duration>>>,
+    connect_time: Arc<Mutex<Duration>>,
+    /// The hosts and ports that have ever accepted a connection.
+    reached: Arc<Mutex<HashSet<(String, u16)>>>,
 }
 
 impl Connector {
     pub fn connect_time(&self) -> Duration {
-        lock(&self.connect_time).unwrap_or_default()
+        *lock(&self.connect_time)
     }
 
-    /// Whether addresses have been tried, and none has ever accepted a connection.
-    pub fn reaches_no_host(&self) -> bool {
-        self.resolver.has_resolved() && lock(&self.connect_time).is_none()
+    /// Whether this URL has an address, which has never accepted a connection.
+    pub fn is_unreachable(&self, url: &str) -> bool {
+        url.parse()
+            .is_ok_and(|uri| self.resolver.knows(&uri) && !lock(&self.reached).contains(&host_and_port(&uri)))
     }
 
     async fn connect(self, uri: Uri) -> io::Result<TokioIo<TcpStream>> {
         let addresses = self.resolver.resolve(&uri).await?;
         let began = Instant::now();
         let stream = connect_to_any(addresses).await?;
-        *lock(&self.connect_time) = Some(began.elapsed().min(MAX_ROUND_TRIP));
+        *lock(&self.connect_time) = began.elapsed().min(MAX_ROUND_TRIP);
+        lock(&self.reached).insert(host_and_port(&uri));
 
         // The connection also works on a system that lacks one of these options.
         let _ = stream.set_nodelay(true);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::client::{CALL_TIMEOUT, lock};
 use crate::one_cluster::ANOTHER_CLUSTER;
-use crate::status_poll::StatusPoll;
+use crate::status_poll::{StatusPoll, reasons, require_response};
 use crate::transport::OVERDUE;
 use crate::{Client, Error, NodeStatus, parse_endpoint};
 
@@ -110,18 +110,8 @@ fn reported_leader(
         let why = status.not_ready.as_deref().unwrap_or_default();
         return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id) });
     }
-    let reasons = answers.values().filter_map(|answer| answer.as_ref().err()).map(|error| match error {
-        Error::Unreachable { why } | Error::Timeout { why } => why.clone(),
-        error => error.to_string(),
-    });
-    let why = Vec::from_iter(reasons).join("; ");
-    if answers.values().all(|answer| matches!(answer, Err(Error::Unreachable { .. }))) {
-        return Err(Error::Unreachable { why });
-    }
-    if answers.values().all(|answer| matches!(answer, Err(Error::Unreachable { .. } | Error::Timeout { .. })))
-    {
-        return Err(Error::Timeout { why }.before_write());
-    }
+    require_response(answers).map_err(Error::before_write)?;
+    let why = reasons(answers);
     let why = if why.is_empty() { "no node knows one".to_owned() } else { why };
     Err(Error::NoLeader { why })
 }

@@ -16,7 +16,7 @@ use crate::client::lock;
 use crate::download::Download;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::CLUSTER;
-use crate::status_poll::StatusPoll;
+use crate::status_poll::{Status, StatusPoll, require_response};
 use crate::transport::{OVERDUE, RawRequest, SendError};
 use crate::{Client, Error};
 
@@ -55,19 +55,20 @@ impl Client {
         }
 
         let deadline = Instant::now() + timeout.max(OVERDUE);
-        let silence = || transport.timed_out(SendError::TimedOut.why(&endpoints.join(", ")));
+        let silence = || transport.timed_out(endpoints, SendError::TimedOut.why(&endpoints.join(", ")));
         timeout_at(deadline, transport.keep_login(endpoints)).await.map_err(|_| silence())?;
         if endpoints.len() == 1 || lock(&self.inner.home).is_some() {
             return Ok(());
         }
 
-        let mut survey = self.survey(deadline - Instant::now()).await;
-        if survey.is_empty() && Instant::now() >= deadline {
-            return Err(silence());
+        let statuses = self.survey(deadline - Instant::now()).await;
+        if Instant::now() >= deadline {
+            require_response(&statuses)?;
         }
+        let mut survey = cluster_ids(statuses);
         if clusters(&survey).len() > 1 {
             tokio::time::sleep(REJOIN_TIME).await;
-            survey = self.survey(timeout).await;
+            survey = cluster_ids(self.survey(timeout).await);
         }
 
         let clusters = clusters(&survey);
@@ -141,7 +142,7 @@ impl Client {
 
         // A single node of another cluster is not a replacement, even if the client's own cluster is down at the
         // moment.
-        let survey = self.survey(DEFAULT_TIMEOUT).await;
+        let survey = cluster_ids(self.survey(DEFAULT_TIMEOUT).await);
         let clusters = clusters(&survey);
         let endpoints =
             clusters.iter().find(|(other, _)| **other == id).map_or(Vec::new(), |(_, at)| at.clone());
@@ -160,15 +161,17 @@ impl Client {
         lock(&self.inner.home).as_ref()?.id.clone()
     }
 
-    async fn survey(&self, timeout: Duration) -> EndpointClusters {
-        let mut survey = EndpointClusters::new();
+    async fn survey(&self, timeout: Duration) -> BTreeMap<String, Status> {
+        let mut statuses = BTreeMap::new();
         let mut poll = StatusPoll::new(self, timeout);
         poll.begin_round();
-        while let Some((endpoint, status)) = poll.next(GRACE).await {
-            survey.extend(status.map(|status| (endpoint, status.cluster_id)));
-        }
-        survey
+        poll.finish_round(GRACE, &mut statuses).await;
+        statuses
     }
+}
+
+fn cluster_ids(statuses: BTreeMap<String, Status>) -> EndpointClusters {
+    statuses.into_iter().filter_map(|(endpoint, status)| Some((endpoint, status.ok()?.cluster_id))).collect()
 }
 
 pub(crate) const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";

@@ -24,7 +24,7 @@ use crate::leader::Route;
 use crate::reply::{self, Refusal, ReplyKind};
 use crate::status_poll::StatusPoll;
 use crate::target::Target;
-use crate::transport::{RawRequest, SendError};
+use crate::transport::{OVERDUE, RawRequest, SendError};
 use crate::{Client, Error, Value};
 
 /// The first backoff after a refusal: about the time of one round of replication.
@@ -279,7 +279,9 @@ impl Client {
             if !deadline.pause(None).await {
                 let why = "no node answered".to_owned();
                 return Err(match last.unwrap_or(Error::Timeout { why }) {
-                    Error::Timeout { why } => self.inner.transport.timed_out(why),
+                    Error::Timeout { why } if read.timeout > OVERDUE => {
+                        self.inner.transport.timed_out(self.endpoints(), why)
+                    }
                     error => error,
                 });
             }

@@ -30,6 +30,10 @@ impl Resolver {
         !self.0.borrow().is_empty()
     }
 
+    pub fn knows(&self, uri: &Uri) -> bool {
+        self.0.borrow().contains_key(&host_and_port(uri))
+    }
+
     /// Returns when one of these URLs has an address, or none can have one.
     pub async fn resolve_any(&self, urls: &[String]) {
         let mut lookups = JoinSet::new();
@@ -41,9 +45,7 @@ impl Resolver {
     }
 
     pub async fn resolve(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
-        let name = (host.to_owned(), port);
+        let name = host_and_port(uri);
         if let Some(known) = self.0.borrow().get(&name).filter(|it| it.ended_at.elapsed() < LOOKUP_GRACE) {
             return Ok(known.addresses.clone());
         }
@@ -68,4 +70,9 @@ impl Resolver {
         self.0.send_modify(|known| drop(known.insert(name, lookup)));
         Ok(addresses)
     }
+}
+
+pub(crate) fn host_and_port(uri: &Uri) -> (String, u16) {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    (host.to_owned(), uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 }))
 }

@@ -18,7 +18,7 @@ use crate::{Client, Error, NodeStatus};
 /// The time for which a person can be expected to wait for a node that is farther away than the others.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
-type Status = Result<FullStatus, Error>;
+pub(crate) type Status = Result<FullStatus, Error>;
 
 pub(crate) struct StatusPoll<'a> {
     client: &'a Client,
@@ -92,16 +92,41 @@ impl<'a> StatusPoll<'a> {
 
     /// An error for each endpoint that has not responded yet.
     pub fn silent<T>(&self) -> impl Iterator<Item = (String, Result<T, Error>)> {
-        let error = |endpoint| self.client.inner.transport.timed_out(SendError::TimedOut.why(endpoint));
+        let error = |endpoint: &str| {
+            self.client.inner.transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint))
+        };
         self.pending.iter().map(move |endpoint| (endpoint.clone(), Err(error(endpoint))))
     }
 
-    async fn finish_round(&mut self, statuses: &mut BTreeMap<String, Status>) {
-        while let Some((endpoint, status)) = self.next(OVERDUE).await {
+    pub async fn finish_round(&mut self, grace: Duration, statuses: &mut BTreeMap<String, Status>) {
+        while let Some((endpoint, status)) = self.next(grace).await {
             statuses.insert(endpoint, status);
         }
-        statuses.extend(self.silent());
+        // An earlier error says more than the silence of a retry.
+        for (endpoint, silence) in self.silent() {
+            statuses.entry(endpoint).or_insert(silence);
+        }
     }
+}
+
+/// The reasons of all endpoints that have failed.
+pub(crate) fn reasons<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> String {
+    let reasons = statuses.values().filter_map(|status| status.as_ref().err()).map(|error| match error {
+        Error::Unreachable { why } | Error::Timeout { why } => why.clone(),
+        error => error.to_string(),
+    });
+    Vec::from_iter(reasons).join("; ")
+}
+
+/// Fails unless some endpoint has responded, if only with a refusal.
+pub(crate) fn require_response<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> Result<(), Error> {
+    if statuses.values().all(|it| matches!(it, Err(Error::Unreachable { .. }))) {
+        return Err(Error::Unreachable { why: reasons(statuses) });
+    }
+    if statuses.values().all(|it| matches!(it, Err(Error::Unreachable { .. } | Error::Timeout { .. }))) {
+        return Err(Error::Timeout { why: reasons(statuses) });
+    }
+    Ok(())
 }
 
 impl Client {
@@ -110,7 +135,7 @@ impl Client {
         self.poll_status(false).await
     }
 
-    /// Like [`Client::status`], but waits longer for a late node, unless the others miss a member, too.
+    /// Like [`Client::status`], but waits longer for a member that the other nodes do reach.
     #[doc(hidden)]
     pub async fn status_with_slow_nodes(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
         self.poll_status(true).await
@@ -121,26 +146,30 @@ impl Client {
         let mut statuses = BTreeMap::new();
         let mut poll = StatusPoll::new(self, DEFAULT_TIMEOUT);
         poll.begin_round();
-        poll.finish_round(&mut statuses).await;
+        poll.finish_round(OVERDUE, &mut statuses).await;
 
-        if awaits_slow_nodes && statuses.values().flatten().all(|status| status.silent_members.is_empty()) {
+        let responses = Vec::from_iter(statuses.values().flatten());
+        let expects_more = responses
+            .iter()
+            .all(|it| it.silent_members.is_empty() && it.node.members.len() != responses.len());
+        if awaits_slow_nodes && expects_more {
             poll.round_ends = Some(poll.round_began + SLOW_NODE_TIMEOUT);
-            poll.finish_round(&mut statuses).await;
+            poll.finish_round(OVERDUE, &mut statuses).await;
         }
         let status_of =
             |endpoint| statuses[endpoint].as_ref().map(|it| it.node.clone()).map_err(Error::clone);
         self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint))).collect()
     }
 
-    /// Returns when a connection to `node` is overdue, and another endpoint has shown that it could take the request.
-    pub(crate) async fn until_another_serves(&self, node: &str, limit: Duration) {
+    /// Returns when a connection to `node` is overdue, and another endpoint has responded.
+    pub(crate) async fn until_another_responds(&self, node: &str, limit: Duration) {
         sleep(self.inner.transport.overdue_after()).await;
         let mut poll = StatusPoll::new(self, limit);
         poll.endpoints.retain(|endpoint| *endpoint != node);
         loop {
             poll.begin_round();
             while let Some((_, status)) = poll.next(Duration::ZERO).await {
-                if status.is_ok_and(|status| status.node.leads() || status.node.leader_id.is_some()) {
+                if status.is_ok() {
                     return;
                 }
             }

@@ -166,9 +166,9 @@ impl Transport {
         }
     }
 
-    /// The error of a call whose time has run out without any response.
-    pub(crate) fn timed_out(&self, why: String) -> Error {
-        if self.pool.connector.reaches_no_host() {
+    /// The error of a call whose time has run out without a response from these nodes.
+    pub(crate) fn timed_out(&self, nodes: &[impl AsRef<str>], why: String) -> Error {
+        if nodes.iter().all(|node| self.pool.connector.is_unreachable(node.as_ref())) {
             Error::Unreachable { why }
         } else {
             Error::Timeout { why }

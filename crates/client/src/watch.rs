@@ -277,7 +277,7 @@ impl Watch {
         let endpoints = self.client.endpoints();
         let Ok(Some(Ok(opened))) = opened else {
             let why = SendError::TimedOut.why(&endpoints[self.node]);
-            return Ok(Err(Retryable(self.client.inner.transport.timed_out(why))));
+            return Ok(Err(Retryable(self.client.inner.transport.timed_out(endpoints, why))));
         };
         let node = &endpoints[opened.node];
         let response = match opened.response {

@@ -63,8 +63,9 @@ type Reader = (String, Option<u32>);
 
 async fn query_members(client: &Client) -> Vec<Reader> {
     join_all(every_member::ask(client).await.into_iter().map(async |asked| {
+        let Ok(status) = &asked.status else { return (asked.url, None) };
         let format = asked.client.log_format_of(asked.endpoint()).await.ok().flatten();
-        (asked.status.map_or(asked.url, |status| status.node_id), format.map(|format| format.newest))
+        (status.node_id.clone(), format.map(|format| format.newest))
     }))
     .await
 }

@@ -362,3 +362,25 @@ async fn a_request_may_take_more_than_its_share_of_the_timeout() {
         "a late refusal leaves no doubt: {refused:?}"
     );
 }
+
+#[tokio::test]
+async fn a_slow_status_is_awaited() {
+    let slow = MockNode::start(|line| match line.starts_with("GET /status") {
+        true => Behavior::After(Duration::from_millis(1500), Box::new(status("leader"))),
+        false => Behavior::Reply(200, DONE.to_owned()),
+    })
+    .await;
+    let leaderless = MockNode::start(|_| status("follower")).await;
+    put(&Client::new([&leaderless.url, &slow.url]).expect("valid"), LONG).await.expect("done");
+    assert_eq!(slow.count("PUT"), 1);
+}
+
+#[tokio::test]
+async fn silence_is_not_called_no_leader_and_hides_no_other_error() {
+    let frozen = MockNode::start(|_| Behavior::Hang).await;
+    let client = Client::new([&frozen.url, &closed_port().await]).expect("valid");
+    let error = put(&client, SHORT).await.expect_err("nobody responds");
+    let message = error.to_string();
+    assert!(matches!(error, Error::NoLeader { .. }), "the kind decides the exit code: {error:?}");
+    assert!(message.contains("refused") && !message.contains("no leader"), "{message}");
+}

@@ -83,8 +83,13 @@ pub fn cannot_store(path: &Path) -> impl FnOnce(io::Error) -> Failure {
 /// Begins a backup at a follower, because the leader has the most work. Only if no node can confirm that it is
 /// current, the backup comes from the one with the newest data.
 async fn begin(client: &Client) -> Result<Download, Failure> {
-    client.check_endpoints().await?;
     let mut nodes = client.status().await;
+    if nodes.iter().all(|(_, response)| matches!(response, Err(Error::Unreachable { .. })))
+        && let Some((_, Err(error))) = nodes.first()
+    {
+        return Err(error.clone().into());
+    }
+    client.check_endpoints().await?;
     nodes.sort_by_key(|(_, response)| response.as_ref().map_or(2, |status| u8::from(status.leads())));
 
     let (mut newest, mut refusal) = (None::<Download>, None);
