@@ -53,7 +53,7 @@ COMMANDS = [
 
 BLOCKING = """
 import bellwether, pathlib, time
-with bellwether.Client(timeout=20) as kv, kv.lock("blocking", ttl=20):
+with bellwether.Client(timeout=20) as kv, kv.lock("blocking"):
     pathlib.Path("blocking.holds").touch()
     count = 0
     while not pathlib.Path("over").exists():
@@ -64,7 +64,7 @@ with bellwether.Client(timeout=20) as kv, kv.lock("blocking", ttl=20):
 ASYNCIO = """
 import asyncio, bellwether, pathlib
 async def main():
-    async with bellwether.AsyncClient(timeout=20) as kv, kv.lock("asyncio", ttl=20):
+    async with bellwether.AsyncClient(timeout=20) as kv, kv.lock("asyncio"):
         pathlib.Path("asyncio.holds").touch()
         count = 0
         while not pathlib.Path("over").exists():
@@ -77,7 +77,7 @@ asyncio.run(main())
 HOLDERS = [
     f"{sys.executable} -c '{BLOCKING}'",
     f"{sys.executable} -c '{ASYNCIO}'",
-    """bellwether lock rust --ttl 20s -- sh -ec 'touch rust.holds
+    """bellwether lock rust -- sh -ec 'touch rust.holds
         until [ -e over ]; do bellwether incr rust --timeout 20s; n=$((n + 1)); done; test $(bellwether get rust) = $n'""",
     "touch watch.holds; shows after bellwether watch failover --initial",
 ]
@@ -162,7 +162,7 @@ def test_every_client_gets_there(tmp_path, round_trip_ms, lookup_seconds):
             eventually(lambda: len(list(tmp_path.glob("*.holds"))) == len(HOLDERS))
             site.nodes[0].send_signal(signal.SIGSTOP)
             # A lock that is not renewed expires before this key does.
-            site.sh(SERVER, "bellwether put failover '\"after\"' --ttl 22s")
+            site.sh(SERVER, "bellwether put failover '\"after\"' --ttl 32s")
             site.sh(SERVER, "while bellwether get failover; do sleep 1; done")
         finally:
             (tmp_path / "over").touch()

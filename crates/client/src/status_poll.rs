@@ -83,7 +83,7 @@ impl<'a> StatusPoll<'a> {
             // A task can only be lost while the runtime shuts down.
             let (endpoint, status) = joined?.ok()?;
             self.pending.remove(&endpoint);
-            if status.is_ok() && self.round_ends.is_none() {
+            if is_response(&status) && self.round_ends.is_none() {
                 self.round_ends = Some(Instant::now() + grace.max(self.round_began.elapsed() / 2));
             }
             return Some((endpoint, status));
@@ -118,12 +118,17 @@ pub(crate) fn reasons<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> Strin
     Vec::from_iter(reasons).join("; ")
 }
 
-/// Fails unless some endpoint has responded, if only with a refusal.
+/// A refusal counts, too.
+fn is_response<T>(status: &Result<T, Error>) -> bool {
+    !matches!(status, Err(Error::Unreachable { .. } | Error::Timeout { .. }))
+}
+
+/// Fails unless some endpoint has responded.
 pub(crate) fn require_response<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> Result<(), Error> {
     if statuses.values().all(|it| matches!(it, Err(Error::Unreachable { .. }))) {
         return Err(Error::Unreachable { why: reasons(statuses) });
     }
-    if statuses.values().all(|it| matches!(it, Err(Error::Unreachable { .. } | Error::Timeout { .. }))) {
+    if !statuses.values().any(is_response) {
         return Err(Error::Timeout { why: reasons(statuses) });
     }
     Ok(())
