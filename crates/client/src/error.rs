@@ -4,6 +4,8 @@
 pub const NO_RESPONSE: &str = "no node has responded";
 /// Follows the address of a node that may only be slow.
 pub const NOT_IN_TIME: &str = "did not answer in time";
+/// The reason of an [`Error::Timeout`] if a lock was free, but could not have been kept.
+pub const SLOW_RENEWALS: &str = "renewals are too slow for this TTL";
 
 /// The reason for which a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

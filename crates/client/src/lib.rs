@@ -75,7 +75,7 @@ pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::deletions::Deletions;
     pub use crate::download::Receipt;
-    pub use crate::error::{NO_RESPONSE, NOT_IN_TIME};
+    pub use crate::error::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS};
     pub use crate::jitter::jittered;
     pub use crate::password::{should_retry, should_retry_login};
 }

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::error::SLOW_RENEWALS;
 use crate::jitter::jittered;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::password::should_retry;
@@ -243,7 +244,7 @@ impl Waiter<'_> {
         if self.slow_renewals == MAX_SLOW_RENEWALS {
             self.next = Step::Grant;
         }
-        Err(Error::Timeout { why: "renewals are too slow for this TTL".to_owned() })
+        Err(Error::Timeout { why: SLOW_RENEWALS.to_owned() })
     }
 
     /// Returns when the key `before` has changed, or this waiter's own is gone.

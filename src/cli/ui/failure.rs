@@ -9,7 +9,7 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::error::SPEAKS_TLS;
 use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
-use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME};
+use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS};
 
 use crate::cli::ui::output::{self, shell};
 use crate::cli::ui::pointers;
@@ -173,6 +173,7 @@ impl From<Error> for Failure {
                 Exit::Unknown,
                 Some("the write may or may not have been applied; read the key before you repeat the write"),
             ),
+            Error::Timeout { why } if why == SLOW_RENEWALS => (Exit::Unknown, Some("raise --ttl")),
             Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
             Error::Unauthenticated { message } if message.contains("permission denied") => (
                 Exit::Authentication,
