@@ -73,7 +73,7 @@ def paragraphs(text: str) -> list[str]:
 
 def borrowed_examples(command: str, guides: Path) -> list[str]:
     """Takes them from the guide that has the most. Lines that need the rest of their script are left out."""
-    line = re.compile(rf"^(?:\$ )?(bellwether {command}(?: (?:[^$&\\\n]|\\\n)*)?)$", re.MULTILINE)
+    line = re.compile(rf"^(?:\$ |sudo )?(bellwether {command}(?: (?:[^$&\\\n]|\\\n)*)?)$", re.MULTILINE)
     texts = {guide.name: guide.read_text("utf-8") for guide in sorted(guides.glob("*.md"))}
     name = max(texts, key=lambda name: len(set(line.findall(texts[name]))))
     examples = list(dict.fromkeys(line.findall(texts[name])))[:MAX_BORROWED_EXAMPLES]
