@@ -70,6 +70,9 @@ def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
     host = site["node-1"]
     install(host, "released")
     mount(host, f"/var/lib/{volume}")
+    if volume == "bellwether/data":
+        # On Debian 13, the old unit starts with this volume only if an older systemd has chosen the directory's owner.
+        host.run("sudo chown -R 62000:62000 /var/lib/private/bellwether")
     host.run(CREDENTIALS + f"sudo systemctl enable {UNITS}")
     count_to(host, 1)
 
