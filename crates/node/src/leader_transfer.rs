@@ -100,25 +100,31 @@ impl LeaderTransfer {
             return Err(not_leader(&self.consensus));
         }
         let deadline = Instant::now() + timeout;
-        let (me, transferee) = (self.consensus.me(), self.choose_transferee(to)?);
-        let mut has_transferred = true;
-        if transferee == me {
-            self.consensus.transfer(me, initiator == TransferInitiator::Operator).await;
-        } else if let Err(error) = self.catch_up_and_transfer(transferee, "as requested", initiator).await {
-            // A leader whose disk stalls hands over by itself, which may be all that was asked for.
-            if self.leads() {
-                return Err(error);
+        let (me, term) = (self.consensus.me(), self.consensus.term());
+        let attempt = match self.choose_transferee(to) {
+            Ok(transferee) if transferee == me => {
+                self.consensus.transfer(me, initiator == TransferInitiator::Operator).await;
+                Ok(())
             }
-            has_transferred = false;
-        }
+            Ok(transferee) => self.catch_up_and_transfer(transferee, "as requested", initiator).await,
+            Err(error) => Err(error),
+        };
+        // A leader whose disk stalls hands over by itself, which may be all that was asked for.
+        let is_overtaken = match attempt {
+            Ok(()) => false,
+            Err(Error::NotReady { .. }) if !self.leads() || self.consensus.was_transferred(term) => true,
+            Err(error) => return Err(error),
+        };
 
-        wait_until(deadline, || self.consensus.view().leader.is_some()).await;
+        // Such a leader learns of its successor only when its disk has stored the vote.
+        wait_until(deadline, || self.consensus.view().leader.is_some_and(|it| it != me || to == Some(me)))
+            .await;
         let view = self.consensus.view();
         let why = match view.leading_member() {
             Some(leader) if to.map_or(leader.id != me, |to| leader.id == to) => {
                 return Ok(leader.name.clone());
             }
-            _ if !has_transferred => return Err(not_leader(&self.consensus)),
+            Some(leader) if is_overtaken && leader.id != me => return Err(not_leader(&self.consensus)),
             Some(leader) => format!("{} leads now", leader.name),
             None => format!("there is no leader after {timeout:?}"),
         };
