@@ -24,8 +24,8 @@ def poisoned(cluster):
 
 
 def has_no_markup(page):
-    """The page itself has two scripts, and no picture that is not drawn."""
-    return page.locator("script").count() == 2 and page.locator("img").count() == 0
+    """The page itself has two scripts and an import map, and no picture that is not drawn."""
+    return page.locator("script").count() == 3 and page.locator("img").count() == 0
 
 
 def test_hostile_names_and_values_stay_text(page, poisoned):
