@@ -183,6 +183,8 @@ fn the_commands_run_where_the_student_ran_them() {
         ("cd src && python3 node.py", &["assignment.toml", "src/node.py"][..], "a"),
         ("cd src && python3 node.py", &["hw3/src/node.py"], "a/hw3"),
         ("(cd src; python3 node.py )", &["hw3/assignment.toml", "hw3/src/node.py"], "a/hw3"),
+        ("env -C ./src python3 node.py", &["assignment.toml", "src/node.py"], "a"),
+        ("python3 node.py", &["assignment.toml", "solution/node.py"], "a/solution"),
         ("python3 node.py", &["hw2/node.py", "hw3/assignment.toml", "hw3/node.py"], "a/hw3"),
         ("python3 node.py", &["handout/assignment.toml", "hw3/node.py"], "a/hw3"),
         ("python3 node.py", &["hw3/node.py", "hw3/old/assignment.toml", "hw3/old/node.py"], "a/hw3"),

@@ -47,15 +47,19 @@ fn named_files(assignment: &Assignment) -> Vec<PathBuf> {
 
 /// All candidates, relative to the submission.
 pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
-    let found = outermost_with(submission, &named_files(assignment));
-    match &outermost_with(submission, &[assignment::FILE_NAME.into()])[..] {
-        [only] if found.iter().any(|it| it.starts_with(only)) => vec![only.clone()],
-        // A command such as `gcc *.c` names no file.
-        [only] if found.is_empty() && !shares_program(submission, &submission.join(only)) => {
-            vec![only.clone()]
-        }
-        _ => found,
+    let files = named_files(assignment);
+    let found = outermost_with(submission, &files);
+    let [marked] = &outermost_with(submission, &[assignment::FILE_NAME.into()])[..] else { return found };
+    let root = submission.join(marked);
+    let inside: Vec<PathBuf> = found.iter().filter(|it| it.starts_with(marked)).cloned().collect();
+
+    // A command such as `make -C src` enters the inner directory itself, and `gcc *.c` names no file.
+    let enters_inner =
+        inside.iter().any(|it| files.iter().any(|file| root.join(file) == submission.join(it)));
+    if enters_inner || (found.is_empty() && !shares_program(submission, &root)) {
+        return vec![marked.clone()];
     }
+    if inside.is_empty() { found } else { inside }
 }
 
 /// Names the directories with the program other than the one that runs, which may be only a draft.
