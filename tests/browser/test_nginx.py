@@ -102,6 +102,27 @@ def test_the_console_tries_the_login_that_a_proxy_adds(page, own, proxy, is_righ
     assert is_right or logins.count("proxy") == 1
 
 
+@pytest.mark.expects(LOGIN_REQUEST, "favicon.ico", "503")
+@pytest.mark.parametrize("proxy", ["root:change-me"], indirect=True)
+def test_an_outage_is_no_refusal_of_the_login_of_the_proxy(page, own, proxy):
+    def fail_login(route):
+        if route.request.headers.get("x-bellwether-authorization") == "proxy":
+            route.fulfill(status=503)
+        else:
+            route.continue_()
+
+    own.run("put", "a", "1")
+    own.run("auth", "enable", text="change-me")
+    page.route("**/v1/members", fail_login)
+    page.goto(f"http://office:door@{proxy}/livez")
+    page.goto(f"http://{proxy}/#keys/")
+    page.get_by_role("dialog").get_by_role("button", name="Cancel").click()
+
+    page.unroute("**/v1/members")
+    page.goto(f"http://{proxy}/#keys/a")
+    expect(page.get_by_label("Value")).to_have_value("1")
+
+
 @pytest.mark.expects("status of 403", "favicon.ico")
 def test_another_site_cannot_write_with_the_login_of_the_proxy(page, own, proxy, plain):
     page.goto(f"http://office:door@{proxy}/livez")

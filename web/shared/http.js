@@ -159,9 +159,11 @@ export function logIn(node, { mayUseProxy = true } = {}) {
 /** A refused login counts as a wrong password, so the page never sends it again. */
 async function tryProxyLogin() {
   if (isProxyAccepted === false || lastUser !== null) return false;
-  isProxyAccepted = (await send(null, "/v1/members", { headers: { [LOGIN_HEADER]: "proxy" } })).ok;
-  if (isProxyAccepted) dispatchEvent(new Event("bellwether-login"));
-  return isProxyAccepted;
+  const { ok, status } = await send(null, "/v1/members", { headers: { [LOGIN_HEADER]: "proxy" } });
+  // An outage says nothing about the login.
+  if (status !== 0 && status < 500) isProxyAccepted = ok;
+  if (ok) dispatchEvent(new Event("bellwether-login"));
+  return ok;
 }
 
 async function askForLogin(node, mayUseProxy) {
