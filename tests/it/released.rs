@@ -18,6 +18,7 @@ mod backups;
 pub mod data;
 mod paths;
 mod surface;
+mod wire_text;
 
 use std::path::{Path, PathBuf};
 

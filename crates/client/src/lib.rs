@@ -45,6 +45,7 @@ mod upgrade;
 mod value;
 mod view;
 mod watch;
+mod wire_text;
 
 pub use client::{Client, Login};
 pub use download::Download;
@@ -77,5 +78,7 @@ pub mod internal {
     pub use crate::download::Receipt;
     pub use crate::error::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS};
     pub use crate::jitter::jittered;
+    pub use crate::one_cluster::ANOTHER_CLUSTER;
     pub use crate::password::{should_retry, should_retry_login};
+    pub use crate::wire_text::{is_leaderless, is_permission_denied, is_refusal};
 }

@@ -174,7 +174,8 @@ fn cluster_ids(statuses: BTreeMap<String, Status>) -> EndpointClusters {
     statuses.into_iter().filter_map(|(endpoint, status)| Some((endpoint, status.ok()?.cluster_id))).collect()
 }
 
-pub(crate) const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
+/// Follows the address in an [`Error::Unreachable`].
+pub const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
 
 /// The endpoints of each cluster.
 fn clusters(survey: &EndpointClusters) -> BTreeMap<&String, Vec<String>> {

@@ -13,6 +13,7 @@ use http::{HeaderValue, StatusCode};
 
 use crate::client::lock;
 use crate::transport::Authorization;
+use crate::wire_text::is_permission_denied;
 use crate::{Client, Error};
 
 /// Long enough to distribute a file, and short enough that a supervisor soon learns of a wrong password.
@@ -41,12 +42,11 @@ pub fn should_retry(client: &Client, error: &Error) -> bool {
     }
 }
 
-/// Like [`should_retry`], for the message of an [`Error::Unauthenticated`].
+/// Like [`should_retry`], for the message of an [`Error::Unauthenticated`]. The first refusal starts the time that a
+/// rotation may take.
 pub fn should_retry_login(client: &Client, refusal: &str) -> bool {
     let Some(Authorization::Password(password)) = &client.inner.transport.authorization else { return false };
-    !refusal.contains("permission denied")
-        && password.rereadable_file().is_some()
-        && password.record_refusal()
+    !is_permission_denied(refusal) && password.rereadable_file().is_some() && password.record_refusal()
 }
 
 impl Password {

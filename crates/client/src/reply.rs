@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::value::{Encoding, OCTETS};
+use crate::wire_text::{is_leaderless, is_refusal};
 use crate::{Error, LeaseId, Value};
 
 /// The value of a key on one node.
@@ -212,7 +213,7 @@ fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> ReplyKin
     }
     let unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
     let leaderless = unavailable && body.current_role.is_some() && !body.knows_leader();
-    let error = if leaderless || body.error.as_deref().is_some_and(says_no_leader) {
+    let error = if leaderless || body.error.as_deref().is_some_and(is_leaderless) {
         Error::NoLeader { why: message }
     } else {
         let plain = body.error.clone().unwrap_or_else(|| response.status().to_string());
@@ -223,13 +224,6 @@ fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> ReplyKin
         retry_after: retry_after(response.headers()),
         error,
     })
-}
-
-/// Whether the error text says that there is no leader: the node leads without a majority, or follows no
-/// leader.
-fn says_no_leader(error: &str) -> bool {
-    let error = error.to_ascii_lowercase();
-    ["no leader", "no quorum", "not the leader"].iter().any(|words| error.starts_with(words))
 }
 
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
@@ -248,8 +242,6 @@ const INVALID_ARGUMENT: i32 = 3;
 const PERMISSION_DENIED: i32 = 7;
 const UNAUTHENTICATED: i32 = 16;
 const UNAVAILABLE: i32 = 14;
-/// The beginnings of the messages with that code after which nothing has changed.
-const REFUSALS: [&str; 3] = ["not ready", "no login now", "there is no connection available"];
 
 /// Whether a node has refused an operator's call without acting on it.
 pub(crate) fn has_changed_nothing(response: &Response<Bytes>) -> bool {
@@ -280,12 +272,10 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
     let says_nobody = code == INVALID_ARGUMENT && message == "user name is empty";
     Err(match code {
         PERMISSION_DENIED | UNAUTHENTICATED => Error::Unauthenticated { message },
-        UNAVAILABLE if says_no_leader(&message) || message == "leader changed" => {
+        UNAVAILABLE if is_leaderless(&message) || message == "leader changed" => {
             Error::NoLeader { why: message }
         }
-        UNAVAILABLE if REFUSALS.iter().any(|start| message.starts_with(start)) => {
-            Error::Refused { message, hint: None }
-        }
+        UNAVAILABLE if is_refusal(&message) => Error::Refused { message, hint: None },
         UNAVAILABLE if message != "unhealthy cluster" => Error::Unknown { why: message },
         _ if says_nobody => Error::Unauthenticated {
             message: "authentication is on, and this request names no user".to_owned(),

@@ -2,7 +2,7 @@
 
 use tonic::{Code, Request, Status};
 
-use super::error::TRY_ANOTHER_NODE;
+use super::error::{NO_LEADER, TRY_ANOTHER_NODE};
 use super::{Api, Result, RpcResult};
 use bellwether_etcd_api::authpb;
 use bellwether_etcd_api::etcdserverpb::auth_server::Auth as Service;
@@ -77,7 +77,7 @@ impl Service for Auth {
         self.0.unary(request, login).await.map_err(|status| match status.code() {
             _ if status.message() == TRY_ANOTHER_NODE => status,
             // Without a leader, a member accepts the passwords that it knows.
-            Code::Unavailable if status.message().ends_with("no leader") => Status::unavailable(
+            Code::Unavailable if status.message() == NO_LEADER => Status::unavailable(
                 "no login now: this member does not know that password, and has no leader to ask",
             ),
             Code::Unavailable => Status::unavailable(format!("no login now: {}", status.message())),

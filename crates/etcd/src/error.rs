@@ -7,6 +7,7 @@ use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
 /// After any other message, etcd's Go client either gives up a write or a login, or ends its watches.
 pub const TRY_ANOTHER_NODE: &str = "there is no connection available";
+pub const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The reason for which a call is refused. The messages are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +36,7 @@ pub enum Refused {
     LeaseExists,
     #[error("etcdserver: too large lease TTL")]
     LeaseTtlTooLarge,
-    #[error("etcdserver: no leader")]
+    #[error("{}", NO_LEADER)]
     NoLeader,
     #[error("etcdserver: not leader")]
     NotLeader,
@@ -188,7 +189,7 @@ fn unfit(why: Unfit) -> (Code, &'static str) {
 fn code_and_message(error: &Error) -> (Code, &'static str) {
     match error {
         Error::NotLeader { .. } => (Code::Unavailable, "etcdserver: leader changed"),
-        Error::NoQuorum { .. } => (Code::Unavailable, "etcdserver: no leader"),
+        Error::NoQuorum { .. } => (Code::Unavailable, NO_LEADER),
         Error::DiskFull => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
         Error::Overloaded { .. } => (Code::ResourceExhausted, "etcdserver: too many requests"),
         Error::NotReady { why } if why == TRY_ANOTHER_NODE => (Code::Unavailable, TRY_ANOTHER_NODE),

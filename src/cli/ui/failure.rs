@@ -9,7 +9,7 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::error::SPEAKS_TLS;
 use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
-use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS};
+use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS, is_permission_denied};
 
 use crate::cli::ui::output::{self, shell};
 use crate::cli::ui::pointers;
@@ -175,7 +175,7 @@ impl From<Error> for Failure {
             ),
             Error::Timeout { why } if why == SLOW_RENEWALS => (Exit::Unknown, Some("raise --ttl")),
             Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
-            Error::Unauthenticated { message } if message.contains("permission denied") => (
+            Error::Unauthenticated { message } if is_permission_denied(message) => (
                 Exit::Authentication,
                 Some(
                     "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission --user root`",

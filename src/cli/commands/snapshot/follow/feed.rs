@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bellwether_base::types::Revision;
-use bellwether_client::internal::{Receipt, jittered};
+use bellwether_client::internal::{ANOTHER_CLUSTER, Receipt, jittered};
 use bellwether_client::{Client, Error};
 use bellwether_node::ChangePage;
 use prost::Message;
@@ -96,7 +96,7 @@ impl<'a> Feed<'a> {
         // A transient error comes first, because the node that returned it may yet respond.
         let rank = |error: &Error| match error {
             Error::Timeout { .. } => 0,
-            Error::Unreachable { why } if why.contains("another cluster") => 3,
+            Error::Unreachable { why } if why.contains(ANOTHER_CLUSTER) => 3,
             Error::Unreachable { .. } => 4,
             Error::Unauthenticated { .. } | Error::Invalid { .. } => 2,
             _ => 1,
