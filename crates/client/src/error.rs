@@ -1,7 +1,7 @@
 //! Errors of the client, named for what the caller does next.
 
-/// Begins the reason of an [`Error::NoLeader`] if the client could not even ask who leads.
-pub const NO_RESPONSE: &str = "no node has responded";
+/// Begins the reason of an [`Error::NoLeader`] if the client could not reach the leader, or not even ask who leads.
+pub const NOT_SENT: &str = "the request was not sent";
 /// Follows the address of a node that may only be slow.
 pub const NOT_IN_TIME: &str = "did not answer in time";
 /// The reason of an [`Error::Timeout`] if a lock was free, but could not have been kept.
@@ -33,7 +33,7 @@ pub enum Error {
     #[error("no node can be reached: {why}")]
     Unreachable { why: String },
     /// No leader was found within the time allowed. Nothing was changed.
-    #[error("{}{why}", if .why.starts_with(NO_RESPONSE) { "" } else { "no leader: " })]
+    #[error("{}{why}", if .why.starts_with(NOT_SENT) { "" } else { "no leader: " })]
     NoLeader { why: String },
     /// Within the time limit, every node was too busy or not ready. Nothing was changed; ask again later.
     #[error("refused: {message}")]
@@ -60,7 +60,7 @@ impl Error {
     /// The error of a write that was never sent. A timeout would leave its outcome in doubt.
     pub(crate) fn before_write(self) -> Self {
         match self {
-            Error::Timeout { why } => Error::NoLeader { why: format!("{NO_RESPONSE}: {why}") },
+            Error::Timeout { why } => Error::NoLeader { why: format!("{NOT_SENT}: {why}") },
             error => error,
         }
     }

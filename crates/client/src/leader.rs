@@ -83,7 +83,7 @@ impl Client {
             }
             answers.insert(url, answer.map(|status| status.node));
         }
-        answers.extend(poll.silent());
+        poll.add_silent(&mut answers);
 
         let unreachable_leader = lock(&self.inner.unreachable_leader).clone();
         reported_leader(&answers, |url| {

@@ -76,7 +76,7 @@ pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::deletions::Deletions;
     pub use crate::download::Receipt;
-    pub use crate::error::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS};
+    pub use crate::error::{NOT_IN_TIME, NOT_SENT, SLOW_RENEWALS};
     pub use crate::jitter::jittered;
     pub use crate::one_cluster::ANOTHER_CLUSTER;
     pub use crate::password::{should_retry, should_retry_login};

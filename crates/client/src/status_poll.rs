@@ -90,22 +90,20 @@ impl<'a> StatusPoll<'a> {
         }
     }
 
-    /// An error for each endpoint that has not responded yet.
-    pub fn silent<T>(&self) -> impl Iterator<Item = (String, Result<T, Error>)> {
-        let error = |endpoint: &str| {
-            self.client.inner.transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint))
-        };
-        self.pending.iter().map(move |endpoint| (endpoint.clone(), Err(error(endpoint))))
+    /// Adds an error for each endpoint that has not responded yet. An earlier error says more than a silent retry.
+    pub fn add_silent<T>(&self, statuses: &mut BTreeMap<String, Result<T, Error>>) {
+        for endpoint in &self.pending {
+            let silence =
+                self.client.inner.transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint));
+            statuses.entry(endpoint.clone()).or_insert(Err(silence));
+        }
     }
 
     pub async fn finish_round(&mut self, grace: Duration, statuses: &mut BTreeMap<String, Status>) {
         while let Some((endpoint, status)) = self.next(grace).await {
             statuses.insert(endpoint, status);
         }
-        // An earlier error says more than the silence of a retry.
-        for (endpoint, silence) in self.silent() {
-            statuses.entry(endpoint).or_insert(silence);
-        }
+        self.add_silent(statuses);
     }
 }
 

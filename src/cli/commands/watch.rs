@@ -138,7 +138,7 @@ impl Watch {
                 None => outage = Outage::default(),
                 Some(error) if should_retry(client, &error) => {
                     outage.note(&error);
-                    tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
+                    signals.unless_terminated(tokio::time::sleep(jittered(RETRY_INTERVAL))).await?;
                 }
                 Some(error) => {
                     resume.take_if(|_| matches!(error, Error::Compacted { .. }));

@@ -9,7 +9,7 @@ use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::error::SPEAKS_TLS;
 use bellwether_base::problem::{self, Problem};
 use bellwether_client::Error;
-use bellwether_client::internal::{NO_RESPONSE, NOT_IN_TIME, SLOW_RENEWALS, is_permission_denied};
+use bellwether_client::internal::{NOT_IN_TIME, NOT_SENT, SLOW_RENEWALS, is_permission_denied};
 
 use crate::cli::ui::output::{self, shell};
 use crate::cli::ui::pointers;
@@ -164,7 +164,7 @@ impl From<Error> for Failure {
                 (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
             }
             Error::Conflict { .. } => (Exit::PreconditionFailed, None),
-            Error::NoLeader { why } if why.starts_with(NO_RESPONSE) => (Exit::NoLeader, Some(CHECK_NETWORK)),
+            Error::NoLeader { why } if why.starts_with(NOT_SENT) => (Exit::NoLeader, Some(CHECK_NETWORK)),
             Error::NoLeader { .. } => (
                 Exit::NoLeader,
                 Some("nothing was changed; `bellwether status` shows which nodes are running"),
