@@ -188,6 +188,11 @@ impl RealDisk {
     pub fn open(root: &Path) -> io::Result<Self> {
         create_directory(root, PRIVATE_FILE)?;
         let path = root.join(LOCK_FILE);
+        if !path.exists() {
+            // A power cut must not take a new directory away. Any directory above it may be new, too.
+            root.ancestors().for_each(sync_directory_of);
+        }
+
         let mut options = std::fs::OpenOptions::new();
         let lock = options.write(true).create(true).truncate(true).mode(PRIVATE_FILE).open(&path);
         let lock = lock.map_err(cannot("create", &path))?;

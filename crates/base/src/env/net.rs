@@ -120,7 +120,8 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// The same time for a connection with unacknowledged data, such as a ping, during which keepalive does not run.
+/// Keepalive pauses while sent data, such as a ping, is unacknowledged. This timeout closes such a connection after
+/// the same 90 s.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(90);
 
 struct RealListener(tokio::net::TcpListener);
