@@ -86,6 +86,7 @@ mod revert;
 mod rust_client;
 mod salvage;
 mod settings;
+mod slow_disks;
 mod slow_links;
 mod support;
 mod takeover;
