@@ -57,8 +57,8 @@ has_volumes() {
 apt_unpack() {
     local directory=$1 part=$1.part archive
     shift
-    [ ! -d "$directory" ] || return 0
-    rm -rf "$part"
+    ! grep -qsxF "$*" "$directory/unpacked" || return 0
+    rm -rf "$directory" "$part"
     mkdir -p "$part"
 
     # The package lists may be missing or out of date.
@@ -68,6 +68,7 @@ apt_unpack() {
     for archive in "$part"/*.deb; do
         dpkg-deb --extract "$archive" "$part" && rm "$archive" || return
     done
+    echo "$*" >"$part/unpacked"
     mv "$part" "$directory"
 }
 
