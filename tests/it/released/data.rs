@@ -99,9 +99,11 @@ async fn data_of_released_versions_opens_whole() {
         opens_whole(commit).await;
     }
 
-    // This one has index checkpoints of format 2. A node that could not read them would only warn.
-    let logs = opens_whole("084428dc").await.logs().concat();
-    assert!(!logs.contains("cannot use the checkpoint"), "{logs}");
+    // These have index checkpoints of format 2. A node that could not read them would only warn.
+    for commit in ["084428dc", "7207e981"] {
+        let logs = opens_whole(commit).await.logs().concat();
+        assert!(!logs.contains("cannot use the checkpoint"), "{logs}");
+    }
 }
 
 /// A refusal is stored in format 2 of `identity`. If it were lost, the copy would vote with a log that lacks
