@@ -301,10 +301,6 @@ pub enum OperationResult<'a> {
         delete_prefix: &'a str,
         deleted: u64,
     },
-    Absent {
-        get: &'a str,
-        exists: bool,
-    },
     Get {
         get: &'a str,
         exists: bool,
@@ -316,6 +312,11 @@ pub enum OperationResult<'a> {
         version: u64,
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<LeaseId>,
+    },
+    // Generated clients take the first form that fits, and this one fits every `Get`, so it must come later.
+    Absent {
+        get: &'a str,
+        exists: bool,
     },
     GetPrefix {
         get_prefix: &'a str,
