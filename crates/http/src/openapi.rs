@@ -92,6 +92,9 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
         };
         let mut parameter =
             json!({"name": name, "in": "query", "description": about, "schema": param_schema(*param_type)});
+        if schema.required.iter().any(|required| required.name == *name) {
+            parameter["required"] = json!(true);
+        }
         if *param_type == ParamType::Flag {
             // The name alone means `true`.
             parameter["allowEmptyValue"] = json!(true);
@@ -191,10 +194,16 @@ pub fn txn_body() -> Value {
         operations.push(object_schema(&with_key(Vec::new(), name), &[]));
     }
     operations.push(object_schema(&[("getPrefix", json!({"type": "string"}))], &[]));
-    let list =
-        |forms: Vec<Value>| json!({"type": "array", "maxItems": MAX_TXN_OPS, "items": {"anyOf": forms}});
-    let branch = list(operations);
-    object_schema(&[], &[("if", list(conditions)), ("then", branch.clone()), ("else", branch)])
+    let lists = [
+        ("if", txn_list("The conditions, which must all hold for `then` to run.", &conditions)),
+        ("then", txn_list("The operations to run if every condition holds.", &operations)),
+        ("else", txn_list("The operations to run if a condition fails.", &operations)),
+    ];
+    object_schema(&[], &lists)
+}
+
+fn txn_list(about: &str, forms: &[Value]) -> Value {
+    json!({"description": about, "type": "array", "maxItems": MAX_TXN_OPS, "items": {"anyOf": forms}})
 }
 
 fn responses(spec: &RouteSpec, schema: &Schema) -> Value {
@@ -209,7 +218,7 @@ fn responses(spec: &RouteSpec, schema: &Schema) -> Value {
     }
     if schema.is_cacheable {
         responses[StatusCode::NOT_MODIFIED.as_str()] =
-            json!({"description": "The key still has the ETag in `If-None-Match`. The reply has no body"});
+            json!({"description": "The key still has the ETag in `If-None-Match`. The response has no body"});
     }
     // A failed check answers in the form of a successful one.
     let other = if schema.is_health_check { merged(content, refusal) } else { refusal };
@@ -234,12 +243,6 @@ fn errors(spec: &RouteSpec, schema: &Schema) -> Vec<(StatusCode, &'static str)> 
         (true, StatusCode::BAD_REQUEST, "The request is invalid"),
         (spec.terms.right != AccessLevel::None, StatusCode::UNAUTHORIZED, "A login is required"),
         (spec.terms.right != AccessLevel::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
-        (spec.parameter().is_some(), StatusCode::NOT_FOUND, "Nothing has this name"),
-        (
-            schema.may_conflict,
-            StatusCode::CONFLICT,
-            "Another client holds it, or the value is not an integer",
-        ),
         (has("since") || has("revision"), StatusCode::GONE, "The history is compacted"),
         (
             spec.route.contract().supports.conditions,
@@ -256,7 +259,8 @@ fn errors(spec: &RouteSpec, schema: &Schema) -> Vec<(StatusCode, &'static str)> 
         ),
         (spec.changes_cluster(), StatusCode::INSUFFICIENT_STORAGE, "The disk is full"),
     ];
-    all.into_iter().filter_map(|(applies, status, about)| applies.then_some((status, about))).collect()
+    let common = all.into_iter().filter_map(|(applies, status, about)| applies.then_some((status, about)));
+    common.chain(schema.failures.iter().copied()).collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,19 @@
 //! The schemas of a route's request and reply, for `/openapi.json` and for the tests that try every route.
 
+use http::StatusCode;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::reply::OCTETS;
+use crate::request::params::Param;
 
 pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain";
 pub const EVENTS: &str = "text/event-stream";
+
+/// The status of an error, and what it means on a route.
+pub(crate) type Failure = (StatusCode, &'static str);
 
 #[derive(Default)]
 pub struct Schema {
@@ -18,8 +23,11 @@ pub struct Schema {
     pub(crate) body: Option<Value>,
     /// The headers that the route reads, each with its description.
     pub(crate) headers: &'static [(&'static str, &'static str)],
+    /// The parameters without which the handler refuses every request.
+    pub(crate) required: &'static [Param],
+    /// The route's own errors, beyond those that follow from its permission, limit and parameters.
+    pub(crate) failures: &'static [Failure],
     pub(crate) is_cacheable: bool,
-    pub(crate) may_conflict: bool,
     pub(crate) is_health_check: bool,
     /// The query and the body of a valid request. Both are empty if the route needs neither.
     pub example: (&'static str, &'static str),
@@ -88,15 +96,23 @@ impl Schema {
     }
 
     pub(super) fn cacheable(self) -> Self {
-        Self { is_cacheable: true, headers: &[("If-None-Match", "the ETag of an earlier reply")], ..self }
+        Self {
+            is_cacheable: true,
+            headers: &[("If-None-Match", "the ETag of an earlier response, to get 304 if it is current")],
+            ..self
+        }
     }
 
     pub(super) fn resumable(self) -> Self {
         Self { headers: &[("Last-Event-ID", "the id of the last event that the client has seen")], ..self }
     }
 
-    pub(super) fn may_conflict(self) -> Self {
-        Self { may_conflict: true, ..self }
+    pub(super) fn requires(self, required: &'static [Param]) -> Self {
+        Self { required, ..self }
+    }
+
+    pub(super) fn fails(self, failures: &'static [Failure]) -> Self {
+        Self { failures, ..self }
     }
 
     /// A health check, which reports a failure in the form of a success.

@@ -12,11 +12,11 @@
 //! requests are boxed; otherwise every request would carry the state of the longest handler. Routes that always
 //! forward take `FORWARD` only so that a client can add it to every write.
 
-use http::Method;
+use http::{Method, StatusCode};
 
 use super::RouteSpec;
 use super::params::*;
-use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
+use super::schema::{EVENTS, Failure, Schema, TEXT, any_object, json, rows, text, untyped};
 use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash, upgrade};
 use crate::handlers::keys::{
     changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
@@ -55,9 +55,24 @@ impl Supports {
     }
 }
 
-const OWN_LEASE: Param = LEASE.meaning("required: the lease that the `POST` returned");
+const OWN_LEASE: Param = LEASE.meaning("the lease that the `POST` returned");
 const QUEUE_WAIT: Param = WAIT.meaning("how long to wait for the holder, before the response is 409");
-const OLD_REVISION: Param = REVISION.meaning("required: the revision to go back to");
+const OLD_REVISION: Param = REVISION.meaning("the revision to go back to");
+const COMPARED_REVISION: Param = SINCE.meaning("the revision to compare with, by default the newest");
+
+const UNKNOWN_NAME: Failure = (StatusCode::NOT_FOUND, "Nothing has this name");
+const NO_KEY: Failure = (StatusCode::NOT_FOUND, "The key does not exist");
+const NO_KEY_TO_KEEP: Failure =
+    (StatusCode::NOT_FOUND, "The lease does not exist, or with `ttl=keep` the key does not");
+const NO_HISTORY: Failure = (StatusCode::NOT_FOUND, "The history contains no version of the key");
+const NO_LEASE: Failure = (StatusCode::NOT_FOUND, "The lease does not exist, or has expired");
+const NO_MEMBER: Failure = (StatusCode::NOT_FOUND, "No member has this name or id");
+const NOT_QUEUED: Failure = (StatusCode::NOT_FOUND, "The lease is neither the holder nor a waiter");
+const NO_INTEGER: Failure = (StatusCode::CONFLICT, "The value is not an integer, or the sum overflows");
+const HELD: Failure = (StatusCode::CONFLICT, "Another client is still the holder after `wait`");
+const LOST: Failure = (StatusCode::CONFLICT, "You are no longer the holder: stop the protected work");
+const CHANGE_REFUSED: Failure = (StatusCode::CONFLICT, "The membership change is refused: see `hint`");
+const TOO_OLD: Failure = (StatusCode::GONE, "The time is before the beginning of the history");
 
 /// A request of the lab. It has no limit, so that an overloaded node can be healed.
 const fn fault(about: &'static str) -> RequestPolicy {
@@ -118,19 +133,19 @@ routes! { |request, body, scrape|
     GetKey: GET "/key/{key}" [CONSISTENCY, MIN_REVISION, REVISION, TIMEOUT, FORWARD, REDIRECT],
         read("reads the value of a key"),
         READ,
-        json::<one::GetReply<'_>>().or_bytes().cacheable(),
+        json::<one::GetReply<'_>>().or_bytes().cacheable().fails(&[NO_KEY]),
         one::get(request).await;
 
     PutKey: PUT "/key/{key}" [TTL_OR_KEEP, LEASE, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("writes the value of a key"),
         ONE_KEY,
-        json::<one::WriteReply<'_>>().takes_value(true).example("", "1"),
+        json::<one::WriteReply<'_>>().takes_value(true).fails(&[NO_KEY_TO_KEEP]).example("", "1"),
         one::put(request, body).await;
 
     DeleteKey: DELETE "/key/{key}" [ACK, FORWARD, REDIRECT, TIMEOUT],
         write("deletes a key"),
         ONE_KEY,
-        json::<one::WriteReply<'_>>(),
+        json::<one::DeleteKeyReply<'_>>().fails(&[NO_KEY]),
         Box::pin(one::delete(request)).await;
 
     Home: GET "/" [],
@@ -142,7 +157,7 @@ routes! { |request, body, scrape|
     Page: GET "/ui/{file}" [],
         open("a file of the web console"),
         ANY_QUERY,
-        text(&["text/html", "text/css", "text/javascript"]),
+        text(&["text/html", "text/css", "text/javascript"]).fails(&[UNKNOWN_NAME]),
         page::file(request);
 
     Events: GET "/v1/events" [MEMBERS],
@@ -185,13 +200,13 @@ routes! { |request, body, scrape|
     Increment: POST "/v1/increment/{key}" [BY, ACK, FORWARD, REDIRECT, TIMEOUT],
         write("adds to the integer of a key"),
         ONE_KEY,
-        json::<increment::IncrementReply<'_>>().may_conflict(),
+        json::<increment::IncrementReply<'_>>().fails(&[NO_INTEGER]),
         Box::pin(increment::post(request)).await;
 
     History: GET "/v1/history/{key}" [LIMIT, BEFORE, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("the versions of a key, with the time of each"),
         READ,
-        json::<history::HistoryReply<'_>>(),
+        json::<history::HistoryReply<'_>>().fails(&[NO_HISTORY]),
         Box::pin(history::get(request)).await;
 
     DeleteKeys: DELETE "/v1/keys" [PREFIX, START, END, ALL, ACK, FORWARD, REDIRECT, TIMEOUT],
@@ -216,27 +231,27 @@ routes! { |request, body, scrape|
     Txn: POST "/v1/txn" [ACK, FORWARD, REDIRECT, TIMEOUT],
         write("a transaction: several operations at once, under conditions"),
         KEYED,
-        json::<txn::Reply<'_>>().takes(txn_body()).example("", r#"{"then":[{"put":"a","value":1}]}"#),
+        json::<txn::Reply<'_>>().takes(txn_body()).fails(&[NO_LEASE]).example("", r#"{"then":[{"put":"a","value":1}]}"#),
         Box::pin(txn::post(request, body)).await;
 
     Revision: GET "/v1/revision" [AT, TIMEOUT],
         read("the revision that the store had at a time"),
         READ,
-        json::<revision::RevisionReply>().example("?at=1", ""),
+        json::<revision::RevisionReply>().fails(&[TOO_OLD]).example("?at=1", ""),
         Box::pin(revision::get(request)).await;
 
-    PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, SINCE, CURSOR, TIMEOUT],
+    PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, COMPARED_REVISION, CURSOR, TIMEOUT],
         read("how the keys with a prefix differ from their state at a revision"),
         READ,
-        json::<revert::RevertReply>().example("?prefix=a&revision=1", ""),
+        json::<revert::RevertReply>().requires(&[REVISION]).example("?prefix=a&revision=1", ""),
         Box::pin(revert::get(request)).await;
 
     Revert: POST "/v1/revert"
-        [PREFIX, ALL, OLD_REVISION, SINCE.meaning("required: the `since` of the preview"), CURSOR, ACK, FORWARD,
+        [PREFIX, ALL, OLD_REVISION, SINCE.meaning("the `since` of the preview"), CURSOR, ACK, FORWARD,
          REDIRECT, TIMEOUT],
-        write("gives the keys with a prefix their state at a revision"),
+        write("restores the keys with a prefix to their state at a revision"),
         HARMLESS,
-        json::<revert::RevertReply>().example("?prefix=a&revision=1&since=1", ""),
+        json::<revert::RevertReply>().requires(&[REVISION, SINCE]).example("?prefix=a&revision=1&since=1", ""),
         Box::pin(revert::post(request)).await;
 
     GrantLease: POST "/v1/leases" [TTL, FORWARD, TIMEOUT],
@@ -254,25 +269,25 @@ routes! { |request, body, scrape|
     Lease: GET "/v1/leases/{lease}" [TIMEOUT],
         read("the remaining time and the keys of a lease"),
         READ,
-        json::<leases::StateReply<'_>>(),
+        json::<leases::StateReply<'_>>().fails(&[NO_LEASE]),
         Box::pin(leases::get(request)).await;
 
     RenewLease: PUT "/v1/leases/{lease}" [FORWARD, TIMEOUT],
         write("renews a lease"),
         HARMLESS.forwarding(Always),
-        json::<leases::LeaseReply>(),
+        json::<leases::LeaseReply>().fails(&[NO_LEASE]),
         Box::pin(leases::renew(request)).await;
 
     RevokeLease: DELETE "/v1/leases/{lease}" [FORWARD, TIMEOUT],
         write("revokes a lease and deletes its keys"),
         KEYED.forwarding(Always),
-        json::<leases::RevokeReply>(),
+        json::<leases::RevokeReply>().fails(&[NO_LEASE]),
         Box::pin(leases::revoke(request)).await;
 
     AcquireLock: POST "/v1/locks/{name}" [TTL, QUEUE_WAIT, LEASE, FORWARD, TIMEOUT],
         long(AccessLevel::Write, "acquires a lock"),
         KEYED.forwarding(Always),
-        json::<locks::HeldReply<'_>>().may_conflict().example("?ttl=2s", ""),
+        json::<locks::HeldReply<'_>>().fails(&[NO_LEASE, HELD]).example("?ttl=2s", ""),
         Box::pin(locks::acquire(request, body)).await;
 
     Lock: GET "/v1/locks/{name}" [TIMEOUT],
@@ -284,19 +299,19 @@ routes! { |request, body, scrape|
     RenewLock: PUT "/v1/locks/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("renews a lock"),
         HARMLESS.forwarding(Always),
-        json::<locks::HeldReply<'_>>().may_conflict().example("?lease=77", ""),
+        json::<locks::HeldReply<'_>>().requires(&[LEASE]).fails(&[LOST]).example("?lease=77", ""),
         Box::pin(locks::renew(request, body)).await;
 
     ReleaseLock: DELETE "/v1/locks/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("releases a lock"),
         KEYED.forwarding(Always),
-        json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
+        json::<locks::ReleaseReply<'_>>().requires(&[LEASE]).fails(&[NOT_QUEUED]).example("?lease=77", ""),
         Box::pin(locks::release(request)).await;
 
     Campaign: POST "/v1/elections/{name}" [TTL, QUEUE_WAIT, LEASE, FORWARD, TIMEOUT],
         long(AccessLevel::Write, "takes part in an election"),
         KEYED.forwarding(Always),
-        json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?ttl=2s", ""),
+        json::<locks::HeldReply<'_>>().takes_value(false).fails(&[NO_LEASE, HELD]).example("?ttl=2s", ""),
         Box::pin(elections::campaign(request, body)).await;
 
     Election: GET "/v1/elections/{name}" [AFTER, WAIT, TIMEOUT],
@@ -308,13 +323,13 @@ routes! { |request, body, scrape|
     Proclaim: PUT "/v1/elections/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("renews the leadership of an election, and changes its value"),
         KEYED.forwarding(Always),
-        json::<locks::HeldReply<'_>>().takes_value(false).may_conflict().example("?lease=77", ""),
+        json::<locks::HeldReply<'_>>().takes_value(false).requires(&[LEASE]).fails(&[LOST]).example("?lease=77", ""),
         Box::pin(elections::proclaim(request, body)).await;
 
     Resign: DELETE "/v1/elections/{name}" [OWN_LEASE, FORWARD, TIMEOUT],
         write("gives up the leadership of an election"),
         KEYED.forwarding(Always),
-        json::<locks::ReleaseReply<'_>>().example("?lease=77", ""),
+        json::<locks::ReleaseReply<'_>>().requires(&[LEASE]).fails(&[NOT_QUEUED]).example("?lease=77", ""),
         Box::pin(elections::resign(request)).await;
 
     Token: GET "/v1/token" [],
@@ -324,10 +339,10 @@ routes! { |request, body, scrape|
         token::get(request);
 
     Compact: POST "/v1/compact"
-        [REVISION.meaning("required: the oldest revision to keep"), FORWARD, REDIRECT, TIMEOUT],
+        [REVISION.meaning("the oldest revision to keep"), FORWARD, REDIRECT, TIMEOUT],
         root("deletes the history up to a revision (compaction)"),
         PLAIN,
-        json::<compact::CompactReply>().example("?revision=1", ""),
+        json::<compact::CompactReply>().requires(&[REVISION]).example("?revision=1", ""),
         Box::pin(compact::post(request)).await;
 
     MoveLeader: POST "/v1/leader" [TO, REDIRECT, TIMEOUT],
@@ -349,22 +364,22 @@ routes! { |request, body, scrape|
         members::get(request);
 
     AddMember: POST "/v1/members"
-        [URL.meaning("required: the address of the member"), LEARNER, REPLACES, REDIRECT, TIMEOUT],
+        [URL.meaning("the address of the member"), LEARNER, REPLACES, REDIRECT, TIMEOUT],
         root("adds a member"),
         PLAIN.forwarding(Always),
-        json::<members::MemberChangeReply<'_>>(),
+        json::<members::MemberChangeReply<'_>>().requires(&[URL]).fails(&[NO_MEMBER, CHANGE_REFUSED]),
         Box::pin(members::add(request)).await;
 
     UpdateMember: PUT "/v1/members/{member}" [URL, VOTER, REDIRECT, TIMEOUT],
         root("promotes a learner to a voter, or changes the URL of a member"),
         PLAIN.forwarding(Always),
-        json::<members::MemberChangeReply<'_>>(),
+        json::<members::MemberChangeReply<'_>>().fails(&[NO_MEMBER, CHANGE_REFUSED]),
         Box::pin(members::update(request)).await;
 
     RemoveMember: DELETE "/v1/members/{member}" [REDIRECT, TIMEOUT],
         root("removes a member"),
         PLAIN.forwarding(Always),
-        json::<members::MemberChangeReply<'_>>(),
+        json::<members::MemberChangeReply<'_>>().fails(&[NO_MEMBER, CHANGE_REFUSED]),
         Box::pin(members::remove(request)).await;
 
     Snapshot: GET "/v1/snapshot" [],
@@ -400,7 +415,7 @@ routes! { |request, body, scrape|
     LiveCheck: GET "/livez/{check}" [],
         open("one of etcd's liveness checks"),
         ANY_QUERY,
-        text(&[TEXT]).check(),
+        text(&[TEXT]).check().fails(&[UNKNOWN_NAME]),
         Box::pin(checks::one(request, checks::LIVE)).await;
 
     Ready: GET "/readyz" [VERBOSE, EXCLUDE],
@@ -412,7 +427,7 @@ routes! { |request, body, scrape|
     ReadyCheck: GET "/readyz/{check}" [],
         open("one of etcd's readiness checks, or `replica`"),
         ANY_QUERY,
-        text(&[TEXT]).check(),
+        text(&[TEXT]).check().fails(&[UNKNOWN_NAME]),
         Box::pin(checks::one(request, checks::READY_PATHS)).await;
 
     Metrics: GET "/metrics" [],
@@ -454,7 +469,7 @@ routes! { |request, body, scrape|
     LabLink: PUT "/v1/lab/network/{node}" [],
         fault("causes faults on a link"),
         PLAIN.forwarding(Never),
-        untyped().takes(any_object()),
+        untyped().takes(any_object()).fails(&[UNKNOWN_NAME]),
         Box::pin(lab::set_link(request, body)).await;
 
     LabNodes: GET "/v1/lab/nodes" [],
@@ -466,7 +481,7 @@ routes! { |request, body, scrape|
     LabNode: PUT "/v1/lab/nodes/{node}" [],
         fault("kills, pauses or starts one of these nodes"),
         PLAIN.forwarding(Never),
-        untyped().takes(any_object()),
+        untyped().takes(any_object()).fails(&[UNKNOWN_NAME]),
         Box::pin(lab::nodes::put(request, body)).await;
 
     LabLessons: GET "/v1/lab/lessons" [],
@@ -478,13 +493,13 @@ routes! { |request, body, scrape|
     LabLabel: GET "/v1/lab/lessons/{step}" [],
         fault("a preview of a step of a lesson"),
         READ,
-        untyped(),
+        untyped().fails(&[UNKNOWN_NAME]),
         Box::pin(lab::lessons::label(request)).await;
 
     LabPlay: POST "/v1/lab/lessons/{step}" [],
         fault("plays a step of a lesson"),
         PLAIN.forwarding(Never),
-        untyped(),
+        untyped().fails(&[UNKNOWN_NAME]),
         Box::pin(lab::lessons::play(request)).await;
 
     LabVerdict: GET "/v1/lab/verdict" [],
@@ -514,7 +529,7 @@ routes! { |request, body, scrape|
     LabCorrupt: POST "/v1/lab/corrupt/{key}" [],
         fault("flips a bit of a key's value"),
         PLAIN.forwarding(Never),
-        untyped(),
+        untyped().fails(&[UNKNOWN_NAME]),
         Box::pin(lab::corrupt(request)).await;
 
     LabStall: POST "/v1/lab/stall" [],
@@ -544,7 +559,7 @@ routes! { |request, body, scrape|
     Resolve: POST "/v1/resolve" [KEEP, RECOVER],
         root("ends a conflict between two histories for this node"),
         PLAIN.forwarding(Never),
-        json::<resolve::ResolveReply>().example("?keep=node-1", ""),
+        json::<resolve::ResolveReply>().requires(&[KEEP]).example("?keep=node-1", ""),
         Box::pin(resolve::post(request)).await;
 
     LabElection: POST "/v1/lab/election" [],
@@ -562,6 +577,6 @@ routes! { |request, body, scrape|
     SnapshotStored: POST "/v1/snapshot/stored" [RECEIPT],
         root("confirms that a backup from this node is stored"),
         PLAIN.forwarding(Never),
-        json::<snapshot::StoredReply>().example("?receipt=full-1769860800000", ""),
+        json::<snapshot::StoredReply>().requires(&[RECEIPT]).example("?receipt=full-1769860800000", ""),
         snapshot::stored(request);
 }

@@ -306,11 +306,30 @@ fn put_reply(
     response
 }
 
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeleteKeyReply<'a> {
+    success: bool,
+    key: &'a str,
+    leader_id: &'a str,
+    ack: &'static str,
+    #[schemars(with = "Vec<String>")]
+    acked: &'a [MemberName],
+    revision: Revision,
+}
+
 fn delete_reply(key: &str, written: &Written<Deleted>, ack: Ack) -> ApiResult {
     match &written.reply {
         Some(Deleted { deleted: 0, .. }) => Err(ApiError::key_not_found(key)),
         Some(Deleted { revision, .. }) => {
-            let body = WriteReply { revision: Some(*revision), ..WriteReply::new(key, written, ack) };
+            let body = DeleteKeyReply {
+                success: true,
+                key,
+                leader_id: written.leader.as_str(),
+                ack: ack.as_str(),
+                acked: &written.acked,
+                revision: *revision,
+            };
             Ok(reply::json(StatusCode::OK, &body))
         }
         None => Err(ApiError::unexpected("a deletion was answered before it was applied")),
