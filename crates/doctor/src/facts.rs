@@ -28,7 +28,9 @@ pub struct Survey {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Unanswered {
+    /// The URL that was asked.
     pub url: String,
+    /// Why the request failed.
     pub why: String,
     /// The client has rejected the certificate at this URL for its age.
     #[serde(skip)]

@@ -6,10 +6,11 @@ use serde::Serialize;
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
+    /// The overall health of the cluster.
     pub verdict: Verdict,
     /// The verdict in one sentence: the title of the first finding, unless that is only a note.
     pub headline: String,
-    /// The worst comes first.
+    /// The problems that were found, worst first.
     pub findings: Vec<Finding>,
     /// The number of voters that may still fail without a loss of the quorum. `null` if no member has reported.
     pub failures_tolerated: Option<usize>,
@@ -28,13 +29,17 @@ pub enum Verdict {
 
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Finding {
+    /// How urgent the finding is.
     pub severity: Severity,
+    /// The kind of problem, as a name for programs.
     pub cause: Cause,
     /// The nodes at fault. Empty if the finding is about the whole cluster.
     pub nodes: Vec<String>,
     /// The cause in one sentence.
     pub title: String,
+    /// The measurements that show the problem.
     pub evidence: String,
+    /// What to do about the problem.
     pub advice: String,
     /// The next command for a POSIX shell. It changes no key and no member without asking first.
     pub command: String,

@@ -23,13 +23,18 @@ const KIND: &str = "elections";
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ElectionReply<'a> {
+    /// True if the election has a leader.
     led: bool,
+    /// The value that the leader published.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<ShownValue<'a>>,
+    /// `text` or `base64` if the value is not JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
+    /// The leader's fencing token. Pass it as `after` to wait for the next leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     fencing_token: Option<Revision>,
+    /// The id of the leader's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
     /// The revision at which the leader proclaimed its value, or without a leader the store's revision.

@@ -16,25 +16,33 @@ use bellwether_node::session::{LeaseState, ReadOptions};
 
 #[derive(Serialize, JsonSchema)]
 pub struct LeaseReply {
+    /// The id of the lease, in hexadecimal.
     lease: LeaseId,
     /// Seconds that the lease lives after a renewal.
     ttl: i64,
+    /// The store's revision.
     revision: Revision,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct StateReply<'a> {
+    /// The id of the lease, in hexadecimal.
     lease: LeaseId,
+    /// Seconds that the lease lives after a renewal.
     ttl: i64,
     /// Seconds until the lease ends if nobody renews it.
     remaining: i64,
+    /// The keys that are attached to the lease.
     keys: Vec<Cow<'a, str>>,
+    /// The store's revision.
     revision: Revision,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct ListedLease {
+    /// The id of the lease, in hexadecimal.
     lease: LeaseId,
+    /// Seconds that the lease lives after a renewal.
     ttl: i64,
     /// Seconds until the lease ends if nobody renews it.
     remaining: i64,
@@ -42,6 +50,7 @@ pub struct ListedLease {
 
 #[derive(Serialize, JsonSchema)]
 pub struct ListReply {
+    /// The store's revision.
     revision: Revision,
     /// The leases in the order in which they end.
     leases: Vec<ListedLease>,
@@ -49,8 +58,11 @@ pub struct ListReply {
 
 #[derive(Serialize, JsonSchema)]
 pub struct RevokeReply {
+    /// Always `true`.
     success: bool,
+    /// The id of the revoked lease.
     lease: LeaseId,
+    /// The store's revision after the lease's keys were deleted.
     revision: Revision,
 }
 

@@ -34,13 +34,17 @@ impl Description {
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Holder {
+    /// The host name that the client reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     host: Option<String>,
+    /// The process id that the client reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pid: Option<u32>,
+    /// The label that the client gave itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<String>,
-    /// The seconds since its key was written, which our clients do when they get the lock.
+    /// Seconds since the client queued or last described itself, which Bellwether's clients do when they get the
+    /// lock.
     #[serde(skip_serializing_if = "Option::is_none")]
     age: Option<u64>,
 }

@@ -21,16 +21,21 @@ const MAX_WAITERS: usize = 10;
 
 #[derive(Serialize, JsonSchema)]
 pub struct LocksReply {
+    /// The locks that are held.
     locks: Vec<ListedLock>,
+    /// True if there are more locks than `limit`.
     more: bool,
+    /// The store's revision.
     revision: Revision,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct ListedLock {
+    /// The name of the lock.
     name: String,
+    /// The client that holds the lock: its `lease`, `fencingToken`, `host`, `pid`, `label` and `age`.
     holder: Contender,
-    /// The first ten, in their order.
+    /// The first ten waiters in queue order, with the same fields as `holder`.
     waiters: Vec<Contender>,
     /// The number of all waiters.
     waiting: usize,
@@ -39,7 +44,9 @@ struct ListedLock {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Contender {
+    /// The id of the client's lease.
     lease: LeaseId,
+    /// The fencing token that the client has while it holds the lock.
     fencing_token: Revision,
     /// The beginning of the value of its key.
     value: String,

@@ -26,22 +26,29 @@ const KIND: &str = "locks";
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LockReply {
+    /// True if a client holds the lock.
     held: bool,
+    /// The holder's fencing token.
     #[serde(skip_serializing_if = "Option::is_none")]
     fencing_token: Option<Revision>,
+    /// The id of the holder's lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
     #[serde(flatten)]
     holder: Holder,
     /// The number of clients that wait for the lock.
     waiting: usize,
+    /// The store's revision.
     revision: Revision,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct ReleaseReply<'a> {
+    /// Always `true`.
     success: bool,
+    /// The name of the lock or the election.
     name: &'a str,
+    /// The revision of the release.
     revision: Revision,
 }
 
@@ -79,11 +86,15 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HeldReply<'a> {
+    /// The name of the lock or the election.
     name: &'a str,
+    /// The id of your lease. Pass it as `lease` to renew or release.
     lease: LeaseId,
     /// The revision at which the holder's key was created. It grows from holder to holder.
     fencing_token: Revision,
+    /// Seconds that the lease lives after a renewal.
     ttl: i64,
+    /// The store's revision.
     revision: Revision,
     /// The holder's key. To guard a transaction, require that its `createRevision` is the fencing token.
     key: String,

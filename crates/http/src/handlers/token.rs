@@ -35,6 +35,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
 
 #[derive(Serialize, JsonSchema)]
 pub struct KeyRotated {
+    /// Always `true`.
     success: bool,
 }
 

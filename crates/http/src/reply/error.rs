@@ -49,37 +49,51 @@ struct Fields {
 #[derive(Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ErrorBody {
+    /// What went wrong, for people.
     error: Text,
+    /// The key that the error is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// The role of the node that refused the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     current_role: Option<&'static str>,
+    /// The name of the leader, or `Unknown`.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_id: Option<Text>,
     /// Identifies the refusal for programs. The code of a refusal never changes.
     code: &'static str,
+    /// The leader's URL, at which you can retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_url: Option<String>,
+    /// For invalid JSON, the line of the mistake.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<usize>,
+    /// For invalid JSON, the column of the mistake.
     #[serde(skip_serializing_if = "Option::is_none")]
     column: Option<usize>,
-    /// The inner `None` is shown as null: the key does not exist.
+    /// After a failed condition, the key's revision, or `null` if the key does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     current_revision: Option<Option<Revision>>,
+    /// After a compaction, the oldest revision that can still be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     oldest_revision: Option<Revision>,
+    /// For a failed change: `not_applied` if you can retry, or `unknown` if it may still take effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<&'static str>,
+    /// What to do next.
     #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<Text>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct Problem<'a> {
+    /// `urn:bellwether:` and the `code`.
     r#type: String,
+    /// The name of the HTTP status.
     title: &'a str,
+    /// The HTTP status.
     status: u16,
+    /// `error` and `hint` in one text.
     detail: String,
     #[serde(flatten)]
     body: &'a ErrorBody,

@@ -29,21 +29,29 @@ pub const DEFAULT_ROWS: usize = 100;
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Row<'a> {
+    /// The key.
     key: Cow<'a, str>,
+    /// `base64` if the key is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_encoding: Option<&'static str>,
+    /// The value: JSON, or a string if there is an `encoding`.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<ShownValue<'a>>,
+    /// `text` or `base64` if the value is not JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
     /// With `/v1/keys?excerpts`, the beginning of the value, instead of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     excerpt: Option<String>,
+    /// The revision at which the key was changed.
     revision: Revision,
+    /// The revision at which the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     create_revision: Option<Revision>,
+    /// The number of writes since the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
 }
@@ -153,6 +161,7 @@ impl<'a> Page<'a> {
 
 #[derive(Serialize, JsonSchema)]
 pub struct ChangeRow<'a> {
+    /// `put` or `delete`. A deletion has only the key and the revision.
     r#type: &'static str,
     #[serde(flatten)]
     row: Row<'a>,

@@ -44,9 +44,10 @@ pub fn json<T: JsonSchema>() -> Schema {
 }
 
 /// A page of rows, which are the last field of `Head`.
-pub fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str) -> Schema {
+pub fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str, about: &str) -> Schema {
     let mut page = Value::from(generator().subschema_for::<Head>());
-    page["properties"][field] = json!({"type": "array", "items": generator().subschema_for::<Row>()});
+    page["properties"][field] =
+        json!({"description": about, "type": "array", "items": generator().subschema_for::<Row>()});
     if let Some(required) = page["required"].as_array_mut() {
         required.push(field.into());
     }

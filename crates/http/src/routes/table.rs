@@ -188,7 +188,7 @@ routes! { |request, body, scrape|
         [PREFIX, START, END, CURSOR, LIMIT, REVISION, KEYS_ONLY, EXCERPTS, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         read("reads a range of keys, at the newest or an older revision"),
         READ,
-        rows::<many::KeysHead, Row<'_>>("keys").example("?start=a&end=b", ""),
+        rows::<many::KeysHead, Row<'_>>("keys", "The keys, sorted by their bytes.").example("?start=a&end=b", ""),
         Box::pin(many::get(request)).await;
 
     Usage: GET "/v1/usage" [PREFIX, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
@@ -219,7 +219,7 @@ routes! { |request, body, scrape|
         [SINCE, WAIT, KEY, PREFIX, START, END, LIMIT, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
         long(AccessLevel::Read, "the changes since a revision; with `wait`, it waits for one"),
         READ,
-        rows::<changes::ChangesHead, ChangeRow<'_>>("changes").example("?prefix=a", ""),
+        rows::<changes::ChangesHead, ChangeRow<'_>>("changes", "The changes, oldest first.").example("?prefix=a", ""),
         Box::pin(changes::get(request)).await;
 
     Watch: GET "/v1/watch" [KEY, PREFIX, START, END, SINCE, INITIAL],

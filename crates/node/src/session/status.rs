@@ -56,26 +56,35 @@ pub struct Status {
     /// The leader, as far as this node knows.
     #[serde(skip)]
     pub leader: Option<MemberName>,
+    /// The leader's URL for clients.
     pub leader_url: Option<String>,
-    /// On the leader: why it leads, as a name for programs, and as the words after "because".
+    /// On the leader: why it leads, as a name for programs, such as `election`.
     pub leader_reason: Option<&'static str>,
+    /// The same reason for people, such as "it won the last election".
     pub leads_because: Option<String>,
     /// This node's `BELLWETHER_LEADER_PRIORITY`.
     pub leader_priority: u32,
+    /// The cluster's id.
     #[serde(rename = "clusterId", serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
     pub cluster: Option<ClusterId>,
+    /// This node's member id.
     #[serde(rename = "memberId", serialize_with = "as_text")]
     #[schemars(with = "Option<String>")]
     pub member: Option<MemberId>,
     /// Why this node is not ready to serve, unless it is.
     pub not_ready: Option<String>,
+    /// True while this node is shutting down.
     pub draining: bool,
+    /// The store's revision on this node.
     pub revision: Revision,
+    /// The index of the last entry in this node's log.
     #[serde(rename = "lastLogIndex")]
     pub last_log: Option<LogIndex>,
+    /// The index of the last entry that this node knows to be committed.
     #[serde(rename = "commitIndex")]
     pub committed: Option<LogIndex>,
+    /// The index of the last entry that this node has applied.
     #[serde(rename = "appliedIndex")]
     pub applied: Option<LogIndex>,
     /// The silence after which this node gives up its leader. Unless it is set, it includes the RTT.

@@ -13,7 +13,9 @@ use bellwether_base::types::MemberId;
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TransferReply {
+    /// Always `true`.
     success: bool,
+    /// The name of the new leader.
     leader_id: String,
 }
 

@@ -18,17 +18,21 @@ use bellwether_node::session::ops::{MemberAddress, MemberChange, NewMember};
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberReply<'a> {
+    /// The member's name.
     node_id: &'a str,
+    /// The member's id, in hexadecimal.
     member_id: String,
     /// The URL for clients.
     url: &'a str,
     /// The URL for other members.
     peer_url: &'a str,
+    /// True for a voter, and false for a learner.
     voter: bool,
     /// False if an operator has added the member and the member has not started yet.
     started: bool,
     /// On the leader: the last entry that is known to be on this member's disk.
     match_index: Option<LogIndex>,
+    /// The member's version of Bellwether, if it is known.
     version: Option<&'a str>,
     /// The measured round trip from this node. `null` for this node, and for a member that does not answer.
     round_trip_ms: Option<f64>,
@@ -40,10 +44,13 @@ pub struct MemberReply<'a> {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct SnapshotReply {
+    /// The bytes transferred so far.
     bytes: u64,
     /// An estimate. `null` at the beginning.
     expected_bytes: Option<u64>,
+    /// The speed of the transfer.
     bytes_per_second: u64,
+    /// An estimate of the remaining time.
     seconds_left: Option<u64>,
 }
 
@@ -71,14 +78,18 @@ impl<'a> From<&'a MemberStatus> for MemberReply<'a> {
 
 #[derive(Serialize, JsonSchema)]
 pub struct List<'a> {
+    /// The voters and the learners.
     members: Vec<MemberReply<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberChangeReply<'a> {
+    /// Always `true`.
     success: bool,
+    /// The id of the member that was added, changed or removed.
     member_id: String,
+    /// All members after the change.
     members: Vec<MemberReply<'a>>,
 }
 

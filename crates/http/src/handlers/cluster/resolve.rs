@@ -12,6 +12,7 @@ use crate::request::params::{KEEP, RECOVER};
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ResolveReply {
+    /// Always `true`.
     success: bool,
     /// True if this node now moves its data into a subdirectory, and starts again.
     sets_aside: bool,

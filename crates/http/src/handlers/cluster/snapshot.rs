@@ -22,6 +22,7 @@ const RECEIPT_HEADER: HeaderName = HeaderName::from_static("x-bellwether-receipt
 
 #[derive(Serialize, JsonSchema)]
 pub struct StoredReply {
+    /// Always `true`.
     success: bool,
 }
 

@@ -10,6 +10,7 @@ use crate::request::Request;
 pub struct HashReply {
     /// `term.index` of the last applied entry. Only hashes at the same entry can be compared.
     applied: Option<String>,
+    /// The hash, in hexadecimal.
     hash: String,
 }
 

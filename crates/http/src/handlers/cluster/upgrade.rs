@@ -10,6 +10,7 @@ use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]
 pub struct UpgradeFinished {
+    /// Always `true`.
     success: bool,
 }
 

@@ -24,6 +24,7 @@ pub struct ChangesHead {
     revision: Revision,
     /// The value of `since` for the next page.
     next: Revision,
+    /// True if the page ended at a limit, so more changes may follow.
     more: bool,
 }
 

@@ -13,7 +13,9 @@ use bellwether_base::types::Revision;
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CompactReply {
+    /// Always `true`.
     success: bool,
+    /// The oldest revision that can still be read.
     compacted_revision: Revision,
 }
 

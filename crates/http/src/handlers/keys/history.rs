@@ -16,18 +16,22 @@ use bellwether_node::session::ops::{HistoryQuery, KeyVersion};
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryReply<'a> {
+    /// The key.
     key: &'a str,
     /// The store's revision.
     revision: Revision,
-    /// Versions that were replaced before this revision may be missing. 0: none is.
+    /// Versions that were replaced before this revision may be missing. 0 if the history is complete.
     oldest_revision: Revision,
+    /// True if there are older versions. Pass the last version's `revision` as `before` to get them.
     more: bool,
+    /// The versions, newest first.
     versions: Vec<VersionRow<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VersionRow<'a> {
+    /// The revision of the write or the deletion.
     revision: Revision,
     /// The time of the write on the leader's clock, such as `2026-01-31T12:00:00Z`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,14 +39,19 @@ pub struct VersionRow<'a> {
     /// True if the key was deleted at this revision. Then the row has no value.
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
+    /// The value: JSON, or a string if there is an `encoding`.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<ShownValue<'a>>,
+    /// `text` or `base64` if the value is not JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
+    /// The revision at which the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     create_revision: Option<Revision>,
+    /// The number of writes since the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
 }

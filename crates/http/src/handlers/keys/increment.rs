@@ -17,12 +17,17 @@ use bellwether_node::session::ops::{Increment, Incremented};
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct IncrementReply<'a> {
+    /// Always `true`.
     success: bool,
+    /// The key.
     key: &'a str,
-    /// The sum.
+    /// The value after the addition.
     value: i64,
+    /// The revision of this write.
     revision: Revision,
+    /// The revision at which the key was created.
     create_revision: Revision,
+    /// The number of writes since the key was created.
     version: u64,
 }
 

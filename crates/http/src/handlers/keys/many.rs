@@ -20,6 +20,7 @@ pub struct KeysHead {
     revision: Revision,
     /// The number of keys in the range, including those that the page does not show.
     count: usize,
+    /// True if there is another page.
     more: bool,
     /// The value of `start` for the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,9 +75,11 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
 #[derive(Serialize, JsonSchema)]
 pub struct DeleteReply {
+    /// Always `true`.
     success: bool,
     /// The number of deleted keys.
     deleted: u64,
+    /// The store's revision after the deletion.
     revision: Revision,
 }
 

@@ -47,14 +47,22 @@ pub async fn get(request: &mut Request<'_>) -> ApiResult {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GetReply<'a> {
+    /// The key.
     key: &'a str,
+    /// The value: JSON, or a string if there is an `encoding`.
     value: ShownValue<'a>,
+    /// `text` or `base64` if the value is not JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     encoding: Option<&'static str>,
+    /// The role of the node that responded: `leader`, `follower` or `candidate`.
     node_role: &'static str,
+    /// The revision of the key's last write. Pass it in `If-Match` for a compare-and-swap.
     revision: Revision,
+    /// The revision at which the key was created.
     create_revision: Revision,
+    /// The number of writes since the key was created.
     version: u64,
+    /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
 }
@@ -230,26 +238,37 @@ impl<'a> PutValue<'a> {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WriteReply<'a> {
+    /// Always `true`.
     success: bool,
+    /// The key.
     key: &'a str,
+    /// The value, if you sent JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<ShownValue<'_>>")]
     value: Option<&'a RawValue>,
-    /// The length of a raw value, because the reply does not repeat raw values.
+    /// The length of the value, if you sent raw bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<usize>,
+    /// The name of the leader.
     leader_id: &'a str,
+    /// The acknowledgement level: `leader`, `quorum` or `all`.
     ack: &'static str,
+    /// The nodes that were known to have the write on disk.
     #[schemars(with = "Vec<String>")]
     acked: &'a [MemberName],
+    /// The revision of this write. Missing with `ack=leader`, like `createRevision` and `version`.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<Revision>,
+    /// The revision at which the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     create_revision: Option<Revision>,
+    /// The number of writes since the key was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u64>,
+    /// The id of the lease that `lease` named or `ttl` created.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
+    /// The key's time to live in seconds, if the request set one.
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<i64>,
     /// Says that a parameter probably does not mean what the client intended.
@@ -309,12 +328,18 @@ fn put_reply(
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeleteKeyReply<'a> {
+    /// Always `true`.
     success: bool,
+    /// The key.
     key: &'a str,
+    /// The name of the leader.
     leader_id: &'a str,
+    /// The acknowledgement level: `leader`, `quorum` or `all`.
     ack: &'static str,
+    /// The nodes that were known to have the write on disk.
     #[schemars(with = "Vec<String>")]
     acked: &'a [MemberName],
+    /// The revision of the deletion.
     revision: Revision,
 }
 

@@ -23,8 +23,9 @@ pub struct RevertReply {
     /// The value of `cursor` for the next part, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
+    /// The keys that differ, and what the revert does with each.
     changes: Vec<RevertRow>,
-    /// In a preview, the number of keys of locks and elections that differ, too, and stay as they are.
+    /// In a preview, the number of lock and election keys that differ but are not reverted.
     #[serde(skip_serializing_if = "Option::is_none")]
     places: Option<u64>,
 }
@@ -34,7 +35,9 @@ pub struct RevertReply {
 pub struct RevertRow {
     /// `restore`, `change` or `delete`. With `lease-gone` and `conflict`, the key stays as it is.
     action: &'static str,
+    /// The key.
     key: String,
+    /// `base64` if the key is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_encoding: Option<&'static str>,
     /// An excerpt of the value at `since`.

@@ -279,8 +279,11 @@ fn only_reads(txn: &Txn) -> bool {
 
 #[derive(Serialize, JsonSchema)]
 pub struct Reply<'a> {
+    /// True if every condition held and `then` ran, and false if `else` ran.
     succeeded: bool,
+    /// The store's revision after the transaction.
     revision: Revision,
+    /// One result for each operation of the branch that ran, in order.
     results: Vec<OperationResult<'a>>,
 }
 
@@ -288,40 +291,62 @@ pub struct Reply<'a> {
 #[serde(untagged, rename_all_fields = "camelCase")]
 pub enum OperationResult<'a> {
     Put {
+        /// The key that was written.
         put: &'a str,
+        /// The revision of the key's last write.
         revision: Revision,
+        /// The revision at which the key was created.
         create_revision: Revision,
+        /// The number of writes since the key was created.
         version: u64,
     },
     Delete {
+        /// The key that the operation named.
         delete: &'a str,
+        /// The number of deleted keys.
         deleted: u64,
     },
     DeletePrefix {
+        /// The prefix that the operation named.
         delete_prefix: &'a str,
+        /// The number of deleted keys.
         deleted: u64,
     },
     Get {
+        /// The key that was read.
         get: &'a str,
+        /// Whether the key exists.
         exists: bool,
+        /// The value: JSON, or a string if there is an `encoding`.
         value: ShownValue<'a>,
+        /// `text` or `base64` if the value is not JSON.
         #[serde(skip_serializing_if = "Option::is_none")]
         encoding: Option<&'static str>,
+        /// The revision of the key's last write.
         revision: Revision,
+        /// The revision at which the key was created.
         create_revision: Revision,
+        /// The number of writes since the key was created.
         version: u64,
+        /// The id of the key's lease, if it has one.
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<LeaseId>,
     },
     // Generated clients take the first form that fits, and this one fits every `Get`, so it must come later.
     Absent {
+        /// The key that was read.
         get: &'a str,
+        /// Whether the key exists.
         exists: bool,
     },
     GetPrefix {
+        /// The prefix that was read.
         get_prefix: &'a str,
+        /// The number of keys with the prefix.
         count: usize,
+        /// True if `keys` does not contain all of them.
         more: bool,
+        /// The keys, as in `GET /v1/keys`.
         keys: Vec<Row<'a>>,
     },
 }

@@ -27,7 +27,9 @@ struct Usage {
 
 #[derive(Serialize, JsonSchema)]
 pub struct UsagePart {
+    /// The requested prefix and the next path segment.
     prefix: String,
+    /// The number of keys in this part.
     keys: u64,
     /// The size of the keys and their current values, without the history.
     bytes: u64,
@@ -35,12 +37,15 @@ pub struct UsagePart {
 
 #[derive(Serialize, JsonSchema)]
 pub struct UsageReply {
+    /// The store's revision.
     revision: Revision,
+    /// The number of keys with the prefix.
     keys: u64,
+    /// The size of those keys and their current values.
     bytes: u64,
-    /// The parts, with the largest first.
+    /// The usage by the next path segment, largest first.
     parts: Vec<UsagePart>,
-    /// Only without a prefix.
+    /// The old versions that a compaction would free. Only in a request without a prefix.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<HistoryUsage>,
 }
@@ -48,6 +53,7 @@ pub struct UsageReply {
 /// The replaced values and deletions that a compaction would free.
 #[derive(Serialize, JsonSchema)]
 pub struct HistoryUsage {
+    /// The number of replaced values and deletions.
     versions: u64,
     /// An estimate: the size of the store without that of the current keys.
     bytes: u64,

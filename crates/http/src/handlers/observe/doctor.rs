@@ -47,9 +47,11 @@ struct DiagnosisRequest {
 pub struct DiagnosisReply {
     #[serde(flatten)]
     report: Report,
-    /// The facts from which the report was made, this node's first, and the members that sent none.
+    /// The measurements from which the report was made, this node's first.
     facts: Vec<Facts>,
+    /// The members whose version is too old to send measurements.
     outdated: Vec<String>,
+    /// The members that did not respond.
     unanswered: Vec<Unanswered>,
 }
 

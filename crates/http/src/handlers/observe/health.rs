@@ -44,7 +44,9 @@ pub async fn ready(request: &Request<'_>) -> ApiResult {
 
 #[derive(Serialize, JsonSchema)]
 pub struct ReadyReply<'a> {
+    /// True if the node should get requests.
     ready: bool,
+    /// Why the node is not ready, or a warning if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
 }
@@ -89,7 +91,9 @@ pub fn while_opening(path: &str, headers: &HeaderMap) -> Option<Response<Body>> 
 /// The reply to `/health`, in etcd's format.
 #[derive(Serialize, JsonSchema)]
 pub struct HealthReply<'a> {
+    /// The string `true` or `false`.
     health: &'static str,
+    /// Why the node is unhealthy. Empty if it is healthy.
     reason: &'a str,
 }
 
@@ -134,9 +138,13 @@ fn health_reply(reason: &str) -> Response<Body> {
 
 #[derive(Serialize, JsonSchema)]
 pub struct VersionReply {
+    /// The version of etcd whose API the node implements.
     etcdserver: &'static str,
+    /// The cluster version that is reported to etcd's clients.
     etcdcluster: &'static str,
+    /// The same as `etcdcluster`.
     storage: &'static str,
+    /// The node's version of Bellwether.
     bellwether: &'static str,
 }
 

@@ -18,29 +18,41 @@ const DEFAULT_KEYS: usize = 100;
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StatusReply<'a> {
+    /// The name of this node.
     node_id: &'a str,
+    /// `leader`, `follower` or `candidate`.
     role: &'static str,
+    /// The current Raft term.
     term: u64,
+    /// The name of the leader. `null` if this node knows none.
     leader_id: Option<&'a str>,
+    /// The number of keys in the store.
     total_keys: u64,
+    /// The first keys, up to `limit`.
     keys: Vec<String>,
     /// True if `keys` does not contain all keys.
     keys_truncated: bool,
     #[serde(flatten)]
     status: &'a Status,
+    /// True if this node is ready to serve requests.
     ready: bool,
+    /// The revision before which the history is compacted. 0 if it is complete.
     compacted_revision: Revision,
+    /// The voters and the learners.
     members: Vec<MemberReply<'a>>,
     /// The names of the members that do not answer this node. A client that has not logged in gets them, too.
     silent_members: Vec<String>,
+    /// This node's version of Bellwether.
     version: &'static str,
+    /// The time since this node started.
     uptime_seconds: u64,
+    /// The size of the database and the log on disk.
     disk_bytes: u64,
-    /// `null` if the operating system does not say.
+    /// The free space on the data disk. `null` if the operating system does not report it.
     free_disk_bytes: Option<u64>,
     /// Whether the cluster uses `Idempotency-Key`, so that a client may add one to every write.
     idempotency_keys: bool,
-    /// `null` until the node has a cluster.
+    /// The log formats, which decide whether an upgrade can be rolled back. `null` until the node has a cluster.
     log_format: Option<LogFormatReply>,
     /// The first 16 hexadecimal digits of the SHA-256 of `clusterId`. A client that has not logged in gets it, too,
     /// so it can tell whether two nodes belong to one cluster.
@@ -50,7 +62,7 @@ pub struct StatusReply<'a> {
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct LogFormatReply {
-    /// A version that does not read this format cannot be a member.
+    /// The format that the cluster writes. A version that cannot read it cannot be a member.
     in_use: u32,
     /// The newest format that all members are known to read.
     read_by_all: u32,
