@@ -8,7 +8,8 @@
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-use crate::reply::error::{ApiResult, ErrorBody, Problem};
+use crate::reply::error::ApiResult;
+use crate::reply::error_body::{ErrorBody, Problem};
 use crate::request::{Forwarding, Idempotency, Request};
 use crate::routes::params::{FORWARD, Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};

@@ -4,13 +4,10 @@
 //! of a write (`not_applied`: safe to repeat; `unknown`: read first), a `hint`, and where they help,
 //! `leaderUrl` and `Retry-After`. Under `/v1` the same facts are `application/problem+json` (RFC 9457).
 
-use std::borrow::Cow;
-
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
-use schemars::JsonSchema;
-use serde::Serialize;
 
+use super::error_body::{ErrorBody, Problem, Text};
 use crate::{percent, reply};
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_api::{ByDesign, Misdirected};
@@ -20,7 +17,6 @@ use bellwether_node::RelayError;
 use bellwether_node::session::ops::{AlarmKind, Unauthorized, Unfit};
 
 pub type ApiResult = Result<Response<Body>, ApiError>;
-type Text = Cow<'static, str>;
 
 const NOT_APPLIED: &str = "not_applied";
 const UNKNOWN: &str = "unknown";
@@ -43,60 +39,6 @@ struct Fields {
     headers: HeaderMap,
     is_by_design: bool,
     is_misdirected: bool,
-}
-
-/// The content of the body, in either format.
-#[derive(Debug, Default, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ErrorBody {
-    /// What went wrong, for people.
-    error: Text,
-    /// The key that the error is about.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
-    /// The role of the node that refused the request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    current_role: Option<&'static str>,
-    /// The name of the leader, or `Unknown`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leader_id: Option<Text>,
-    /// Identifies the refusal for programs. The code of a refusal never changes.
-    code: &'static str,
-    /// The leader's URL, at which you can retry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leader_url: Option<String>,
-    /// For invalid JSON, the line of the mistake.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    line: Option<usize>,
-    /// For invalid JSON, the column of the mistake.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    column: Option<usize>,
-    /// After a failed condition, the key's revision, or `null` if the key does not exist.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    current_revision: Option<Option<Revision>>,
-    /// After a compaction, the oldest revision that can still be read.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oldest_revision: Option<Revision>,
-    /// For a failed change: `not_applied` if you can retry, or `unknown` if it may still take effect.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outcome: Option<&'static str>,
-    /// What to do next.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hint: Option<Text>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub struct Problem<'a> {
-    /// `urn:bellwether:` and the `code`.
-    r#type: String,
-    /// The name of the HTTP status.
-    title: &'a str,
-    /// The HTTP status.
-    status: u16,
-    /// `error` and `hint` in one text.
-    detail: String,
-    #[serde(flatten)]
-    body: &'a ErrorBody,
 }
 
 impl ApiError {

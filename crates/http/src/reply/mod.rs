@@ -4,6 +4,7 @@
 //! the bytes that it holds.
 
 pub mod error;
+pub mod error_body;
 pub mod events;
 pub mod lease;
 pub mod memory;
