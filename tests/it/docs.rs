@@ -192,6 +192,14 @@ async fn the_examples_of_the_reference() {
     }
 }
 
+/// The generator copies these examples into the pages of the routes and the commands.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_generated_reference() {
+    for page in ["tests/reference/route_examples.md", "tests/reference/command_examples.md"] {
+        assert!(run_page(page).await > 0, "{page} shows nothing to run");
+    }
+}
+
 /// The counter-test: a failed command and a wrong output are both noticed, at their lines.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_page_is_noticed() {
