@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from pathlib import Path
 
 FLAG_OR_VARIABLE = re.compile(
     r"(?<![\w-])(--output (?:jsonl?|raw)|--[a-z][a-z0-9-]*(?: '')?|\$[A-Z_]+|[A-Z]+(?:_[A-Z]+)+\b)"
@@ -33,6 +34,16 @@ def table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     return "\n".join([head, "|---" * len(used) + "|", *body])
 
 
+def anchor(heading: str) -> str:
+    return "#" + re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def link_to_heading(name: str) -> str:
-    anchor = re.sub(r"[^\w -]", "", name.lower()).replace(" ", "-")
-    return f"[`{name}`](#{anchor})"
+    return f"[`{name}`]({anchor(name)})"
+
+
+def read_examples(file: str) -> dict[str, str]:
+    """The sections of a file in this directory, by their headings."""
+    text = re.sub(r"<!-- not run: .*\n", "", Path(__file__).with_name(file).read_text("utf-8"))
+    sections = (section.split("\n", 1) for section in text.split("\n## ")[1:])
+    return {heading: body.strip() for heading, body in sections}
