@@ -1,12 +1,11 @@
-"""A page for each command, from its `--help`. A command whose help has no example borrows those of a guide."""
+"""A page for each command, from its `--help` and its section in `command_examples.md`."""
 
 import re
 import textwrap
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
-from markup import code, link_to_heading, prose, sentence, table
+from markup import code, link_to_heading, prose, read_examples, sentence, table
 
 # Runs the program with these arguments, and returns its output.
 Program = Callable[..., str]
@@ -15,8 +14,7 @@ Program = Callable[..., str]
 SECTION = re.compile(r"^(?!Example)([A-Z][A-Za-z ]+):\n((?:(?: .*)?\n)+)", re.MULTILINE)
 # The beginning of an entry in a section. Its description is indented further.
 ENTRY = re.compile(r"^(?: {2}(?=\S)| {6}(?=--))", re.MULTILINE)
-# More would mostly repeat a command with other names.
-MAX_BORROWED_EXAMPLES = 4
+OUTPUT = "-o, --output <FORMAT>"
 
 
 @dataclass
@@ -64,26 +62,15 @@ def paragraphs(text: str) -> list[str]:
         lead, _, indented = paragraph.partition("\n  ")
         blocks.append(sentence(prose(lead)))
         lines = textwrap.dedent(f"  {indented}")
-        if lead.startswith("Example"):
+        if lead.startswith(("Example", "More examples")):
             blocks.append(code("sh", re.sub(r"(?m)((?<=\S) {2,}|^ {20,})(?=[a-z])", r"\1# ", lines)))
         elif indented:
             blocks.append(code("text", lines))
     return blocks
 
 
-def borrowed_examples(command: str, guides: Path) -> list[str]:
-    """Takes them from the guide that has the most. Lines that need the rest of their script are left out."""
-    line = re.compile(rf"^(?:\$ |sudo )?(bellwether {command}(?: (?:[^$&\\\n]|\\\n)*)?)$", re.MULTILINE)
-    texts = {guide.name: guide.read_text("utf-8") for guide in sorted(guides.glob("*.md"))}
-    name = max(texts, key=lambda name: len(set(line.findall(texts[name]))))
-    examples = list(dict.fromkeys(line.findall(texts[name])))[:MAX_BORROWED_EXAMPLES]
-    if not examples:
-        return []
-    title = texts[name].splitlines()[0].removeprefix("# ")
-    return [f"From the guide [{title}](../guides/{name}):", code("sh", "\n".join(examples))]
-
-
-def describe(program: Program, command: str, shared: dict[str, str], guides: Path) -> list[str]:
+def describe(program: Program, command: str, shared: dict[str, str], examples: dict[str, str]) -> list[str]:
+    """`shared` has the connection flags and `--output`. Removes the examples that it uses."""
     words = command.split()
     found = read_help(program, *words)
     blocks = [f"{'#' * len(words)} bellwether {command}", *paragraphs(found.about), code("text", found.usage)]
@@ -92,44 +79,62 @@ def describe(program: Program, command: str, shared: dict[str, str], guides: Pat
         rows = [[link_to_heading(f"bellwether {command} {name}"), prose(about)] for name, about in actions.items()]
         blocks += [table(["command", "purpose"], rows), *paragraphs(found.epilogue)]
         for action in actions:
-            blocks += describe(program, f"{command} {action}", shared, guides)
+            blocks += describe(program, f"{command} {action}", shared, examples)
         return blocks
+
+    if command in examples:
+        blocks += ["For example:", examples.pop(command)]
+        found.epilogue = re.sub(r"Examples?:", "More examples:", found.epilogue)
+    else:
+        assert "Example" in found.epilogue, f"`{command}` needs an example in its help or in command_examples.md"
 
     blocks.append(flag_table("argument", found.sections.pop("Arguments", {})))
     if command == "etcd":
         # It has its own parser, whose help lists the flags without a heading.
-        blocks += [paragraphs(found.epilogue)[0], program("docs", "etcd-flags").strip()]
-        return blocks + borrowed_examples(command, guides)
+        return [*blocks, paragraphs(found.epilogue)[0], program("docs", "etcd-flags").strip()]
 
     flags = {name: text for section in found.sections.values() for name, text in section.items()}
     if command == "serve":
         flags = {name: text for name, text in flags.items() if "[env: " not in text or name.startswith("--config ")}
         blocks.append("Every [setting](../reference/configuration.md) is a flag, too.")
-    if shared.items() <= flags.items():
-        blocks.append(flag_table("flag", {name: text for name, text in flags.items() if name not in shared}))
-        blocks.append("It takes the [connection flags](README.md#connection-flags).")
-    else:
-        blocks.append(flag_table("flag", flags))
 
-    blocks += paragraphs(found.epilogue)
-    return blocks if "Example" in found.epilogue else blocks + borrowed_examples(command, guides)
+    links = []
+    connection = {name: text for name, text in shared.items() if name != OUTPUT}
+    if connection.items() <= flags.items():
+        flags = {name: text for name, text in flags.items() if name not in connection}
+        links.append("the [connection flags](README.md#connection-flags)")
+    # A few commands have their own formats.
+    if flags.get(OUTPUT) == shared[OUTPUT]:
+        del flags[OUTPUT]
+        links.append("[`--output`](README.md#output-format)")
+    blocks.append(flag_table("flag", flags))
+    if links:
+        blocks.append(f"The command takes {' and '.join(links)}.")
+    return blocks + paragraphs(found.epilogue)
 
 
-def pages(program: Program, guides: Path) -> dict[str, list[str]]:
+def pages(program: Program) -> dict[str, list[str]]:
     groups = read_help(program).sections
     del groups["Options"]
     # The program's help hides this command.
     groups["Help"]["docs"] = read_help(program, "docs").about
-    shared = read_help(program, "get").sections["Connection"]
+    flags = read_help(program, "get").sections
+    connection = flags["Connection"]
+    output = {OUTPUT: flags["Options"][OUTPUT]}
 
     index = [
         "# Commands",
         "[The command-line reference](../reference/command-line.md) has the exit codes and the rules for all commands.",
+        "In the output of an example, `...` stands for text that varies or is left out.",
     ]
     for group, commands in groups.items():
         rows = [[f"[`{name}`]({name}.md)", prose(about)] for name, about in commands.items()]
         index += [f"## {group}", table(["command", "purpose"], rows)]
-    index += ["## Connection flags", "You can put these before or after the command.", flag_table("flag", shared)]
+    index += ["## Connection flags", "You can put these before or after the command.", flag_table("flag", connection)]
+    index += ["## Output format", "A command with other formats lists them on its page.", flag_table("flag", output)]
 
     names = [name for commands in groups.values() for name in commands]
-    return {"README": index} | {name: describe(program, name, shared, guides) for name in names}
+    examples = read_examples("command_examples.md")
+    described = {name: describe(program, name, connection | output, examples) for name in names}
+    assert not examples, f"these examples belong to no command: {list(examples)}"
+    return {"README": index} | described

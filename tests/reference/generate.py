@@ -3,6 +3,7 @@
 Usage: python3 -B tests/reference/generate.py PROGRAM OPENAPI_FILE
 
 The file is `/openapi.json` of a node with the lab turned on. `tests/it/docs.rs` supplies both, and `just bless` runs it.
+It fails if a listed field has no description, or if a command or a route for applications has no example.
 """
 
 import difflib
@@ -31,7 +32,7 @@ def run(program: str, *words: str) -> str:
 
 
 def generate(program: str, openapi: Path) -> dict[Path, str]:
-    commands = command_pages.pages(partial(run, program), DOCS / "guides")
+    commands = command_pages.pages(partial(run, program))
     pages = {f"commands/{name}.md": blocks for name, blocks in commands.items()}
     pages["reference/routes.md"] = route_page.page(run(program, "docs", "routes"), json.loads(openapi.read_bytes()))
     pages["reference/python.md"] = python_page.page(ROOT / "clients/python/src/bellwether")
