@@ -97,14 +97,51 @@ def methods_in(body: list[ast.stmt], definitions: Definitions) -> Iterator[tuple
                 yield name, operation
 
 
-def describe(owner: ast.ClassDef, definitions: Definitions) -> list[str]:
-    blocks = [f"## `{owner.name}`", docstring(owner)]
+def members_of(owner: ast.ClassDef, definitions: Definitions) -> tuple[list[ast.stmt], list[str]]:
+    """The body of a class with that of its private bases, and the names of its other bases."""
     body = owner.body
+    bases = []
     for base in map(ast.unparse, owner.bases):
         if private := definitions.get(base.partition("[")[0]):
             body = private.body + body
         else:
-            blocks.append(f"Base class: `{base}`.")
+            bases.append(base)
+    return body, bases
+
+
+def differences(owner: ast.ClassDef, blocking: ast.ClassDef, definitions: Definitions) -> list[str]:
+    """Describes an asyncio class by what sets it apart from its blocking twin."""
+    body, _ = members_of(owner, definitions)
+    methods = dict(methods_in(body, definitions))
+    twins = dict(methods_in(members_of(blocking, definitions)[0], definitions))
+    public = {name: method for name, method in methods.items() if not name.startswith("_")}
+    # An operation from another module becomes a coroutine.
+    awaited = [name for name, it in public.items() if it not in body or isinstance(it, ast.AsyncFunctionDef)]
+
+    items = [f"Await {', '.join(f'`{name}`' for name in awaited)}."]
+    items += [f"Use it in {statement}." for name, statement in STATEMENTS.items() if name in methods]
+    for name, method in public.items():
+        twin = twins.get(name, method)
+        notes = []
+        if type_of(method.returns) != type_of(twin.returns):
+            notes.append(f"Returns `{type_of(method.returns)}`.")
+        known = [argument.arg for argument in twin.args.kwonlyargs]
+        for argument, default in zip(method.args.kwonlyargs, method.args.kw_defaults, strict=True):
+            if argument.arg not in known:
+                notes.append(f"Also takes `{parameter(argument, default)}`.")
+        if name not in twins or docstring(method) != docstring(twin):
+            notes.append(re.sub(r"^See .*?`\.( |$)", "", docstring(method)))
+        if any(notes):
+            items.append(f"`{name}`: {' '.join(notes)}".strip())
+
+    lead = f"The differences from {link_to_heading(blocking.name)}:"
+    return [f"## `{owner.name}`", docstring(owner), lead, "\n".join(f"- {item}" for item in items)]
+
+
+def describe(owner: ast.ClassDef, definitions: Definitions) -> list[str]:
+    assert docstring(owner), f"{owner.name} needs a docstring"
+    body, bases = members_of(owner, definitions)
+    blocks = [f"## `{owner.name}`", docstring(owner), *(f"Base class: `{base}`." for base in bases)]
 
     methods = dict(methods_in(body, definitions))
     if statements := [statement for name, statement in STATEMENTS.items() if name in methods]:
@@ -113,14 +150,14 @@ def describe(owner: ast.ClassDef, definitions: Definitions) -> list[str]:
     if owner.name.endswith(("Client", "Cluster")):
         blocks.append(signature(owner.name, methods["__init__"]))
     attributes = [row for row in attribute_rows(body) if not row[0].startswith("`_")]
+    assert all(meaning for _, _, meaning in attributes), f"each attribute of {owner.name} needs a docstring"
     blocks.append(table(["attribute", "type", "meaning"], attributes))
 
     for name, method in methods.items():
         if name.startswith("_"):
             continue
-        is_awaited_operation = method not in body and owner.name.startswith("Async")
-        keyword = "async def" if is_awaited_operation or isinstance(method, ast.AsyncFunctionDef) else "def"
-        blocks += [f"### `{owner.name}.{name}`", signature(f"{keyword} {name}", method), docstring(method)]
+        assert docstring(method), f"{owner.name}.{name} needs a docstring"
+        blocks += [f"### `{owner.name}.{name}`", signature(f"def {name}", method), docstring(method)]
     return blocks
 
 
@@ -143,9 +180,12 @@ def page(package: Path) -> list[str]:
         "# Python API",
         "[The guide](../guides/clients.md#python) shows how to install and use the package `bellwether`.",
         f"Contents: {', '.join(links)} and {link_to_heading('bellwether.testing')}.",
+        "In the signatures, `File` is a path (`str | os.PathLike[str]`), and `Json` is `dict[str, Any]`.",
     ]
+    by_name = {it.name: it for it in classes}
     for owner in classes:
-        blocks += describe(owner, definitions)
+        blocking = by_name[owner.name.removeprefix("Async")]
+        blocks += describe(owner, definitions) if owner is blocking else differences(owner, blocking, definitions)
     rows = [[f"`{it.name}`", f"`{type_of(it.bases[0])}`", docstring(it)] for it in errors]
     blocks += ["## Exceptions", table(["exception", "base class", "meaning"], rows)]
 

@@ -194,7 +194,7 @@ def _method(
 
 
 class AsyncWatch(_watch.WatchState[T], AsyncIterator[T]):
-    """Unlike a generator, it can go on after a timeout has cancelled a wait. It ends when it or its client is closed."""
+    """`Watch` for asyncio. You can keep iterating after a timeout has cancelled a wait."""
 
     def __init__(self, driver: _Driver, feed: _watch.Feed[T]) -> None:
         super().__init__(feed)

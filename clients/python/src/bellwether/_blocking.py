@@ -221,7 +221,10 @@ def _method(
 
 
 class Watch(_watch.WatchState[T], Iterator[T]):
-    """Unlike a generator, it can go on after an exception. It ends when it or its client is closed."""
+    """An iterator over changes, returned by `Client.watch` and `Client.observe`.
+
+    You can keep iterating after an exception. Iteration stops when you close the watch or the client.
+    """
 
     def __init__(self, driver: _Driver, feed: _watch.Feed[T]) -> None:
         super().__init__(feed)

@@ -53,40 +53,57 @@ def segment(name: str) -> str:
 
 @dataclass(frozen=True)
 class Entry:
+    """A key's value and its metadata, returned by `Client.entry`."""
+
     value: Any
+    """The parsed JSON, or `bytes` if the value is not JSON."""
     revision: int
     """The revision of the last write, which `if_revision` and `Compare.revision` take."""
     create_revision: int
+    """The revision at which the key was created."""
     version: int
+    """The number of writes since the key was created."""
 
 
 @dataclass(frozen=True)
 class Change:
+    """A write or a deletion of one key, yielded by `Client.watch`."""
+
     key: str
+    """The whole key, including the watched prefix."""
     value: Any
-    """`None` if the key was deleted."""
+    """The new value, or `None` if the key was deleted."""
     deleted: bool
+    """True for a deletion, which tells it apart from a stored `None`."""
     revision: int
+    """The revision of the change. All changes of a transaction share one."""
 
 
 @dataclass(frozen=True)
 class Leader:
+    """The leader of an election, from `Client.leader` or `Client.observe`."""
+
     value: Any
+    """The value that the leader passed to `Client.elect`, such as its address."""
     token: int
+    """The fencing token, which grows from leader to leader."""
 
 
 class Listing(dict[str, Any]):
     """The values of keys as of one `revision`. A watch after that revision misses nothing."""
 
     revision: int = 0
+    """The store's revision at the time of the read. Pass it to `Client.watch` as `after`."""
 
 
 @dataclass(frozen=True)
 class TxnResult:
-    """True if the conditions held."""
+    """The result of `Client.txn`. In an `if`, it is true if the conditions held."""
 
     succeeded: bool
+    """True if all conditions held, so that `then` ran."""
     revision: int
+    """The store's revision after the transaction."""
     values: dict[str, Any]
     """The keys that `Op.get` found."""
 
@@ -99,22 +116,26 @@ class Compare:
     """A condition of a transaction."""
 
     fields: Json
+    """The condition as it is sent to `POST /v1/txn`."""
 
     @staticmethod
     def exists(key: str) -> Compare:
+        """Holds if the key exists."""
         return Compare({"key": key, "exists": True})
 
     @staticmethod
     def missing(key: str) -> Compare:
+        """Holds if the key does not exist."""
         return Compare({"key": key, "exists": False})
 
     @staticmethod
     def value(key: str, value: object) -> Compare:
-        """Compares the stored text, so a value that another client wrote with other spacing differs."""
+        """Holds if the key has this value. The stored text is compared, so another client's spacing matters."""
         return Compare({"key": key, **to_fields(value)})
 
     @staticmethod
     def revision(key: str, revision: int) -> Compare:
+        """Holds if the key was last written at this revision. A missing key has revision 0."""
         return Compare({"key": key, "revision": revision})
 
 
@@ -123,21 +144,25 @@ class Op:
     """An operation of a transaction."""
 
     fields: Json
+    """The operation as it is sent to `POST /v1/txn`."""
 
     @staticmethod
     def get(key: str) -> Op:
+        """Reads a key into `TxnResult.values`."""
         return Op({"get": key})
 
     @staticmethod
     def put(key: str, value: object, *, ttl: float | None = None) -> Op:
-        """With `ttl`, the key is deleted after that many seconds. Keys with the same one go together."""
+        """Stores a value. With `ttl`, the key expires after that many seconds, together with others of that `ttl`."""
         life = ttl_field(ttl)
         return Op({"put": key, **to_fields(value), **life})
 
     @staticmethod
     def delete(key: str) -> Op:
+        """Deletes a key, if it exists."""
         return Op({"delete": key})
 
     @staticmethod
     def delete_prefix(prefix: str) -> Op:
+        """Deletes all keys with this prefix, which must not be empty."""
         return Op({"deletePrefix": prefix})

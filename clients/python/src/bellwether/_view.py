@@ -38,6 +38,7 @@ class View(Mapping[str, Any]):
         # The process that has last asked the cluster. Nothing follows the cluster between a fork and the first read.
         self._process = os.getpid()
         self.revision = 0
+        """The revision of the store that the values reflect."""
 
     def __getitem__(self, key: str) -> Any:
         return self._current()[key]
@@ -52,9 +53,11 @@ class View(Mapping[str, Any]):
         return f"View({self._values!r})"
 
     def items(self) -> ItemsView[str, Any]:
+        """Returns the keys and their values, as of one revision."""
         return self._current().items()
 
     def values(self) -> ValuesView[Any]:
+        """Returns the values, as of one revision."""
         return self._current().values()
 
     def snapshot(self) -> dict[str, Any]:

@@ -136,12 +136,12 @@ class WatchState(Generic[T]):
 
     @property
     def revision(self) -> int:
-        """Save this to go on later with `after=`. Unlike that of a change, it skips no part of a transaction."""
+        """Pass this as `after=` to resume later. Unlike `Change.revision`, it never skips part of a transaction."""
         return self._feed.revision()
 
     @property
     def error(self) -> Error | None:
-        """The reason why the next item may be late. Only the time counts in which somebody waits for it."""
+        """The reason why the next item may be late. Only time spent waiting for an item counts as a delay."""
         return self._feed.freshness.error
 
     def close(self) -> None:

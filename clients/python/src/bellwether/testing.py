@@ -50,6 +50,7 @@ class Cluster:
 
         ready = json.loads(line)
         self.endpoints: list[str] = ready["endpoints"]
+        """The URLs of the nodes."""
         self.env: dict[str, str] = ready["env"]
         """The variables with which clients and the command line find this cluster."""
 
@@ -60,6 +61,7 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
+        """Stops the nodes, and deletes their data."""
         if os.getpid() == self._owner and self._up.returncode is None:
             # A forked child may keep the pipe open, so its end would not be enough.
             self._up.communicate(b"\n")
