@@ -45,6 +45,10 @@ def test_a_generated_client_works(node: str, tmp_path: Path, monkeypatch: pytest
 
     txn = {"if": [{"key": "a/b c", "revision": written.revision}], "then": [{"put": "d", "value": None}, {"get": "d"}]}
     assert call("txn", body=models.TxnBody.from_dict(txn)).succeeded
+    # The client takes the first form of a result that fits, and that of a missing key fits both.
+    found, missing = call("txn", body=models.TxnBody.from_dict({"then": [{"get": "count"}, {"get": "none"}]})).results
+    assert found.value == 2
+    assert not missing.exists
     assert call("lease", call("grant_lease", ttl=30_000).lease).ttl == 30
     assert call("acquire_lock", "job").fencing_token > 0
     assert call("delete_key", "d").success
