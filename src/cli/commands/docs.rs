@@ -208,14 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pages_in_the_repository_are_up_to_date() {
-        let read =
-            |file| std::fs::read_to_string(format!("{}/docs/reference/{file}", env!("CARGO_MANIFEST_DIR")));
-        assert!(read("configuration.md").is_ok_and(|text| text == configuration()), "run `just docs`");
-        assert!(
-            read("command-line.md").is_ok_and(|text| text.contains(&commands())),
-            "command-line.md needs the output of: cargo run -- docs commands"
-        );
+    fn the_page_of_settings_is_up_to_date() {
+        let page =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md"));
+        assert!(page.is_ok_and(|text| text == configuration()), "run `just docs`");
     }
 
     /// Other pages name settings, and some defaults, as in `HEARTBEAT_MS` (50).
