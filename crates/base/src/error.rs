@@ -35,7 +35,7 @@ pub enum Error {
     /// The leader's disk is nearly full, or its quota is used up, and this request would grow the
     /// store. Nothing was changed; free some space.
     #[error(
-        "the disk is nearly full, or the quota is used up: free some space, or raise BELLWETHER_QUOTA_BACKEND_BYTES; reads, compaction and deletes still work, but many keys may need `bellwether del --prefix PREFIX --compact`"
+        "the disk is nearly full, or the quota is used up: free some space, or raise BELLWETHER_QUOTA_BACKEND_BYTES (`bellwether doctor` tells which); reads, compaction and deletes still work, but many keys may need `bellwether del --prefix PREFIX --compact`"
     )]
     DiskFull,
     /// This node cannot serve yet. Nothing was changed; ask another node.

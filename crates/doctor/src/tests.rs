@@ -399,3 +399,16 @@ fn a_member_is_warned_while_a_snapshot_still_fits() {
         assert_eq!(findings.iter().any(warns), is_warned, "{size} nodes, {free_mib} MiB");
     }
 }
+
+/// Otherwise an operator would delete keys in vain.
+#[test]
+fn a_disk_that_other_files_fill_shows_how_little_the_keys_take() {
+    let mut survey = healthy(1);
+    survey.facts[0].store_bytes = 6_000_000;
+    survey.facts[0].free_disk_bytes = Some(14_000_000);
+
+    let findings = diagnose(&survey, &[]).findings;
+    let finding = findings.iter().find(|it| it.cause == Cause::DiskSpace).expect("a finding");
+    assert!(finding.evidence.contains("their history take 6"), "{}", finding.evidence);
+    assert!(finding.advice.starts_with("Remove other files"), "{}", finding.advice);
+}

@@ -134,7 +134,8 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
                 });
                 let (free, reserve) = (words::size(free), words::size(facts.min_free_bytes));
                 let state = format!("Its disk has {free} free, and BELLWETHER_MIN_FREE_BYTES is {reserve}.");
-                (words::sentences([Some(state), risk]), "Enlarge the disk")
+                let share = format!("The keys and their history take {}.", words::size(stored));
+                (words::sentences([Some(state), Some(share), risk]), "Remove other files, enlarge the disk")
             }
             None => {
                 let stored = words::size(stored);
