@@ -23,20 +23,26 @@ const MANIFESTS: [(&str, &str); 5] = [
     ("mvn", "pom.xml"),
 ];
 
-/// The words of the assignment's commands that may be files of a submission.
-fn named_files(assignment: &Assignment) -> Vec<PathBuf> {
+/// The words of the assignment's commands that may be files of this submission.
+fn named_files(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
+    let files = paths_in_commands(assignment, true);
+    // Only a shell could follow every `cd`, such as `cd -` or `cd $PWD`.
+    if all_with(submission, &files).is_empty() { paths_in_commands(assignment, false) } else { files }
+}
+
+fn paths_in_commands(assignment: &Assignment, follows_cd: bool) -> Vec<PathBuf> {
     let file_of = |word| MANIFESTS.iter().find(|(tool, _)| *tool == word).map_or(word, |(_, file)| *file);
     let mut files = Vec::new();
     for command in [&assignment.command].into_iter().chain(&assignment.rules.build) {
         let words = command
             .iter()
             .filter_map(|it| it.to_str())
-            .flat_map(|it| it.split([' ', '\n', ';', '&', '"', '\'']));
+            .flat_map(|it| it.split([' ', '\n', ';', '&', '(', ')', '"', '\'']));
         let mut words = words.filter(|word| !word.is_empty());
         let mut directory = PathBuf::new();
         while let Some(word) = words.next() {
             match word {
-                "cd" => directory.extend(words.next()),
+                "cd" if follows_cd => directory.extend(words.next()),
                 _ => files.push(directory.join(file_of(word))),
             }
         }
@@ -47,7 +53,7 @@ fn named_files(assignment: &Assignment) -> Vec<PathBuf> {
 
 /// All candidates, relative to the submission.
 pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
-    let files = named_files(assignment);
+    let files = named_files(submission, assignment);
     let found = outermost_with(submission, &files);
     let [marked] = &outermost_with(submission, &[assignment::FILE_NAME.into()])[..] else { return found };
     let root = submission.join(marked);
@@ -65,14 +71,14 @@ pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
 /// Names the directories with the program other than the one that runs, which may be only a draft.
 pub fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String> {
     let chosen = find(submission, assignment);
-    let found = all_with(submission, &named_files(assignment));
+    let found = all_with(submission, &named_files(submission, assignment));
     let others: Vec<_> = found.iter().filter(|it| !chosen.contains(it)).map(|it| format!("{it:?}")).collect();
     (!others.is_empty()).then(|| format!("the work may be in {}", excerpt(&others.join(" or "), 200)))
 }
 
 /// A reason to think that a submission without any point has its work elsewhere than in the directory that ran.
 pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> Option<String> {
-    let files = named_files(assignment);
+    let files = named_files(submission, assignment);
     let found = all_with(submission, &files);
     let is_packed = |file: &PathBuf| {
         file.extension().is_some_and(|it| ARCHIVES.iter().any(|archive| it == *archive))
