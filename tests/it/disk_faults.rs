@@ -208,12 +208,6 @@ impl Lab {
         let rules = json!({"fail": fault, "path": path}).to_string();
         self.cluster.ask(at, Request::put("/v1/lab/disk", rules)).await.expect(200);
     }
-
-    /// Makes every sync of files whose path contains `path` take so much longer.
-    async fn slow_disk(&self, at: usize, path: &str, delay_ms: u64) {
-        let rules = json!({"fail": "slow", "path": path, "delayMs": delay_ms}).to_string();
-        self.cluster.ask(at, Request::put("/v1/lab/disk", rules)).await.expect(200);
-    }
 }
 
 /// One fault after another, each on a leader and on a follower, while clients write.

@@ -13,6 +13,14 @@ use crate::support::{
 /// The longest delay of a slow disk. During a test, nothing reaches such a disk.
 const STUCK_MS: u64 = 60_000;
 
+impl Lab {
+    /// Makes every sync of files whose path contains `path` take so much longer.
+    async fn slow_disk(&self, at: usize, path: &str, delay_ms: u64) {
+        let rules = json!({"fail": "slow", "path": path, "delayMs": delay_ms}).to_string();
+        self.cluster.ask(at, Request::put("/v1/lab/disk", rules)).await.expect(200);
+    }
+}
+
 /// Votes must be on disk before they count, and the disks of a cloud often take this long.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_disks_elect_a_leader_again() {
@@ -93,7 +101,7 @@ async fn a_leader_whose_disk_hangs_transfers_leadership() {
         let unanswered = cluster.put(old, "/key/a?timeout=10ms", "2").await;
         assert_eq!(unanswered.status, 504, "{}", unanswered.text());
         let new = cluster.wait_leader_among(&others(old)).await;
-        eventually_answers(cluster, new, "/key/a", 200).await;
+        cluster.send_until(new, Request::put("/key/a", "1"), 200).await;
         let ready = cluster.ask_until(old, Request::get("/readyz"), 503).await.text();
         assert!(ready.contains("disk does not finish its writes"), "{policy}: {ready}");
     }
