@@ -112,7 +112,8 @@ impl LeaderTransfer {
         // A leader whose disk stalls hands over by itself, which may be all that was asked for.
         let is_overtaken = match attempt {
             Ok(()) => false,
-            Err(Error::NotReady { .. }) if !self.leads() || self.consensus.was_transferred(term) => true,
+            Err(Error::NotReady { .. }) if self.consensus.was_transferred(term) => true,
+            Err(Error::NotReady { .. }) if !self.leads() => return Err(not_leader(&self.consensus)),
             Err(error) => return Err(error),
         };
 
@@ -166,7 +167,8 @@ impl LeaderTransfer {
                 .consensus
                 .transferee_after_pause()
                 .or_else(|| view.voters().find(is_available).map(|voter| voter.id));
-            return best.ok_or_else(|| transferee_unavailable("no other voter"));
+            let why = "no other voter can take over; the leader does not change";
+            return best.ok_or_else(|| Error::NotReady { why: why.to_owned() });
         };
         let voter = view.voters().find(|voter| voter.id == asked);
         let voter = voter.ok_or_else(|| Error::Invalid("only a voter can lead".to_owned()))?;

@@ -88,6 +88,26 @@ fn the_leadership_does_not_go_to_a_missing_node() {
     });
 }
 
+/// With one of these delays, the leader notices the loss while it waits for the transferee.
+#[test]
+fn a_move_that_a_quorum_loss_prevents_is_refused() {
+    Scenario::new(3).run(|cluster| {
+        for delay in [SECOND / 20, SECOND / 2, SECOND] {
+            let leader = cluster.wait_leader();
+            let [to, third] = others(leader);
+            cluster.pause(to);
+            cluster.pause(third);
+            cluster.sleep(delay);
+            let transfer = format!("/v1/leader?to={}", cluster.name(to));
+            cluster.post(leader, &transfer, "").expect_json(503, json!({"outcome": "not_applied"}));
+
+            cluster.resume(to);
+            cluster.resume(third);
+            cluster.expect_healthy();
+        }
+    });
+}
+
 const ENDED: &str = "Leader lost!";
 const SILENT: &str = "Election timeout!";
 
