@@ -13,7 +13,7 @@ use crate::reply::error_body::{ErrorBody, Problem};
 use crate::request::{Forwarding, Idempotency, Request};
 use crate::routes::params::{FORWARD, Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};
-use crate::routes::{HTTP, LAB_PREFIX, RouteSpec};
+use crate::routes::{HTTP, LAB_PREFIX, Route, RouteSpec};
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
 use bellwether_api::policy::{AccessLevel, Limit};
 
@@ -240,11 +240,12 @@ fn merged(mut content: Value, other: Value) -> Value {
 fn errors(spec: &RouteSpec, schema: &Schema) -> Vec<(StatusCode, &'static str)> {
     let has = |name: &str| spec.query.iter().any(|param| param.name == name);
     let is_served_always = spec.terms.limit == Limit::None;
+    let reads_history = (has("since") || has("revision")) && spec.route != Route::Compact;
     let all = [
         (true, StatusCode::BAD_REQUEST, "The request is invalid"),
         (spec.terms.right != AccessLevel::None, StatusCode::UNAUTHORIZED, "A login is required"),
         (spec.terms.right != AccessLevel::None, StatusCode::FORBIDDEN, "The user lacks the permission"),
-        (has("since") || has("revision"), StatusCode::GONE, "The history is compacted"),
+        (reads_history, StatusCode::GONE, "The history is compacted"),
         (
             spec.route.contract().supports.conditions,
             StatusCode::PRECONDITION_FAILED,

@@ -35,7 +35,8 @@ pub struct ErrorBody {
     /// For invalid JSON, the column of the mistake.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) column: Option<usize>,
-    /// After a failed condition, the key's revision, or `null` if the key does not exist.
+    /// After a failed condition, the key's revision, or `null` if the key does not exist. With `future-revision`, the
+    /// store's revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) current_revision: Option<Option<Revision>>,
     /// After a compaction, the oldest revision that can still be read.

@@ -256,7 +256,7 @@ pub struct WriteReply<'a> {
     /// The nodes that were known to have the write on disk.
     #[schemars(with = "Vec<String>")]
     acked: &'a [MemberName],
-    /// The revision of this write. Missing with `ack=leader`, like `createRevision` and `version`.
+    /// The revision of this write. Missing if the response's `ack` is `leader`, like `createRevision` and `version`.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<Revision>,
     /// The revision at which the key was created.
