@@ -37,7 +37,7 @@ fn paths_in_commands(assignment: &Assignment, follows_cd: bool) -> Vec<PathBuf> 
         let words = command
             .iter()
             .filter_map(|it| it.to_str())
-            .flat_map(|it| it.split([' ', '\n', ';', '&', '(', ')', '"', '\'']));
+            .flat_map(|it| it.split([' ', '\n', ';', '&', '(', ')', '=', '"', '\'']));
         let mut words = words.filter(|word| !word.is_empty());
         let mut directory = PathBuf::new();
         while let Some(word) = words.next() {
@@ -59,9 +59,11 @@ pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
     let root = submission.join(marked);
     let inside: Vec<PathBuf> = found.iter().filter(|it| it.starts_with(marked)).cloned().collect();
 
-    // A command such as `make -C src` enters the inner directory itself, and `gcc *.c` names no file.
-    let enters_inner =
-        inside.iter().any(|it| files.iter().any(|file| root.join(file) == submission.join(it)));
+    // `make -C src` enters the inner directory itself, and so may a `cd` that was not followed.
+    let enters_inner = inside
+        .iter()
+        .any(|it| files.iter().any(|file| root.join(file) == submission.join(it) || file == Path::new("cd")));
+    // A command such as `gcc *.c` names no file.
     if enters_inner || (found.is_empty() && !shares_program(submission, &root)) {
         return vec![marked.clone()];
     }
