@@ -17,8 +17,11 @@ use crate::{Client, Error, NodeStatus};
 
 /// The time for which a person can be expected to wait for a node that is farther away than the others.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Meanwhile, the other nodes are asked this often whether they still reach that node.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) type Status = Result<FullStatus, Error>;
+type NodeStatuses = Vec<(String, Result<NodeStatus, Error>)>;
 
 pub(crate) struct StatusPoll<'a> {
     client: &'a Client,
@@ -30,6 +33,8 @@ pub(crate) struct StatusPoll<'a> {
     round_began: Instant,
     /// `None` until a node has responded in this round.
     round_ends: Option<Instant>,
+    /// The time until the first response of this round.
+    latency: Duration,
 }
 
 impl<'a> StatusPoll<'a> {
@@ -43,6 +48,7 @@ impl<'a> StatusPoll<'a> {
             pending: BTreeSet::new(),
             round_began: now,
             round_ends: None,
+            latency: Duration::ZERO,
         }
     }
 
@@ -84,7 +90,8 @@ impl<'a> StatusPoll<'a> {
             let (endpoint, status) = joined?.ok()?;
             self.pending.remove(&endpoint);
             if is_response(&status) && self.round_ends.is_none() {
-                self.round_ends = Some(Instant::now() + grace.max(self.round_began.elapsed() / 2));
+                self.latency = self.round_began.elapsed();
+                self.round_ends = Some(Instant::now() + grace.max(self.latency / 2));
             }
             return Some((endpoint, status));
         }
@@ -92,10 +99,11 @@ impl<'a> StatusPoll<'a> {
 
     /// Adds an error for each endpoint that has not responded yet. An earlier error says more than a silent retry.
     pub fn add_silent<T>(&self, statuses: &mut BTreeMap<String, Result<T, Error>>) {
+        let transport = &self.client.inner.transport;
         for endpoint in &self.pending {
-            let silence =
-                self.client.inner.transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint));
-            statuses.entry(endpoint.clone()).or_insert(Err(silence));
+            statuses
+                .entry(endpoint.clone())
+                .or_insert_with(|| Err(transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint))));
         }
     }
 
@@ -104,6 +112,28 @@ impl<'a> StatusPoll<'a> {
             statuses.insert(endpoint, status);
         }
         self.add_silent(statuses);
+    }
+
+    /// Extends a finished round while a silent endpoint may be a member that the other nodes reach.
+    async fn await_slow_nodes(&mut self, statuses: &mut BTreeMap<String, Status>) {
+        let deadline = self.deadline.min(self.round_began + SLOW_NODE_TIMEOUT);
+        // A refused login must not be repeated.
+        self.endpoints.retain(|endpoint| statuses[*endpoint].is_ok());
+
+        // The others need a moment to notice a frozen node, so their first responses cannot decide.
+        while Instant::now() < deadline && self.expects_more(statuses) {
+            self.ask_idle();
+            self.round_ends = Some(Instant::now() + RECHECK_INTERVAL);
+            self.finish_round(OVERDUE, statuses).await;
+        }
+    }
+
+    fn expects_more(&self, statuses: &BTreeMap<String, Status>) -> bool {
+        let responses = Vec::from_iter(statuses.values().flatten());
+        self.pending.iter().any(|endpoint| statuses[endpoint].is_err())
+            && responses
+                .iter()
+                .all(|it| it.silent_members.is_empty() && it.node.members.len() != responses.len())
     }
 }
 
@@ -135,33 +165,31 @@ pub(crate) fn require_response<T>(statuses: &BTreeMap<String, Result<T, Error>>)
 impl Client {
     /// The status of each endpoint, in the order of the endpoints. A paused node delays the result by about a second.
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
-        self.poll_status(false).await
+        self.poll_status(false).await.0
     }
 
-    /// Like [`Client::status`], but waits longer for a member that the other nodes do reach.
+    /// Like [`Client::status`], but waits longer for a member that the other nodes do reach. Also returns the time
+    /// until the first response, including the name lookup.
     #[doc(hidden)]
-    pub async fn status_with_slow_nodes(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
+    pub async fn status_with_slow_nodes(&self) -> (NodeStatuses, Duration) {
         self.poll_status(true).await
     }
 
-    async fn poll_status(&self, awaits_slow_nodes: bool) -> Vec<(String, Result<NodeStatus, Error>)> {
+    async fn poll_status(&self, awaits_slow_nodes: bool) -> (NodeStatuses, Duration) {
+        let began = Instant::now();
         self.inner.transport.resolve_first(self.endpoints()).await;
         let mut statuses = BTreeMap::new();
         let mut poll = StatusPoll::new(self, DEFAULT_TIMEOUT);
         poll.begin_round();
         poll.finish_round(OVERDUE, &mut statuses).await;
-
-        let responses = Vec::from_iter(statuses.values().flatten());
-        let expects_more = responses
-            .iter()
-            .all(|it| it.silent_members.is_empty() && it.node.members.len() != responses.len());
-        if awaits_slow_nodes && expects_more {
-            poll.round_ends = Some(poll.round_began + SLOW_NODE_TIMEOUT);
-            poll.finish_round(OVERDUE, &mut statuses).await;
+        if awaits_slow_nodes {
+            poll.await_slow_nodes(&mut statuses).await;
         }
+
         let status_of =
             |endpoint| statuses[endpoint].as_ref().map(|it| it.node.clone()).map_err(Error::clone);
-        self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint))).collect()
+        let ordered = self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint)));
+        (ordered.collect(), poll.round_began - began + poll.latency)
     }
 
     /// Returns when a connection to `node` is overdue, and another endpoint has responded.

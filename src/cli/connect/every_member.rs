@@ -5,14 +5,14 @@
 //! own address, if the user's credentials may be sent there.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 
 use bellwether_client::internal::NOT_IN_TIME;
 use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
 
-/// A member counts as silent if it takes this much longer than the endpoints did.
+/// A member counts as silent if it takes this much longer than the quickest endpoint did.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct MemberResponse {
@@ -39,9 +39,9 @@ pub async fn ask(client: &Client) -> Vec<MemberResponse> {
         };
         Some(MemberResponse { client: node.ok()?, url, status })
     };
-    let began = Instant::now();
-    let mut responses = Vec::from_iter(client.status_with_slow_nodes().await.into_iter().filter_map(asked));
-    let limit = MEMBER_TIMEOUT + began.elapsed();
+    let (statuses, latency) = client.status_with_slow_nodes().await;
+    let mut responses = Vec::from_iter(statuses.into_iter().filter_map(asked));
+    let limit = MEMBER_TIMEOUT + latency;
 
     let responders =
         || responses.iter().filter_map(|asked| Some((asked.endpoint(), asked.status.as_ref().ok()?)));

@@ -376,6 +376,26 @@ async fn a_slow_status_is_awaited() {
 }
 
 #[tokio::test]
+async fn a_slow_node_is_awaited_only_until_another_reports_a_silent_member() {
+    const REPORT: &str =
+        r#"{"nodeId":"n","role":"leader","term":1,"totalKeys":0,"keys":[],"silentMembers":["m"]}"#;
+    let slow =
+        MockNode::start(|_| Behavior::After(Duration::from_millis(2200), Box::new(status("follower")))).await;
+    for is_reported in [false, true] {
+        let requests = AtomicUsize::new(0);
+        let witness = MockNode::start(move |_| match requests.fetch_add(1, Ordering::SeqCst) {
+            1.. if is_reported => Behavior::Reply(200, REPORT.to_owned()),
+            _ => status("leader"),
+        })
+        .await;
+
+        let client = Client::new([&witness.url, &slow.url]).expect("valid");
+        let (statuses, _) = client.status_with_slow_nodes().await;
+        assert_eq!((statuses[0].1.is_ok(), statuses[1].1.is_ok()), (true, !is_reported), "{statuses:?}");
+    }
+}
+
+#[tokio::test]
 async fn silence_is_not_called_no_leader_and_hides_no_other_error() {
     let frozen = MockNode::start(|_| Behavior::Hang).await;
     let client = Client::new([&frozen.url, &closed_port().await]).expect("valid");
