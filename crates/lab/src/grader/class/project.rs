@@ -23,11 +23,16 @@ const MANIFESTS: [(&str, &str); 5] = [
     ("mvn", "pom.xml"),
 ];
 
-/// The words of the assignment's commands that may be files of this submission.
-fn named_files(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
-    let files = paths_in_commands(assignment, true);
+/// The words of the assignment's commands that may be files of this submission, and the directories with one of them.
+fn named_files(submission: &Path, assignment: &Assignment) -> (Vec<PathBuf>, Vec<PathBuf>) {
+    let search = |follows_cd| {
+        let files = paths_in_commands(assignment, follows_cd);
+        let found = all_with(submission, &files);
+        (files, found)
+    };
+    let (files, found) = search(true);
     // Only a shell could follow every `cd`, such as `cd -` or `cd $PWD`.
-    if all_with(submission, &files).is_empty() { paths_in_commands(assignment, false) } else { files }
+    if found.is_empty() { search(false) } else { (files, found) }
 }
 
 fn paths_in_commands(assignment: &Assignment, follows_cd: bool) -> Vec<PathBuf> {
@@ -53,9 +58,11 @@ fn paths_in_commands(assignment: &Assignment, follows_cd: bool) -> Vec<PathBuf> 
 
 /// All candidates, relative to the submission.
 pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
-    let files = named_files(submission, assignment);
-    let found = outermost_with(submission, &files);
-    let [marked] = &outermost_with(submission, &[assignment::FILE_NAME.into()])[..] else { return found };
+    let (files, found) = named_files(submission, assignment);
+    let found = outermost(found);
+    let [marked] = &outermost(all_with(submission, &[assignment::FILE_NAME.into()]))[..] else {
+        return found;
+    };
     let root = submission.join(marked);
     let inside: Vec<PathBuf> = found.iter().filter(|it| it.starts_with(marked)).cloned().collect();
 
@@ -73,15 +80,14 @@ pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
 /// Names the directories with the program other than the one that runs, which may be only a draft.
 pub fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String> {
     let chosen = find(submission, assignment);
-    let found = all_with(submission, &named_files(submission, assignment));
+    let (_, found) = named_files(submission, assignment);
     let others: Vec<_> = found.iter().filter(|it| !chosen.contains(it)).map(|it| format!("{it:?}")).collect();
     (!others.is_empty()).then(|| format!("the work may be in {}", excerpt(&others.join(" or "), 200)))
 }
 
 /// A reason to think that a submission without any point has its work elsewhere than in the directory that ran.
 pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> Option<String> {
-    let files = named_files(submission, assignment);
-    let found = all_with(submission, &files);
+    let (files, found) = named_files(submission, assignment);
     let is_packed = |file: &PathBuf| {
         file.extension().is_some_and(|it| ARCHIVES.iter().any(|archive| it == *archive))
             && !file.with_extension("").is_dir()
@@ -100,8 +106,7 @@ pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> O
     }
 }
 
-fn outermost_with(submission: &Path, files: &[PathBuf]) -> Vec<PathBuf> {
-    let mut found = all_with(submission, files);
+fn outermost(mut found: Vec<PathBuf>) -> Vec<PathBuf> {
     found.dedup_by(|inner, outer| inner.starts_with(outer));
     found
 }
