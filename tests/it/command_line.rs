@@ -151,3 +151,11 @@ fn the_error_of_a_file_names_the_path_and_what_was_tried() {
     }
     assert!(!Path::new(&new).exists(), "nothing was made for a backup that cannot be read");
 }
+
+#[test]
+fn docs_lists_the_commands_with_their_actions() {
+    let output = bellwether(&["docs", "commands"], Stdio::piped());
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output:?}");
+    assert!(table.lines().any(|row| row.starts_with("| `member` |") && row.contains("`list`")), "{table}");
+}
