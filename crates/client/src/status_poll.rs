@@ -33,8 +33,8 @@ pub(crate) struct StatusPoll<'a> {
     round_began: Instant,
     /// `None` until a node has responded in this round.
     round_ends: Option<Instant>,
-    /// The time until the first response of this round.
-    latency: Duration,
+    /// The time of each endpoint's first response.
+    responded_at: BTreeMap<String, Instant>,
 }
 
 impl<'a> StatusPoll<'a> {
@@ -48,7 +48,7 @@ impl<'a> StatusPoll<'a> {
             pending: BTreeSet::new(),
             round_began: now,
             round_ends: None,
-            latency: Duration::ZERO,
+            responded_at: BTreeMap::new(),
         }
     }
 
@@ -89,9 +89,10 @@ impl<'a> StatusPoll<'a> {
             // A task can only be lost while the runtime shuts down.
             let (endpoint, status) = joined?.ok()?;
             self.pending.remove(&endpoint);
-            if is_response(&status) && self.round_ends.is_none() {
-                self.latency = self.round_began.elapsed();
-                self.round_ends = Some(Instant::now() + grace.max(self.latency / 2));
+            if is_response(&status) {
+                let now = Instant::now();
+                self.responded_at.entry(endpoint.clone()).or_insert(now);
+                self.round_ends.get_or_insert(now + grace.max((now - self.round_began) / 2));
             }
             return Some((endpoint, status));
         }
@@ -124,7 +125,14 @@ impl<'a> StatusPoll<'a> {
         while Instant::now() < deadline && self.expects_more(statuses) {
             self.ask_idle();
             self.round_ends = Some(Instant::now() + RECHECK_INTERVAL);
-            self.finish_round(OVERDUE, statuses).await;
+            while let Some((endpoint, status)) = self.next(OVERDUE).await {
+                if status.is_err() && statuses[&endpoint].is_ok() {
+                    // Its earlier status stands.
+                    self.endpoints.remove(&endpoint);
+                } else {
+                    statuses.insert(endpoint, status);
+                }
+            }
         }
     }
 
@@ -169,7 +177,7 @@ impl Client {
     }
 
     /// Like [`Client::status`], but waits longer for a member that the other nodes do reach. Also returns the time
-    /// until the first response, including the name lookup.
+    /// that the slowest responding endpoint took, including the name lookup.
     #[doc(hidden)]
     pub async fn status_with_slow_nodes(&self) -> (NodeStatuses, Duration) {
         self.poll_status(true).await
@@ -189,7 +197,7 @@ impl Client {
         let status_of =
             |endpoint| statuses[endpoint].as_ref().map(|it| it.node.clone()).map_err(Error::clone);
         let ordered = self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint)));
-        (ordered.collect(), poll.round_began - began + poll.latency)
+        (ordered.collect(), poll.responded_at.into_values().max().unwrap_or(began) - began)
     }
 
     /// Returns when a connection to `node` is overdue, and another endpoint has responded.

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use bellwether_client::internal::NOT_IN_TIME;
 use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
 
-/// A member counts as silent if it takes this much longer than the quickest endpoint did.
+/// A member counts as silent if it takes this much longer than the endpoints that responded.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct MemberResponse {

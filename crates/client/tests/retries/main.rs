@@ -379,19 +379,22 @@ async fn a_slow_status_is_awaited() {
 async fn a_slow_node_is_awaited_only_until_another_reports_a_silent_member() {
     const REPORT: &str =
         r#"{"nodeId":"n","role":"leader","term":1,"totalKeys":0,"keys":[],"silentMembers":["m"]}"#;
-    let slow =
-        MockNode::start(|_| Behavior::After(Duration::from_millis(2200), Box::new(status("follower")))).await;
-    for is_reported in [false, true] {
+    const DELAY: Duration = Duration::from_millis(2200);
+    let slow = MockNode::start(|_| Behavior::After(DELAY, Box::new(status("follower")))).await;
+    let rechecks =
+        [(status("leader"), true), (Behavior::Break, true), (Behavior::Reply(200, REPORT.to_owned()), false)];
+    for (recheck, is_awaited) in rechecks {
         let requests = AtomicUsize::new(0);
         let witness = MockNode::start(move |_| match requests.fetch_add(1, Ordering::SeqCst) {
-            1.. if is_reported => Behavior::Reply(200, REPORT.to_owned()),
-            _ => status("leader"),
+            0 => status("leader"),
+            _ => recheck.clone(),
         })
         .await;
 
         let client = Client::new([&witness.url, &slow.url]).expect("valid");
-        let (statuses, _) = client.status_with_slow_nodes().await;
-        assert_eq!((statuses[0].1.is_ok(), statuses[1].1.is_ok()), (true, !is_reported), "{statuses:?}");
+        let (statuses, latency) = client.status_with_slow_nodes().await;
+        assert_eq!((statuses[0].1.is_ok(), statuses[1].1.is_ok()), (true, is_awaited), "{statuses:?}");
+        assert_eq!(latency >= DELAY, is_awaited, "{latency:?}");
     }
 }
 
