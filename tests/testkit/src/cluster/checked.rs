@@ -133,10 +133,12 @@ impl Cluster {
         process.expect("a started node").wait(WAIT_TIMEOUT).await.code()
     }
 
-    /// Deletes the directory of a stopped node.
+    /// Deletes the directory of a stopped node. It has none if it has not run since the last wipe.
     pub fn wipe(&self, i: usize) {
         assert!(!self.runs(i), "{} must be stopped first", self.name(i));
-        std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
+        if self.data_dir(i).exists() {
+            std::fs::remove_dir_all(self.data_dir(i)).expect("a node's directory can be removed");
+        }
     }
 
     /// The log of a node, across all its boots.
