@@ -39,8 +39,9 @@ pub const RESERVED_CONNECTIONS: usize = 128;
 pub const PROBE_CONNECTIONS: usize = 64;
 /// The time until the first byte. A starved client that opens hundreds of connections at once needs this long.
 pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time for the TLS handshake, if any, and a whole request head, from the first byte.
-pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for the TLS handshake, if any, and a whole request head, from the first byte. It outlasts a client that
+/// stalls for half a minute, and still cuts off a trickled head within a minute.
+pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(45);
 /// Each of these two while the connection limit is reached. Ten seconds cover lost packets.
 const OPENING_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(10);
 /// The idle time between two requests on one connection. It is longer than the 60 s after which proxies commonly close
