@@ -20,7 +20,7 @@ pub(crate) struct StoredValue {
 }
 
 /// An operation that the search can place.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ModelOp {
     pub action: Action,
     pub outcome: Outcome,

@@ -5,9 +5,9 @@
 //! enters the same configuration twice (Lowe 2017), so its time is linear for usual histories. A limit of
 //! steps bounds unusual ones.
 //!
-//! Two rules keep the search small. A read that fits the current state is placed immediately, as the only
-//! choice: it changes nothing, so placing it later cannot explain more. An unknown write is tried after the
-//! answered ones, and may stay unplaced.
+//! Two rules keep the search small. A read or a refused write that fits the current state is placed
+//! immediately, as the only choice: it changes nothing, so placing it later cannot explain more. An unknown
+//! write is tried after the answered ones, and stays unplaced unless it makes a difference.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -85,6 +85,14 @@ fn prepare(ops: &[&Op]) -> Vec<Candidate> {
         (Action::Put { value, .. }, Outcome::Unknown) => !only_puts_and_gets || read.contains(&value),
         _ => true,
     };
+    // No reply tells the values that were never read apart, so the first of them stands for all.
+    let mut unread = None;
+    let mut canonical = |action| match action {
+        Action::Put { value, when } if !read.contains(&value) => {
+            Action::Put { value: *unread.get_or_insert(value), when }
+        }
+        _ => action,
+    };
     ops.iter()
         .filter(matters)
         .map(|op| Candidate {
@@ -92,7 +100,7 @@ fn prepare(ops: &[&Op]) -> Vec<Candidate> {
             ends: op.ends(),
             required: op.effective_outcome() != Outcome::Unknown,
             model_op: ModelOp {
-                action: op.action,
+                action: canonical(op.action),
                 outcome: op.effective_outcome(),
                 revision: op.written_at().or_else(|| match op.action {
                     Action::Put { value, .. } => revisions.get(&value).copied(),
@@ -188,12 +196,22 @@ impl<'a> Search<'a> {
             }
             self.steps_left -= 1;
             let Some(next) = frame.state.after(&self.ops[choice].model_op) else { continue };
-            if self.place(choice, next) {
+            if !self.is_detour(&frames, &path, choice, next) && self.place(choice, next) {
                 path.push(choice);
                 frames.push(self.frame(next));
             }
         }
         SearchResult::Order
+    }
+
+    /// Whether `choice` also leads to `next` without some of the unknown writes at the end of the path. The search
+    /// tries that shorter path too, on which those writes are still available. Otherwise each dead end would make
+    /// it try every subset of the unknown writes.
+    fn is_detour(&self, frames: &[Frame], path: &[usize], choice: usize, next: KeyState) -> bool {
+        // Each frame has the state before the operation at the same position of the path.
+        debug_assert_eq!(frames.len(), path.len() + 1);
+        let mut unknown = path.iter().zip(frames).rev().take_while(|(i, _)| !self.ops[**i].required);
+        unknown.any(|(_, before)| before.state.after(&self.ops[choice].model_op) == Some(next))
     }
 
     /// Returns false if the search has already been in this configuration.
@@ -213,7 +231,7 @@ impl<'a> Search<'a> {
     }
 
     fn frame(&self, state: KeyState) -> Frame {
-        let mut choices = Vec::new();
+        let mut choices: Vec<usize> = Vec::new();
         let mut first_end = Time::MAX;
         for i in (self.placed.first_missing()..self.ops.len()).filter(|i| !self.placed.has(*i)) {
             let op = &self.ops[i];
@@ -222,11 +240,15 @@ impl<'a> Search<'a> {
                 break;
             }
             first_end = first_end.min(op.ends);
-            choices.push(i);
+            // Equal unknown writes are interchangeable once they have begun, because they never end.
+            if op.required || choices.iter().all(|other| self.ops[*other].model_op != op.model_op) {
+                choices.push(i);
+            }
         }
         let fits = |i: &usize| {
             let op = &self.ops[*i];
-            op.model_op.action == Action::Get && state.after(&op.model_op) == Some(state)
+            let writes = matches!(op.model_op.outcome, Outcome::Done { .. } | Outcome::Unknown);
+            !writes && state.after(&op.model_op) == Some(state)
         };
         if let Some(read) = choices.iter().copied().find(fits) {
             choices = vec![read];

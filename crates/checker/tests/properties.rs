@@ -5,9 +5,7 @@ use bellwether_check::{
     Action, Condition, DEFAULT_STEPS, Op, Outcome, ReadValue, check, check_linearizable, check_revisions,
 };
 use proptest::prelude::*;
-
-/// Each write without a response multiplies the orders to refute. With a dozen, the search can run out of steps.
-const MAX_LOST: usize = 6;
+use proptest::test_runner::RngSeed;
 
 /// The request of a client, before its outcome is known.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +22,7 @@ enum Request {
 /// lost.
 type Timing = (u64, u64, bool);
 
-fn requests(max_lost: usize) -> impl Strategy<Value = Vec<(Request, Timing)>> {
+fn requests() -> impl Strategy<Value = Vec<(Request, Timing)>> {
     let request = prop_oneof![
         4 => Just(Request::Get),
         3 => Just(Request::Put),
@@ -34,11 +32,7 @@ fn requests(max_lost: usize) -> impl Strategy<Value = Vec<(Request, Timing)>> {
         1 => Just(Request::Delete),
     ];
     let timing = (0u64..100, 0u64..100, prop::bool::weighted(0.1));
-    prop::collection::vec((request, timing), 1..80).prop_map(move |mut requests| {
-        let lost = requests.iter_mut().map(|(_, (_, _, is_lost))| is_lost).filter(|is_lost| **is_lost);
-        lost.skip(max_lost).for_each(|is_lost| *is_lost = false);
-        requests
-    })
+    prop::collection::vec((request, timing), 1..80)
 }
 
 /// Runs the calls one after another on a register, 20 time units apart, and then extends each call around its
@@ -82,6 +76,24 @@ fn execute(requests: &[(Request, Timing)]) -> Vec<Op> {
     history
 }
 
+/// Writes that timed out at a node which was cut off. None took effect, but each may do so at any later time.
+fn timed_out_writes() -> impl Iterator<Item = Op> {
+    (100..130).map(|value| Op {
+        client: 10,
+        key: "k".into(),
+        action: match value % 6 {
+            0 => Action::delete(),
+            1 => put_if(value, Condition::Absent),
+            2 => put_if(value, Condition::Revision(1)),
+            _ => Action::put(value),
+        },
+        outcome: Outcome::Unknown,
+        invoked_at: value,
+        completed_at: Some(value + 1),
+        note: String::new(),
+    })
+}
+
 fn put_if(value: u64, when: Condition) -> Action {
     Action::Put { value, when: Some(when) }
 }
@@ -94,17 +106,29 @@ fn action_value(action: Action) -> Option<u64> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 200,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..Default::default()
+    })]
 
     #[test]
-    fn an_execution_passes_however_its_calls_overlap(requests in requests(usize::MAX)) {
+    fn an_execution_passes_however_its_calls_overlap(requests in requests()) {
         let history = execute(&requests);
         let verdict = check(&history, DEFAULT_STEPS);
         prop_assert!(verdict.is_ok(), "{verdict}");
     }
 
     #[test]
-    fn an_impossible_value_fails(requests in requests(MAX_LOST), pick in any::<prop::sample::Index>()) {
+    fn an_execution_passes_after_many_timeouts(requests in requests()) {
+        let history: Vec<Op> = timed_out_writes().chain(execute(&requests)).collect();
+        let verdict = check(&history, DEFAULT_STEPS);
+        prop_assert!(verdict.is_ok(), "{verdict}");
+    }
+
+    #[test]
+    fn an_impossible_value_fails(requests in requests(), pick in any::<prop::sample::Index>()) {
         let mut history = execute(&requests);
         let reads: Vec<_> = (0..history.len())
             .filter(|i| matches!(history[*i].outcome, Outcome::Read(_)))
