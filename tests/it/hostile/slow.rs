@@ -47,8 +47,8 @@ fn partial_requests() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// Some clients are cut off after ten seconds in one step (or up to five seconds later), and others may stay
-/// as long as an idle connection.
+/// Clients that stall within a request are cut off after the timeout of that step, and others may stay as long as
+/// an idle connection.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/full long"]
 async fn slow_clients_are_cut_off_while_others_are_served() {
