@@ -105,10 +105,16 @@ fn action_value(action: Action) -> Option<u64> {
     }
 }
 
+fn seed() -> u64 {
+    let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("TEST_SEED must be a number"));
+    println!("reproduce: TEST_SEED={seed}");
+    seed
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 200,
-        rng_seed: RngSeed::Fixed(1),
+        rng_seed: RngSeed::Fixed(seed()),
         failure_persistence: None,
         ..Default::default()
     })]
