@@ -125,7 +125,7 @@ def pages(program: Program) -> dict[str, list[str]]:
     index = [
         "# Commands",
         "[The command-line reference](../reference/command-line.md) has the exit codes and the rules for all commands.",
-        "An example may need a key, lease, user or role that the example of another command creates. "
+        "An example may need a key, lease, user or role that the example of another command creates.",
         "In the output of an example, `...` stands for text that varies or is left out.",
     ]
     for group, commands in groups.items():
