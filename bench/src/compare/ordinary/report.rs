@@ -22,7 +22,10 @@ impl Page for Ordinary {
             zookeeper.unwrap_or_default(),
             ratios::ABOUT,
         );
-        let head = page::head("Compared with etcd and ZooKeeper", "", &about, &self.circumstances);
+        // `bench/compare` turns this option into a system of the same name.
+        let has_package = self.systems.iter().any(|system| system.name == "packaged");
+        let option = if has_package { " --packaged" } else { "" };
+        let head = page::head("Compared with etcd and ZooKeeper", option, &about, &self.circumstances);
         let picture = stem.map(|stem| format!("![Median latency of puts by load]({stem}-latency.svg)\n\n"));
 
         let (at_rate, saturating) = (|load: &Workload| load.rate > 0, |load: &Workload| load.rate == 0);
