@@ -2,19 +2,19 @@
 
 import asyncio
 import os
+import ssl
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-import httpx
-
 from . import _keys, _locks, _register, _settings, _view, _watch
-from ._errors import ClosedError
+from ._asyncio_http import Connections
+from ._errors import ClosedError, UnavailableError
 from ._leases import URGENT_SECONDS
 from ._reusable import AsyncReusable
 from ._session import Session
-from ._steps import Begin, Job, Sleep, Step, Steps, T, describe
+from ._steps import Begin, Job, Sleep, Step, Steps, T, Wait, describe
 from ._tls import File
 from ._values import Change, Leader
 
@@ -64,16 +64,17 @@ class _Task:
 
 
 class _Driver:
-    def __init__(self, options: _settings.HttpOptions) -> None:
-        self._options = options
-        self._http = httpx.AsyncClient(**options)
+    def __init__(self, session: Session, tls: ssl.SSLContext) -> None:
+        self._session = session
+        self._tls = tls
+        self._http = Connections(tls)
         self._is_closed = False
         self._process = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
         # The event loop keeps only weak references to its tasks.
         self.tasks: set[_Task] = set()
         self._releases: set[asyncio.Task[Any]] = set()
-        self._requests: set[asyncio.Task[None]] = set()
+        self._begun: set[asyncio.Task[object]] = set()
 
     async def run(self, steps: Steps[T], *, outlives_close: bool = False) -> T:
         self.follow_loop()
@@ -98,26 +99,21 @@ class _Driver:
         if isinstance(step, Sleep):
             await asyncio.sleep(step.seconds)
             return None
+        if isinstance(step, Wait):
+            await _wait(step)
+            return None
         if isinstance(step, Job):
             task = _Task(self, step)
             if self._is_closed:
                 task.cancel()
             return task
         if isinstance(step, Begin):
-            request = asyncio.create_task(self._deliver(step))
-            self._requests.add(request)
-            request.add_done_callback(self._requests.discard)
+            begun = asyncio.create_task(self.run(step.steps, outlives_close=True))
+            self._begun.add(begun)
+            begun.add_done_callback(self._begun.discard)
+            begun.add_done_callback(lambda _: step.on_result(_result_of(begun)))
             return None
-        try:
-            return await self._http.send(step)
-        except (httpx.RequestError, OSError) as error:
-            return error
-
-    async def _deliver(self, step: Begin) -> None:
-        try:
-            step.on_result(await self._http.send(step.request))
-        except Exception as error:  # noqa: BLE001 - the client may have been closed meanwhile
-            step.on_result(error)
+        return await self._http.send(step)
 
     async def run_shielded(self, steps: Steps[T], *, is_cancelled: bool = False) -> T | None:
         """Finishes a release in the background if the caller is cancelled, which must neither wait nor keep a lock."""
@@ -140,9 +136,10 @@ class _Driver:
 
         tasks, self.tasks = self.tasks, set()
         if is_forked:
-            _INHERITED.append((self._http, self._releases, self._requests, [task.running for task in tasks]))
-        self._http, self._releases = httpx.AsyncClient(**self._options), set()
-        self._requests = set()
+            _INHERITED.append((self._http, self._releases, self._begun, [task.running for task in tasks]))
+        self._http, self._releases = Connections(self._tls), set()
+        self._begun = set()
+        self._session.forget_calls()
         self._process, self._loop = os.getpid(), loop
         for task in tasks:
             task.stop()
@@ -170,10 +167,33 @@ class _Driver:
         ending = asyncio.gather(*endings, *self._releases, *(task.running for task in tasks), return_exceptions=True)
         with suppress(asyncio.TimeoutError):
             await asyncio.wait_for(ending, URGENT_SECONDS)
-        for request in self._requests:
-            request.cancel()
-        await asyncio.gather(*self._requests, return_exceptions=True)
-        await self._http.aclose()
+        for begun in self._begun:
+            begun.cancel()
+        await asyncio.gather(*self._begun, return_exceptions=True)
+        await self._http.close()
+
+
+async def _wait(step: Wait) -> None:
+    loop = asyncio.get_running_loop()
+    woken = loop.create_future()
+
+    def wake() -> None:
+        # The garbage collector may end the calls of a loop that was closed with them.
+        if not woken.done() and not loop.is_closed():
+            woken.set_result(None)
+
+    timer = loop.call_later(step.seconds, wake)
+    step.signal.subscribe(wake)
+    try:
+        await woken
+    finally:
+        timer.cancel()
+
+
+def _result_of(task: "asyncio.Task[object]") -> object:
+    if task.cancelled():
+        return UnavailableError("the request was cancelled")
+    return task.exception() or task.result()
 
 
 class _Facade(Protocol[Core_co]):
@@ -265,7 +285,8 @@ class AsyncClient:
         key: File | None = None,
     ) -> None:
         settings = _settings.resolve(endpoints, timeout, context, user, password, cacert, cert, key)
-        self._core, self._driver = Session(settings), _Driver(settings.http)
+        self._core = Session(settings)
+        self._driver = _Driver(self._core, settings.tls)
 
     async def __aenter__(self) -> "Self":
         return self

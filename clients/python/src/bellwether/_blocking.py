@@ -2,6 +2,7 @@
 
 import atexit
 import os
+import ssl
 import threading
 import time
 import weakref
@@ -9,13 +10,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, Protocol, TypeVar
 
-import httpx
-
 from . import _keys, _locks, _register, _settings, _sockets, _view, _watch
-from ._errors import ClosedError
+from ._blocking_http import Connections
+from ._errors import ClosedError, UnavailableError
 from ._reusable import Reusable
 from ._session import Session
-from ._steps import Begin, Job, Sleep, Step, Steps, T, describe, now, until
+from ._steps import Begin, Job, Sleep, Step, Steps, T, Wait, describe, now, until
 from ._tls import File
 from ._values import Change, Leader
 
@@ -63,42 +63,11 @@ class _Task:
         return not self._cancelled.is_set()
 
 
-class _Connections:
-    """Closes its sockets only when no thread uses one.
-
-    Otherwise OpenSSL would go on with the descriptor's number, and read and write the next file that gets it.
-    """
-
-    def __init__(self, options: _settings.HttpOptions) -> None:
-        self._http = httpx.Client(**options)
-        # Unlike a lock, a set is safe if a signal handler closes the client.
-        self._requests: set[httpx.Request] = set()
-        self._is_closing = False
-
-    def send(self, request: httpx.Request) -> object:
-        request.extensions = {**request.extensions, "trace": _sockets.trace}
-        self._requests.add(request)
-        try:
-            if self._is_closing:
-                raise ClosedError("the client is closed")
-            return self._http.send(request)
-        except (httpx.RequestError, OSError) as error:
-            return error
-        finally:
-            self._requests.discard(request)
-            if self._is_closing:
-                self.close()
-
-    def close(self) -> None:
-        self._is_closing = True
-        if not self._requests:
-            self._http.close()
-
-
 class _Driver:
-    def __init__(self, options: _settings.HttpOptions) -> None:
-        self._options = options
-        self._http = _Connections(options)
+    def __init__(self, session: Session, tls: ssl.SSLContext) -> None:
+        self._session = session
+        self._tls = tls
+        self._http = Connections(tls)
         self._closed = threading.Event()
         self._process = os.getpid()
         # Has the id of each process that has begun to use this driver. `setdefault` decides between its threads.
@@ -114,7 +83,7 @@ class _Driver:
             step = steps.send(None)
             while True:
                 try:
-                    if cancelled is None and self._closed.is_set():
+                    if self._http.is_closed or (cancelled is None and self._closed.is_set()):
                         raise ClosedError("the client is closed")
                     result = self._take(step, cancelled or self._closed)
                 except Exception as error:  # noqa: BLE001 - steps in the background must get the chance to go on
@@ -130,6 +99,11 @@ class _Driver:
     def _take(self, step: Step, cancelled: threading.Event) -> object:
         if isinstance(step, Sleep):
             return cancelled.wait(step.seconds)
+        if isinstance(step, Wait):
+            woken = threading.Lock()
+            woken.acquire()
+            step.signal.subscribe(woken.release)
+            return woken.acquire(timeout=step.seconds)
         if isinstance(step, Job):
             task = _Task(self, step)
             task.start()
@@ -146,10 +120,13 @@ class _Driver:
         return self._http.send(step)
 
     def _deliver(self, step: Begin) -> None:
+        result: object = UnavailableError("the request was interrupted")
         try:
-            step.on_result(self._http.send(step.request))
-        except Exception as error:  # noqa: BLE001 - the client may have been closed meanwhile
-            step.on_result(error)
+            result = self.run(step.steps, threading.Event())
+        except Exception as error:  # noqa: BLE001 - it is passed on
+            result = error
+        finally:
+            step.on_result(result)
 
     def follow_fork(self) -> None:
         """In a new process, opens new connections, and starts the jobs again that it inherits."""
@@ -164,7 +141,8 @@ class _Driver:
 
         # Both processes would read from the same connections, and get each other's responses.
         _INHERITED.append(self._http)
-        self._http, self._closed = _Connections(self._options), threading.Event()
+        self._http, self._closed = Connections(self._tls), threading.Event()
+        self._session.forget_calls()
         inherited, self.tasks = [task for task in self.tasks if task.job.is_inherited], set()
         self.adopted_at, self._process = now(), process
         for task in inherited:
@@ -186,7 +164,7 @@ class _Driver:
 
 _DRIVERS: "weakref.WeakSet[_Driver]" = weakref.WeakSet()
 # The connections of parent processes. They are kept, because only their owner may close them.
-_INHERITED: list[_Connections] = []
+_INHERITED: list[Connections] = []
 
 
 def _follow_fork() -> None:
@@ -300,7 +278,8 @@ class Client:
         key: File | None = None,
     ) -> None:
         settings = _settings.resolve(endpoints, timeout, context, user, password, cacert, cert, key)
-        self._core, self._driver = Session(settings), _Driver(settings.http)
+        self._core = Session(settings)
+        self._driver = _Driver(self._core, settings.tls)
 
     def __enter__(self) -> "Self":
         return self

@@ -4,10 +4,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Literal
 
-import httpx
-
 from ._errors import RefusedError
-from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, parse
+from ._http import Response, parse
+from ._session import CLUSTER, PROMPT_SECONDS, Call, QueueName, Session
 from ._steps import Steps
 from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, ttl_field, value_of
 
@@ -39,15 +38,15 @@ def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | N
 
 def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Steps[Listing]:
     """Returns all keys with this prefix, and their values, as of one revision."""
-    return (yield from list_in_cluster(session, prefix, stale))[0]
+    return (yield from list_in_cluster(session, prefix, stale, "ordinary"))[0]
 
 
-def list_in_cluster(session: Session, prefix: str, stale: bool) -> Steps[tuple[Listing, str | None]]:
+def list_in_cluster(session: Session, prefix: str, stale: bool, queue: QueueName) -> Steps[tuple[Listing, str | None]]:
     """Also returns the id of the cluster to which the revision belongs, if the node names it."""
     listing = Listing()
     listing.revision, cluster = yield from scan(
         session,
-        Call("GET", "/v1/keys", {"prefix": prefix}),
+        Call("GET", "/v1/keys", {"prefix": prefix}, queue=queue),
         stale,
         lambda row: listing.update({key_of(row): value_of(row)}),
     )
@@ -79,9 +78,8 @@ def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None
 def row_of(session: Session, key: str) -> Steps[Json | None]:
     """Reads a key with its lease and its create revision."""
     params = {"start": key, "end": key + "\0", **_consistency(stale=False)}
-    rows: list[Json] = parse((yield from session.call(Call("GET", "/v1/keys", params, patience=PROMPT_SECONDS))))[
-        "keys"
-    ]
+    response = yield from session.call(Call("GET", "/v1/keys", params, patience=PROMPT_SECONDS, queue=None))
+    rows: list[Json] = parse(response)["keys"]
     return rows[0] if rows else None
 
 
@@ -135,10 +133,11 @@ def txn(
 def raw_txn(
     session: Session, when: Iterable[Compare], then: Iterable[Op], otherwise: Iterable[Op], *, is_harmless: bool = False
 ) -> Steps[Json]:
+    """A harmless transaction belongs to a lock or a registration, so it waits in no queue."""
     parts: dict[str, Iterable[Compare | Op]] = {"if": when, "then": then, "else": otherwise}
     body = to_json({name: [it.fields for it in part] for name, part in parts.items()})
-    response = yield from session.call(Call("POST", "/v1/txn", body=body, effect="harmless" if is_harmless else "once"))
-    return parse(response)
+    call = Call("POST", "/v1/txn", body=body, effect="once")
+    return parse((yield from session.call(replace(call, effect="harmless", queue=None) if is_harmless else call)))
 
 
 def result_of(reply: Json) -> TxnResult:
@@ -148,7 +147,11 @@ def result_of(reply: Json) -> TxnResult:
 
 def leader(session: Session, name: str) -> Steps[Leader | None]:
     """Returns the leader of an election, or `None`."""
-    found = parse((yield from session.call(Call("GET", f"/v1/elections/{segment(name)}"))))
+    return read_leader(session, name, "ordinary")
+
+
+def read_leader(session: Session, name: str, queue: QueueName) -> Steps[Leader | None]:
+    found = parse((yield from session.call(Call("GET", f"/v1/elections/{segment(name)}", queue=queue))))
     return Leader(value_of(found), found["fencingToken"]) if found["led"] else None
 
 
@@ -162,7 +165,7 @@ def _condition(revision: int | None) -> dict[str, str]:
     return {"If-Match": f'"{revision}"'} if revision else {"If-None-Match": "*"}
 
 
-def _unless_missing(session: Session, call: Call) -> Steps[httpx.Response | None]:
+def _unless_missing(session: Session, call: Call) -> Steps[Response | None]:
     try:
         return (yield from session.call(call))
     except RefusedError as error:

@@ -23,7 +23,9 @@ def check_ttl(ttl: float) -> None:
 
 def grant(session: Session, ttl: float) -> Steps[tuple[str, float]]:
     """Returns the id of a new lease, and its seconds."""
-    lease = (yield from session.call(Call("POST", "/v1/leases", {"ttl": f"{math.ceil(ttl)}s"}, effect="once"))).json()
+    # Each lock begins here, so this queue bounds the connections of a program that takes a lock for each request.
+    call = Call("POST", "/v1/leases", {"ttl": f"{math.ceil(ttl)}s"}, effect="once", queue="grants")
+    lease = (yield from session.call(call)).json()
     return lease["lease"], lease["ttl"]
 
 
@@ -31,7 +33,7 @@ def revoke(session: Session, lease: str, key: str, *, is_urgent: bool = False) -
     """Returns False if the lease had ended before. After any other failure, it is revoked in the background."""
     timeout = min(session.timeout, URGENT_SECONDS) if is_urgent else None
     try:
-        yield from session.call(Call("DELETE", f"/v1/leases/{lease}", effect="once"), timeout)
+        yield from session.call(Call("DELETE", f"/v1/leases/{lease}", effect="once", queue=None), timeout)
     except Error as error:
         if error.code == "lease-not-found":
             return False
@@ -46,7 +48,7 @@ def _revoke_after_outage(session: Session, lease: str) -> Steps[None]:
     while True:
         yield Sleep(REVOKE_SECONDS)
         try:
-            yield from session.call(Call("DELETE", f"/v1/leases/{lease}", effect="harmless"))
+            yield from session.call(Call("DELETE", f"/v1/leases/{lease}", effect="harmless", queue=None))
         except UnavailableError:
             continue
         except Error as error:

@@ -34,9 +34,10 @@ from ._errors import (
     UnavailableError,
 )
 from ._freshness import log
+from ._http import parse
 from ._keys import raw_txn, result_of, row_of, scan
 from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
-from ._session import GRACE_SECONDS, PROMPT_SECONDS, Call, Session, parse
+from ._session import GRACE_SECONDS, PROMPT_SECONDS, Call, Session
 from ._steps import Job, Sleep, Steps, Task, now, until
 from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
 from ._watch import Cursor
@@ -133,9 +134,10 @@ class Place:
     def _renew(self, timeout: float | None = None, *, is_hedged: bool = False) -> Steps[None]:
         # A holder renews through the lock, which also tells whether somebody has deleted its key.
         path, params = (self._path, {"lease": self.lease}) if self.token else (f"/v1/leases/{self.lease}", {})
+        renewal = Call("PUT", path, params, effect="harmless", is_hedged=is_hedged, queue=None)
         asked_at = now()
         try:
-            yield from self.session.call(Call("PUT", path, params, effect="harmless", is_hedged=is_hedged), timeout)
+            yield from self.session.call(renewal, timeout)
         except RefusedError as error:
             if error.code in ("not-held", "lease-not-found"):
                 self._take_away()
@@ -149,9 +151,10 @@ class Place:
         yield Sleep(WATCH_AFTER_SECONDS)
         if description:
             body = to_json(description | {"since": int(time.time())})
+            call = Call("PUT", self._path, {"lease": self.lease}, body, effect="harmless", queue=None)
             # If this fails, the holder only looks older than it is.
             with suppress(Error):
-                yield from self.session.call(Call("PUT", self._path, {"lease": self.lease}, body, effect="harmless"))
+                yield from self.session.call(call)
 
         cursor = None
         while not self.loss():
@@ -166,7 +169,7 @@ class Place:
 
     def _look(self, timeout: float | None = None) -> Steps[Cursor]:
         """Checks that the key is still this holder's. Returns a watch from then on."""
-        call = Call("POST", "/v1/txn", body=to_json({"if": [self.guard().fields]}), effect="harmless")
+        call = Call("POST", "/v1/txn", body=to_json({"if": [self.guard().fields]}), effect="harmless", queue=None)
         reply = parse((yield from self.session.call(call, timeout)))
         if not reply["succeeded"]:
             self._take_away()
@@ -187,7 +190,7 @@ class Place:
     def line_up(self, value: object) -> Steps[Cursor | None]:
         """Joins the queue unless this place is in it. Returns a watch of the place before it, if there is one."""
         prefix = self.key.rpartition("/")[0] + "/"
-        listing = Call("GET", "/v1/keys", {"prefix": prefix, "keys_only": "true"}, patience=PROMPT_SECONDS)
+        listing = Call("GET", "/v1/keys", {"prefix": prefix, "keys_only": "true"}, patience=PROMPT_SECONDS, queue=None)
         own = None
         while own is None:
             # A full store refuses even a put that its condition skips, and the queue must move there, too.

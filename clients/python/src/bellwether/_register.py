@@ -140,7 +140,7 @@ class Presence:
         period, asked_at = self._ttl / 3, now()
         until_renewal = self._renewed_at + period - asked_at
         if self._lease and until_renewal < 0.01:
-            renewal = Call("PUT", f"/v1/leases/{self._lease}", effect="harmless")
+            renewal = Call("PUT", f"/v1/leases/{self._lease}", effect="harmless", queue=None)
             yield from self._session.call(renewal, 2 * period)
             self._renewed_at = asked_at
 

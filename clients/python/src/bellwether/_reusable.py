@@ -4,6 +4,7 @@ Each block gets a context manager of its own, and so its own place in the lock's
 """
 
 import asyncio
+import os
 import threading
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncContextDecorator, ContextDecorator
@@ -16,19 +17,21 @@ class _Blocks(Generic[T]):
     """The running blocks. If one has lost the lock, there can be several, and it must not release its successor."""
 
     def __init__(self) -> None:
-        self._running: list[tuple[object, T]] = []
+        self._running: list[tuple[int, object, T]] = []
 
     def add(self, owner: object, block: T) -> None:
-        self._running.append((owner, block))
+        self._running.append((os.getpid(), owner, block))
 
     def pop(self, owner: object) -> T:
         running = self._running.copy()
         if not running:
             raise RuntimeError("the lock is not held")
+        # A forked child has begun its own blocks inside those of its parent, so it ends them first.
+        running = [it for it in running if it[0] == os.getpid()] or running[::-1]
         # Frameworks may end a block on another thread or task than the one that began it.
-        entry = next((it for it in running if it[0] is owner), running[0])
+        entry = next((it for it in running if it[1] is owner), running[0])
         self._running.remove(entry)
-        return entry[1]
+        return entry[2]
 
 
 class Reusable(AbstractContextManager[T], ContextDecorator):

@@ -6,6 +6,8 @@ nodes advertise are never used, so a tunnel or a load balancer is enough, and th
 A write that got no response may have been applied. It is repeated only with its idempotency key, by which the cluster
 applies it once. From then on, only the cluster's log can say that it failed; every other error means *unknown*.
 
+Calls wait in a queue for their turn, and share one search for the leader and one login (`_sharing`).
+
 A session refuses endpoints that belong to different clusters, because these have different keys and locks. Once it has
 begun, it stays with its cluster and skips strangers, unless another cluster has replaced that at most endpoints.
 """
@@ -13,48 +15,43 @@ begun, it stays with its cluster and skips strangers, unless another cluster has
 import hashlib
 import math
 import uuid
-from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Literal
+from typing import Literal, TypeAlias
+from urllib.parse import urlencode
 
-import httpx
-
-from . import _errors
 from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
+from ._http import NoAnswerError, Request, Response, failure_of, fields_of, message_of
 from ._settings import Login, Settings
-from ._steps import Begin, Sleep, Steps, now
+from ._sharing import Queue, SharedWork
+from ._steps import Sleep, Steps, now
+from ._survey import STATUS_SECONDS, Survey
 from ._values import Json, to_json
 
 # The pauses between attempts double. The longest is much shorter than an election.
 FIRST_PAUSE, LONGEST_PAUSE = 0.01, 0.2
-# A node that takes this much longer for its status than another is probably paused or cut off.
-STATUS_SECONDS = 2.0
-# A search for the leader has at least this long to open a connection, from which the next call profits if need be.
-CONNECT_SECONDS = 5.0
+# During an outage, some call always wants another search. This pause between two of them spares the nodes.
+SEARCH_PAUSE = 0.05
 # The client waits longer than the node does, because the node's response says more than a timeout.
 GRACE_SECONDS = 0.25
 # The `patience` of a small request on which a waiter or a view depends.
 PROMPT_SECONDS = 1.0
 # The longest `timeout` that a node accepts.
 LONGEST_ATTEMPT = 60.0
+# The share of its timeout that a call may spend in a queue. Without a rest, the oldest calls of a backlog would take
+# all connections for attempts that cannot succeed.
+QUEUED_SHARE = 0.9
 # A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
 UPGRADE_SECONDS = 5.0
 
 # An emptied node may have a cluster of its own for this long, before it rejoins the one that calls it.
 REJOIN_SECONDS = 0.5
 
-CLUSTER = "X-Bellwether-Cluster"
-# Failures before any byte of the request was sent.
-NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+CLUSTER = "x-bellwether-cluster"
 # Results that the cluster stores with the idempotency key, so a repetition gets them only if the first attempt did.
 RESULTS = ("precondition-failed", "key-not-found", "no-integer")
-REFUSALS: dict[int, type[Error]] = {
-    401: AuthError,
-    403: AuthError,
-    410: _errors.CompactedError,
-    412: _errors.ConditionFailedError,
-}
+
+QueueName: TypeAlias = Literal["ordinary", "grants"] | None
 
 
 @dataclass(frozen=True)
@@ -72,10 +69,8 @@ class Call:
     """The seconds of silence after which another node is tried, if that is less than a third of the timeout."""
     is_hedged: bool = False
     """The caller sends another call if this one is slow, so an attempt gets all of the time."""
-
-
-class _NoAnswerError(Error):
-    """An attempt failed after its request was sent."""
+    queue: QueueName = "ordinary"
+    """`None` for the calls of a lock, a watch or a registration, which has only one or two at a time."""
 
 
 class Session:
@@ -87,6 +82,8 @@ class Session:
         self._endpoints = settings.endpoints
         self._node: str | None = None
         self._leader: str | None = None
+        # Unlike `_leader`, this stays during an election.
+        self._last_leader: str | None = None
         # A node that has just refused a connection because it has too many. It still answers for its status.
         self._full_node: str | None = None
         # The fingerprint of the cluster, the endpoints that have belonged to it, and its id, which needs a login.
@@ -98,16 +95,31 @@ class Session:
         self._found_at = 0.0
         # `None` before the login, and empty if the cluster needs none.
         self._token: str | None = None
-        # Until then, another call is logging in. Unlike a lock, a time is safe across a fork and a cancellation.
-        self._login_ends_at = 0.0
-        self._refusal: AuthError | None = None
+        # The end of the last search, and what the present or last one says about each endpoint without an answer.
+        self._searched_at = -math.inf
+        self._failures: Mapping[str, str] = {}
+        self.forget_calls()
 
-    def call(self, call: Call, timeout: float | None = None) -> Steps[httpx.Response]:
+    def forget_calls(self) -> None:
+        """After a fork or the end of an event loop, the calls that were running will never finish."""
+        self._queues = {"ordinary": Queue(), "grants": Queue()}
+        self._searches: SharedWork[str] = SharedWork()
+        self._logins: SharedWork[str] = SharedWork()
+        # The earliest deadline of the calls that wait for a search.
+        self._needed_by = math.inf
+
+    def call(self, call: Call, timeout: float | None = None) -> Steps[Response]:
         timeout = self.timeout if timeout is None else timeout
-        deadline, pause = now() + call.wait + timeout, FIRST_PAUSE
+        attempts = self._retry(call, timeout, now())
+        if call.queue is None:
+            return attempts
+        return self._queues[call.queue].run(attempts, begin_by=now() + timeout * QUEUED_SHARE)
+
+    def _retry(self, call: Call, timeout: float, began: float) -> Steps[Response]:
+        deadline, pause = began + call.wait + timeout, FIRST_PAUSE
         key: str | None = None
         doubt: Error | None = None
-        wait_until, patience = now() + call.wait, min(timeout / 3, call.patience)
+        wait_until, patience = began + call.wait, min(timeout / 3, call.patience)
         # The node that has used up the time of an attempt.
         silent: str | None = None
 
@@ -117,7 +129,7 @@ class Session:
         while True:
             node, due = None, math.inf
             try:
-                node = self._node or (yield from self._find_node(deadline))
+                node = self._node or (yield from self._join_search(deadline))
                 if call.effect == "once" and key is None and self._has_keys:
                     key = uuid.uuid4().hex
                 can_repeat = call.effect != "once" or key is not None
@@ -132,10 +144,10 @@ class Session:
                 if doubt is None or error.code in RESULTS:
                     raise
                 raise OutcomeUnknownError(f"{doubt}; then: {error}") from None
-            except (UnavailableError, _NoAnswerError) as error:
+            except (UnavailableError, NoAnswerError) as error:
                 self._leave(node)
                 silent = node if now() >= due else None
-                if isinstance(error, _NoAnswerError) and call.effect == "once":
+                if isinstance(error, NoAnswerError) and call.effect == "once":
                     doubt = doubt or error
                 if doubt and (key is None or now() + pause >= deadline):
                     raise OutcomeUnknownError(f"the write may or may not have been applied: {doubt}") from None
@@ -154,8 +166,28 @@ class Session:
         self._leave(self._node)
 
     def _leave(self, node: str | None) -> None:
-        self._node = None
+        # The late failure of a former node says nothing about the present one.
+        if self._node == node:
+            self._node = None
         self._endpoints = sorted(self._endpoints, key=lambda other: other == node)
+
+    def _join_search(self, deadline: float) -> Steps[str]:
+        deadline = max(deadline, now() + GRACE_SECONDS)
+        self._needed_by = min(self._needed_by, deadline)
+        # Later calls will wait for this search, too.
+        search = self._search(max(deadline, now() + self.timeout))
+        if node := (yield from self._searches.join("leader", search, deadline)):
+            return node
+        raise UnavailableError("; ".join(self._failures.values()) or "no node answered in time")
+
+    def _search(self, deadline: float) -> Steps[str]:
+        try:
+            if (pause := self._searched_at + SEARCH_PAUSE - now()) > 0:
+                yield Sleep(pause)
+            return (yield from self._find_node(deadline))
+        finally:
+            self._searched_at = now()
+            self._needed_by = math.inf
 
     def _find_node(self, deadline: float) -> Steps[str]:
         """Returns the leader, or else the first node that knows one, or else the first that answers."""
@@ -174,13 +206,22 @@ class Session:
         node, status = max(
             answers, key=lambda it: (bool(it[1].get("leaderId")), it[0] != full_node, it[1]["role"] == "leader")
         )
-        self._node, self._leader, self._has_keys = node, status.get("leaderId"), bool(status.get("idempotencyKeys"))
+        # Other threads send as soon as there is a node, so that is set last.
+        self._leader, self._has_keys = status.get("leaderId"), bool(status.get("idempotencyKeys"))
         self._found_at = now()
+        self._node = node
+
+        if self._leader and self._leader != self._last_leader:
+            if self._last_leader:
+                for queue in self._queues.values():
+                    queue.overtake_running()
+            self._last_leader = self._leader
         return node
 
     def _survey(self, deadline: float) -> Steps[list[tuple[str, Json]]]:
         """Returns the status of at least one endpoint. Once the cluster is known, its leader ends the search."""
-        survey = _Survey(self._endpoints, deadline)
+        survey = Survey(self._endpoints, deadline, lambda: self._needed_by)
+        self._failures = survey.failures
         while (answer := (yield from survey.next())) is not None:
             node, status = answer
             is_usable = status["role"] == "leader" and node != self._full_node
@@ -204,13 +245,13 @@ class Session:
             raise UnavailableError(f"only nodes of another cluster answer: {groups}")
         self._cluster, self._members, self._cluster_id = fingerprint, frozenset(), None
 
-    def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[httpx.Response]:
+    def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[Response]:
         params = {**call.params, "timeout": f"{limit * 1000:.0f}ms"}
         if call.effect != "none":
             params["forward"] = "true"
         if call.wait:
             params["wait"] = f"{call.wait * 1000:.0f}ms"
-        target = f"{call.path}?{httpx.QueryParams(params)}"
+        target = f"{call.path}?{urlencode(params)}"
         headers = {**call.headers, **({"Idempotency-Key": key} if key else {})}
         # A node that has come to belong to another cluster then refuses the request.
         own_cluster = None if CLUSTER in call.headers else self._cluster_id
@@ -223,161 +264,53 @@ class Session:
                 token, is_fresh = (yield from self._get_token(node, self._login, max(limit, STATUS_SECONDS))), True
             if token:
                 headers["Authorization"] = f"Bearer {token}"
-            response = yield from _send(
+            response: Response = yield Request(
                 node, call.method, target, call.wait + limit + GRACE_SECONDS, call.body, headers
             )
-            if response.status_code != 401 or not self._login or is_fresh:
+            if response.status != 401 or not self._login or is_fresh:
                 break
             # The token has expired, or authentication was turned on. Another call may have a new one by now.
             if self._token == token:
                 self._token = None
 
-        if not response.is_success:
-            if response.status_code == 503 and response.headers.get("Connection") == "close":
+        if not 200 <= response.status < 300:
+            if response.status == 503 and response.headers.get("connection") == "close":
                 self._full_node = node
-            failure = _failure(node, response)
+            failure = failure_of(node, response)
             if own_cluster and failure.code == "other-cluster":
                 self._cluster_id = None
                 raise UnavailableError(f"{node} belongs to another cluster now")
             raise failure
         self._cluster_id = response.headers.get(CLUSTER, self._cluster_id)
-        if response.headers.get("X-Bellwether-Leader", self._leader) != self._leader:
+        if response.headers.get("x-bellwether-leader", self._leader) != self._leader:
             self._node = None
         return response
 
     def _get_token(self, node: str, login: Login, limit: float) -> Steps[str]:
         """Logs in once for all calls that need a token at the same time."""
-        deadline, earlier = now() + limit, self._refusal
-        while (token := self._token) is None and now() < self._login_ends_at:
-            if now() > deadline:
-                raise UnavailableError("the login has not been answered")
-            yield Sleep(FIRST_PAUSE)
-        if token is not None:
-            return token
-        if self._refusal is not earlier:
-            raise AuthError(str(self._refusal))
+        # A node that has become silent must not hold up the login at its successor.
+        token = yield from self._logins.join(node, self._log_in(node, login, limit), now() + limit)
+        if token is None:
+            raise UnavailableError(f"{node} did not answer the login in time")
+        return token
 
-        self._login_ends_at = now() + limit
+    def _log_in(self, node: str, login: Login, limit: float) -> Steps[str]:
+        # Another login may have ended just before this one began.
+        if (known := self._token) is not None:
+            return known
         try:
-            token = self._token = yield from _log_in(node, login.fields(), limit)
-            return token
-        except AuthError as error:
-            # Each waiting call would try the same password, and count as a guess.
-            self._refusal = error
-            raise
-        finally:
-            self._login_ends_at = 0.0
+            response: Response = yield Request(
+                node, "POST", "/v3/auth/authenticate", limit, to_json(login.fields()), {}
+            )
+        except NoAnswerError as error:
+            # The request that needs the login was not sent, so its outcome is not in doubt.
+            raise UnavailableError(str(error)) from None
 
-
-class _Survey:
-    """Asks one endpoint after the other for its status, and the next one early if an answer is overdue.
-
-    Silence alone does not tell a paused node from a slow link, so only the deadline ends the wait for the first answer.
-    No request is cancelled: a late one still leaves an open connection for the next attempt.
-    """
-
-    def __init__(self, endpoints: Sequence[str], deadline: float) -> None:
-        self.answers: dict[str, Json] = {}
-        self.failures: dict[str, str] = {}
-        self._endpoints = endpoints
-        self._unasked = deque(endpoints)
-        self._pending: set[str] = set()
-        # Other threads append to this.
-        self._results: deque[tuple[str, object]] = deque()
-        self._began = self._asked_at = now()
-        self._deadline = max(deadline, now() + GRACE_SECONDS)
-        self._head_start = min(GRACE_SECONDS, (self._deadline - now()) / (2 * len(endpoints)))
-        # How long after the last request the survey ends.
-        self._grace = math.inf
-
-    def next(self) -> Steps[tuple[str, Json] | None]:
-        """Returns the next answer, or `None` at the end."""
-        while self._pending or self._unasked:
-            waited = now() - self._asked_at
-            if self._results:
-                node, result = self._results.popleft()
-                if self._record(node, result):
-                    return node, self.answers[node]
-            elif self._unasked and (not self._pending or waited > self._head_start):
-                yield self._ask(self._unasked.popleft())
-            elif waited > self._grace or now() > self._deadline:
-                break
-            elif not self.answers and waited > STATUS_SECONDS + self._asked_at - self._began:
-                # A node may be back, or a load balancer may choose another one.
-                self._unasked.extend(self._endpoints)
-            else:
-                yield Sleep(min(0.001 + waited / 10, FIRST_PAUSE))
-        return None
-
-    def _ask(self, node: str) -> Begin:
-        self._pending.add(node)
-        self._asked_at = now()
-        if node not in self.answers:
-            self.failures.setdefault(node, f"{node} did not answer in time")
-        timeout = httpx.Timeout(min(max(self._deadline - now(), CONNECT_SECONDS), LONGEST_ATTEMPT)).as_dict()
-        request = httpx.Request("GET", f"{node}/status?limit=0", extensions={"timeout": timeout})
-        return Begin(request, lambda result: self._results.append((node, result)))
-
-    def _record(self, node: str, result: object) -> bool:
-        self._pending.discard(node)
-        try:
-            status = _status(node, _response(node, result))
-        except (UnavailableError, _NoAnswerError) as error:
-            self.failures[node] = str(error)
-            return False
-
-        self.answers[node] = status
-        self.failures.pop(node, None)
-        # After the leader, a node is asked only for its cluster, which is not worth a long wait.
-        grace = GRACE_SECONDS if status["role"] == "leader" else min(STATUS_SECONDS, (self._deadline - now()) / 2)
-        self._grace = min(self._grace, now() - self._asked_at + grace)
-        return True
-
-
-def _send(
-    node: str, method: str, target: str, limit: float, body: bytes = b"", headers: Mapping[str, str] | None = None
-) -> Steps[httpx.Response]:
-    # A node that cannot be reached must not use up the time for which a request may wait on the server.
-    timeout = httpx.Timeout(limit, connect=min(limit, STATUS_SECONDS)).as_dict()
-    result = yield httpx.Request(method, node + target, content=body, headers=headers, extensions={"timeout": timeout})
-    return _response(node, result)
-
-
-def _response(node: str, result: object) -> httpx.Response:
-    if isinstance(result, httpx.Response):
-        return result
-    why = f"{node}: {str(result) or type(result).__name__}"
-    if "mismatch, certificate is not valid for" in why:
-        why += "; the node's certificate must list this host in subjectAltName, as those of `bellwether certs` do"
-    raise UnavailableError(why) if isinstance(result, NOT_SENT) else _NoAnswerError(why)
-
-
-def parse(response: httpx.Response) -> Json:
-    try:
-        return dict(response.json())
-    except (ValueError, RecursionError) as error:
-        raise Error(f"Python cannot read a value in the response, but `get_bytes` can: {error}") from None
-
-
-def _fields(response: httpx.Response) -> Json:
-    """A proxy's response need not be JSON."""
-    try:
-        fields = response.json()
-    except (ValueError, RecursionError):
-        return {}
-    return fields if isinstance(fields, dict) else {}
-
-
-def _message(node: str, response: httpx.Response) -> str:
-    fields = _fields(response)
-    parts = [str(fields[name]) for name in ("error", "hint") if fields.get(name)]
-    return "; ".join(parts) or f"{node} responded with status {response.status_code}"
-
-
-def _status(node: str, response: httpx.Response) -> Json:
-    if "role" not in (status := _fields(response)):
-        raise UnavailableError(f"{node} does not answer like a Bellwether node: {_message(node, response)}")
-    return status
+        token, message = str(fields_of(response).get("token") or ""), message_of(node, response)
+        if not token and "authentication is not enabled" not in message:
+            raise AuthError(message) if response.status in (400, 401, 403) else UnavailableError(message)
+        self._token = token
+        return token
 
 
 def _fingerprint(status: Json) -> str | None:
@@ -394,28 +327,3 @@ def _clusters(answers: list[tuple[str, Json]]) -> dict[str, list[str]]:
         if fingerprint := _fingerprint(status):
             clusters.setdefault(fingerprint, []).append(node)
     return clusters
-
-
-def _log_in(node: str, login: Json, limit: float) -> Steps[str]:
-    try:
-        response = yield from _send(node, "POST", "/v3/auth/authenticate", limit, to_json(login))
-    except _NoAnswerError as error:
-        # The request that needs the login was not sent, so its outcome is not in doubt.
-        raise UnavailableError(str(error)) from None
-    token, message = _fields(response).get("token"), _message(node, response)
-    if token or "authentication is not enabled" in message:
-        return str(token or "")
-    raise AuthError(message) if response.status_code in (400, 401, 403) else UnavailableError(message)
-
-
-def _failure(node: str, response: httpx.Response) -> Error:
-    fields, status = _fields(response), response.status_code
-    message, code = _message(node, response), fields.get("code")
-    if code == "answer-not-kept":
-        return OutcomeUnknownError(message, code)
-    # A proxy's 502 or 504 has no `outcome`, and says nothing about the write behind it.
-    if fields.get("outcome") == "unknown" or (status >= 500 and fields.get("outcome") != "not_applied"):
-        return _NoAnswerError(message, code)
-    if status in (408, 429) or (status >= 500 and status != 507):
-        return UnavailableError(message, code)
-    return REFUSALS.get(status, RefusedError)(message, code)

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypedDict
 
 import httpx
 
@@ -14,12 +13,6 @@ from . import _contexts
 from ._tls import File, ReloadingContext
 
 DEFAULT_PORT = 4000
-
-
-class HttpOptions(TypedDict):
-    verify: ssl.SSLContext
-    limits: httpx.Limits
-    trust_env: bool
 
 
 @dataclass
@@ -41,7 +34,7 @@ class Settings:
     endpoints: list[str]
     timeout: float
     login: Login | None
-    http: HttpOptions
+    tls: ssl.SSLContext
 
 
 def resolve(
@@ -79,9 +72,7 @@ def resolve(
     user = user or _variable("USER") or found.get("user")
     login = _login(user, password, _variable("PASSWORD_FILE") or found.get("password_file"))
 
-    # The renewal of a lock must never wait for a connection, and a proxy for the internet is not for the cluster.
-    http = HttpOptions(verify=tls, limits=httpx.Limits(max_connections=None), trust_env=False)
-    return Settings(list(dict.fromkeys(urls)), timeout, login, http)
+    return Settings(list(dict.fromkeys(urls)), timeout, login, tls)
 
 
 def _login(user: str | None, password: str | None, file: File | None) -> Login | None:

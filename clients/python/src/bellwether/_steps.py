@@ -2,15 +2,20 @@
 
 import inspect
 import time
+from collections import deque
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias, TypeVar, get_args
 
-import httpx
+from ._http import Request
 
 T = TypeVar("T")
 Steps: TypeAlias = Generator["Step", Any, T]
-"""A request results in its response, or in the network's error. Any other exception is raised in the steps."""
+"""A request results in its response. The network's error, or any other exception, is raised in the steps."""
+
+# Locks and timers cannot wait for arbitrarily long.
+LONGEST_WAIT = 3600.0
 
 
 @dataclass(frozen=True)
@@ -34,13 +39,43 @@ class Job:
 
 @dataclass(frozen=True)
 class Begin:
-    """Sends a request without waiting for it. Unlike a job, this also works while the client is being closed."""
+    """Runs short steps without waiting for them. Unlike a job, this also works while the client is being closed."""
 
-    request: httpx.Request
-    on_result: Callable[[object], None]
+    steps: Steps[Any]
+    on_result: Callable[[Any], None]
+    """Gets the result or the exception, also if the steps are cancelled."""
 
 
-Step: TypeAlias = httpx.Request | Sleep | Job | Begin
+class Signal:
+    """Happens once. Unlike an event of threading or asyncio, it serves both, and has no lock."""
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._wakers: deque[Callable[[], object]] = deque()
+
+    def set(self) -> None:
+        self.is_set = True
+        while self._wakers:
+            # Another thread may have taken the last one.
+            with suppress(IndexError):
+                self._wakers.popleft()()
+
+    def subscribe(self, wake: Callable[[], object]) -> None:
+        """`wake` is called once, as soon as the signal is set."""
+        self._wakers.append(wake)
+        if self.is_set:
+            self.set()
+
+
+@dataclass(frozen=True)
+class Wait:
+    """Like `Sleep`, but the signal ends it early."""
+
+    signal: Signal
+    seconds: float
+
+
+Step: TypeAlias = Request | Sleep | Wait | Job | Begin
 
 
 class Task(Protocol):
@@ -51,6 +86,13 @@ class Task(Protocol):
 
         Just after such a start, a blocking client waits a moment for `is_ready`.
         """
+
+
+def wait_for(signal: Signal, deadline: float) -> Steps[bool]:
+    """Returns whether the signal was set in time."""
+    while not signal.is_set and (left := deadline - now()) > 0:
+        yield Wait(signal, min(left, LONGEST_WAIT))
+    return signal.is_set
 
 
 def until(is_over: Callable[[], bool], steps: Steps[None]) -> Steps[None]:
@@ -85,9 +127,9 @@ def describe(method: Callable[..., object], operation: Callable[..., object], na
     vars(method)["__signature__"] = signature
 
 
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+
+
 def now() -> float:
     """Seconds on a clock that keeps running while this machine is suspended, as a lease does."""
-    for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC"):
-        if hasattr(time, name):
-            return time.clock_gettime(getattr(time, name))
-    return time.monotonic()
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)

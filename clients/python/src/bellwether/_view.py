@@ -85,7 +85,7 @@ class View(Mapping[str, Any]):
         return self._values
 
     def _load(self) -> Steps[None]:
-        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=False)
+        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=False, queue=None)
         values = {key.removeprefix(self._prefix): value for key, value in listing.items()}
         # `==` would take 1 for True.
         if {key: repr(it) for key, it in values.items()} != {key: repr(it) for key, it in self._values.items()}:

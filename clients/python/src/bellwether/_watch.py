@@ -10,8 +10,9 @@ from typing import Generic
 
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
 from ._freshness import POLL_SECONDS, Freshness
-from ._keys import PAGE_ROWS, leader
-from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, parse
+from ._http import parse
+from ._keys import PAGE_ROWS, read_leader
+from ._session import CLUSTER, PROMPT_SECONDS, Call, Session
 from ._steps import Steps, T, until
 from ._values import Change, Json, Leader, key_of, value_of
 
@@ -28,7 +29,7 @@ class Cursor:
         """Returns the next whole revisions, or nothing after `wait`."""
         params = {**self._keys, "since": self.revision, "limit": PAGE_ROWS, "consistency": "linearizable"}
         headers = {CLUSTER: self._cluster} if self._cluster else {}
-        call = Call("GET", "/v1/changes", params, headers=headers, wait=wait, patience=PROMPT_SECONDS)
+        call = Call("GET", "/v1/changes", params, headers=headers, wait=wait, patience=PROMPT_SECONDS, queue=None)
         response = yield from self._session.call(call, timeout)
 
         page = parse(response)
@@ -43,7 +44,7 @@ class Cursor:
 def begin(session: Session, prefix: str, after: int | None = None) -> Steps[Cursor]:
     # This read shows a missing permission at once, and tells the newest revision.
     params: Json = {"prefix": prefix, "limit": 1, "keys_only": "true", "consistency": "linearizable"}
-    response = yield from session.call(Call("GET", "/v1/keys", params))
+    response = yield from session.call(Call("GET", "/v1/keys", params, queue=None))
     newest = parse(response)["revision"]
     after = newest if after is None else after
     _require_reached(newest, after)
@@ -115,7 +116,7 @@ class Leaders(Feed[Leader | None]):
                 self._cursor, self._is_due = (yield from begin(self._session, f"elections/{self._name}/")), True
             return []
 
-        found = [(yield from leader(self._session, self._name))]
+        found = [(yield from read_leader(self._session, self._name, queue=None))]
         last, self._last, self._is_due = self._last, found, False
         return [] if found == last else found
 

@@ -1,0 +1,112 @@
+"""What lies between a client and a node: names with several addresses, proxies, TLS and other event loops."""
+
+import asyncio
+import socket
+import threading
+import time
+from contextlib import ExitStack
+
+import bellwether
+import pytest
+import uvloop
+from support import LossyProxy
+from testkit import DEADLINE_SECONDS
+
+STATUS = b'{"role":"leader","leaderId":"n1"}'
+ENTRY = b'{"value":"red","revision":2,"createRevision":2,"version":1}'
+OK = b"HTTP/1.1 200 OK\r\n"
+
+
+def call(form, endpoints, method, *arguments, **options):
+    async def with_asyncio():
+        async with bellwether.AsyncClient(endpoints, **options) as client:
+            return await getattr(client, method)(*arguments)
+
+    if form == "blocking":
+        with bellwether.Client(endpoints, **options) as client:
+            return getattr(client, method)(*arguments)
+    return (uvloop if form == "uvloop" else asyncio).run(with_asyncio())
+
+
+@pytest.fixture(params=["blocking", "asyncio", "uvloop"])
+def form(request):
+    return request.param
+
+
+def serve(pieces):
+    """Returns the endpoint of a server that answers for its status, and sends these pieces for any other request."""
+    server = socket.create_server(("127.0.0.1", 0))
+
+    def respond():
+        while True:
+            with server.accept()[0] as connection:
+                while b"/status" in connection.recv(65536):
+                    connection.sendall(OK + b"Content-Length: %d\r\n\r\n" % len(STATUS) + STATUS)
+                for piece in pieces:
+                    time.sleep(0.02)
+                    connection.send(piece)
+
+    threading.Thread(target=respond, daemon=True).start()
+    return f"127.0.0.1:{server.getsockname()[1]}"
+
+
+@pytest.mark.parametrize(
+    "pieces",
+    [
+        [b"HTTP/1.1 100 Continue\r\n\r\n", OK, b"Content-Length: %d\r\n\r\n" % len(ENTRY), ENTRY[:9], ENTRY[9:]],
+        [OK + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n" % len(ENTRY), ENTRY + b"\r\n", b"0\r\n\r\n"],
+        [OK + b"Connection: close\r\n\r\n", ENTRY],
+    ],
+)
+def test_a_proxy_may_frame_a_response_in_any_way(form, pieces):
+    assert call(form, serve(pieces), "get", "color") == "red"
+
+
+@pytest.mark.parametrize(
+    "pieces", [[], [OK + b"Content-Length: 100\r\n\r\n", b'{"revision":2}'], [b"not HTTP\r\n\r\n"]]
+)
+def test_a_write_with_a_broken_response_is_unknown(form, pieces):
+    with pytest.raises(bellwether.OutcomeUnknownError):
+        call(form, serve(pieces), "put", "a", 1)
+
+
+def test_a_write_is_repeated_only_with_its_key(form, cluster, client):
+    proxy = LossyProxy(cluster.endpoints[0], b"/increment/", losses=2)
+    assert (call(form, proxy.endpoint, "increment", "count"), client.get("count"), proxy.losses) == (1, 1, 0)
+
+
+def test_large_values_and_odd_keys_pass_tls(form, secured):
+    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
+    key, value = "backup/../é ?%2F", b"\xff" * 1_000_000
+    call(form, secured.endpoints, "put", key, value, **options)
+    assert call(form, secured.endpoints, "list", "backup/", **options) == {key: value}
+    with pytest.raises(bellwether.UnavailableError, match="CERTIFICATE"):
+        call(form, secured.endpoints, "put", key, 1, timeout=1)
+
+
+@pytest.mark.parametrize("form", ["blocking", "asyncio"])
+def test_a_silent_address_of_a_name_leaves_time_for_the_next(form, cluster, monkeypatch):
+    port, look_up = int(cluster.endpoints[0].rpartition(":")[2]), socket.getaddrinfo
+
+    def two_addresses(host, port, family=0, type=0, proto=0, flags=0):
+        hosts = ["127.0.0.2", "127.0.0.1"] if host == "kv.test" and not flags else [host]
+        return [address for it in hosts for address in look_up(it, port, family, type, proto, flags)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
+    with ExitStack() as sockets:
+        # The kernel drops further connection requests while this one is not accepted.
+        sockets.enter_context(socket.create_server(("127.0.0.2", port), backlog=0))
+        sockets.enter_context(socket.create_connection(("127.0.0.2", port)))
+        assert call(form, f"kv.test:{port}", "increment", "count") == 1
+
+
+def test_a_write_has_failed_if_its_nodes_died_while_the_event_loop_was_blocked(cluster):
+    async def main():
+        async with bellwether.AsyncClient(timeout=1) as client:
+            await client.put("a", 1)
+            for node in (1, 2, 3):
+                cluster.cli("node", "kill", f"node-{node}")
+            await client.put("a", 2)
+
+    with pytest.raises(bellwether.UnavailableError):
+        asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
