@@ -6,7 +6,8 @@
 //!
 //! - [`connection`] runs a connection on the right thread.
 //! - [`activity`] knows what a connection is doing, and its deadline.
-//! - [`frames`] checks the frames of HTTP/2 clients, and [`probes`] holds some of their pings back.
+//! - [`frames`] checks the frames of HTTP/2 clients, [`authority`] repairs a header of some, and [`probes`] holds
+//!   some of their pings back.
 //! - [`slot`] keeps one client from taking all connections, and [`responses`] counts what clients get.
 //! - [`websocket`] turns WebSockets into requests.
 //!
@@ -22,6 +23,7 @@
 //! finish, within a time limit. Then it closes: it flushes the replies that are written, and drops the rest.
 
 mod activity;
+mod authority;
 mod connection;
 mod frames;
 mod http2;

@@ -13,6 +13,7 @@ import urllib.parse
 import urllib.request
 
 import aetcd
+import grpc
 import harness
 from harness import CALL_SECONDS, PAUSE_SECONDS, RETRY_SECONDS, TTL_SECONDS, WRITES, ask
 
@@ -166,10 +167,23 @@ async def check_after(client, endpoint, lease_id, lock_key, leader, mutex):
     await elected(endpoint, leader)
 
 
+def several_addresses(endpoints):
+    """gRPC's C core, which etcd's C++ client uses too, names all of them in `:authority`."""
+    addresses = ",".join(urllib.parse.urlsplit(endpoint).netloc for endpoint in endpoints)
+    # Older versions do not escape the commas.
+    for options in ([], [("grpc.default_authority", addresses)]):
+        with grpc.insecure_channel(f"ipv4:///{addresses}", [("grpc.enable_http_proxy", 0), *options]) as channel:
+            # Later calls take the header from HPACK's table, until different timeouts have pushed it out.
+            for call in range(200):
+                assert channel.unary_unary("/etcdserverpb.KV/Range")(b"\n\x01a", timeout=CALL_SECONDS + call / 100)
+    passed("a channel lists several addresses")
+
+
 async def main():
     endpoints = harness.endpoints()
     client = connect(endpoints[0])
     await client.delete_prefix(b"w/")
+    several_addresses(endpoints)
     await keys(client)
     await transactions(client)
     lease = await a_lease(client)
