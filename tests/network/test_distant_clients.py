@@ -185,3 +185,23 @@ def test_the_connections_of_a_vanished_host_end(tmp_path):
 
         site.hosts.drop_larger_than(CLIENT, 0)
         eventually(lambda: connections() == 0, 120, interval=2)
+
+
+def test_a_slow_reader_is_not_taken_for_a_vanished_host(tmp_path):
+    """Its kernel answers, but its TCP window stays closed for longer than a vanished host gets."""
+    with contextlib.closing(Site(tmp_path, 0)) as site:
+        url = f"https://{site.hosts.far(SERVER)}:4001/v1/watch?prefix=app/&since=1"
+        versions = ["http1.1", "http2"]
+        for version in versions:
+            watch = f"curl -sN --noproxy '*' --{version} --cacert certs/ca.crt -u root:change-me '{url}'"
+            reader = f"head -c 1; touch {version}.began; sleep 110; exec cat"
+            site.sh(CLIENT, f"({watch} | ({reader})) &> {version} & until [ -e {version}.began ]; do sleep 0.2; done")
+
+        value = '"' + "x" * 4000 + '"'
+        site.sh(SERVER, f"for n in $(seq 100); do bellwether put app/$n '{value}'; done")
+        eventually(lambda: site.sh(SERVER, "ss -Htno state established").count("timer:(persist") == len(versions))
+        for version in versions:
+            eventually(lambda it=tmp_path / version: '"app/100"' in it.read_text(), 150, interval=1)
+        site.sh(SERVER, "bellwether put app/last 1")
+        for version in versions:
+            eventually(lambda it=tmp_path / version: '"app/last"' in it.read_text())

@@ -30,6 +30,10 @@ pub const MEMBER_PREFACE: &[u8] = b"BELLWETHER MEMBER 1\r\n";
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Moves the stream to the runtime that calls this function. A runtime wakes only for its own streams.
     fn adopt(self: Box<Self>) -> io::Result<BoxStream>;
+
+    /// Lets the stream fail if the other host has vanished. Must be called every few seconds.
+    #[doc(hidden)]
+    fn check_peer(&self) {}
 }
 
 pub type BoxStream = Box<dyn Stream>;
@@ -107,6 +111,10 @@ impl Stream for TcpStream {
     fn adopt(self: Box<Self>) -> io::Result<BoxStream> {
         Ok(Box::new(TcpStream::from_std(self.into_std()?)?))
     }
+
+    fn check_peer(&self) {
+        super::platform::limit_retransmission(&SockRef::from(self), UNACKNOWLEDGED_TIMEOUT);
+    }
 }
 
 /// Limit of connections that wait to be accepted. The kernel does not refuse further connections, but lets
@@ -121,7 +129,7 @@ const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_retries(3);
 
 /// Keepalive pauses while sent data, such as a ping, is unacknowledged. This timeout closes such a connection after
-/// the same 90 s.
+/// the same 90 s, instead of after a quarter of an hour.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(90);
 
 struct RealListener(tokio::net::TcpListener);
@@ -132,7 +140,6 @@ impl Listener for RealListener {
             let (stream, addr) = self.0.accept().await?;
             stream.set_nodelay(true)?;
             SockRef::from(&stream).set_tcp_keepalive(&KEEP_ALIVE)?;
-            super::platform::limit_retransmission(&SockRef::from(&stream), UNACKNOWLEDGED_TIMEOUT);
             // A socket for both families shows a client of IPv4 as `::ffff:10.0.0.1`.
             let addr =
                 if let IpAddr::V4(ip) = addr.ip().to_canonical() { (ip, addr.port()).into() } else { addr };

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -92,6 +92,7 @@ pub struct Activity {
     busy: InflightRequests,
     /// Cancelled when no more requests may begin on this connection.
     closing: CancellationToken,
+    is_peer_check_due: AtomicBool,
 }
 
 /// The events of one connection and their times. The rules for deadlines depend on nothing else.
@@ -121,6 +122,7 @@ impl Activity {
             deadlines: Mutex::new(Deadlines::new(Instant::now())),
             busy,
             closing: draining.child_token(),
+            is_peer_check_due: AtomicBool::new(false),
         })
     }
 
@@ -182,7 +184,15 @@ impl Activity {
     /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
     /// (`full`), idle connections are closed earlier.
     pub fn check(&self, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
+        self.is_peer_check_due.store(true, Ordering::Relaxed);
         self.deadlines.lock().check(Instant::now(), limits, full)
+    }
+
+    /// Returns true once after each [`Activity::check`]. That runs in the task of the connection, which then polls
+    /// its stream, too.
+    pub fn take_peer_check(&self) -> bool {
+        self.is_peer_check_due.load(Ordering::Relaxed)
+            && self.is_peer_check_due.swap(false, Ordering::Relaxed)
     }
 }
 

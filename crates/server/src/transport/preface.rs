@@ -124,6 +124,9 @@ impl AsyncRead for MonitoredStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.activity.take_peer_check() {
+            self.stream.stream.stream.check_peer();
+        }
         if self.frames.as_mut().is_some_and(Frames::take_due_probe) {
             self.first.extend_from_slice(&PROBE);
         }

@@ -11,6 +11,7 @@ use std::os::unix::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::{getsockopt_impl, sockopt_impl};
 use rustix::fs::{Advice, FallocateFlags, MemfdFlags, fadvise, fallocate, memfd_create};
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Pid, Signal};
@@ -218,10 +219,25 @@ fn directories_of<'a>(groups: &'a str, controller: &'a str) -> impl Iterator<Ite
     groups.lines().filter_map(of_line).flatten()
 }
 
-/// Closes a TCP connection whose data stays unacknowledged for this long, instead of after a quarter of an hour.
+sockopt_impl!(
+    /// The first bytes of `struct tcp_info`. Emulators return no more.
+    TcpInfo,
+    GetOnly,
+    libc::IPPROTO_TCP,
+    libc::TCP_INFO,
+    [u8; 4]
+);
+
+/// `TCP_USER_TIMEOUT` also counts the time for which a slow reader keeps its window closed. So it is set only while
+/// the same data is being retransmitted, which a closed window does not cause.
 pub fn limit_retransmission(socket: &socket2::Socket, timeout: Duration) {
-    // Some sandboxes lack this option, which is no reason to refuse a client.
-    let _ = socket.set_tcp_user_timeout(Some(timeout));
+    // A reader whose window is closing may drop a segment or two.
+    const SUSPICIOUS_RETRANSMITS: u8 = 3;
+
+    // Some sandboxes lack these options, which is no reason to end a connection.
+    if let Ok([_state, _congestion, retransmits, _probes]) = nix::sys::socket::getsockopt(socket, TcpInfo) {
+        let _ = socket.set_tcp_user_timeout((retransmits >= SUSPICIOUS_RETRANSMITS).then_some(timeout));
+    }
 }
 
 pub fn tcp_segments() -> Option<Segments> {

@@ -59,7 +59,8 @@ pub fn cpu_limit() -> Option<CpuLimit> {
     None
 }
 
-/// The system's own limit applies.
+/// Closes a TCP connection whose data stays unacknowledged for this long, if it is called every few seconds. Here, the
+/// system's own limit applies.
 pub fn limit_retransmission(_socket: &socket2::Socket, _timeout: Duration) {}
 
 /// The counters of TCP, if the system publishes them.

@@ -233,6 +233,10 @@ impl Stream for TlsStream<BoxStream> {
         *stream = below.adopt()?;
         Ok(self)
     }
+
+    fn check_peer(&self) {
+        self.get_ref().0.check_peer();
+    }
 }
 
 /// A placeholder for a stream that is being moved.
