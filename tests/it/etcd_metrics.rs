@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use bellwether_etcd_api::etcdserverpb::watch_client::WatchClient;
+use bellwether_etcd_api::etcdserverpb::{LeaseKeepAliveRequest, WatchRequest, lease_client::LeaseClient};
+use futures::stream;
+use tokio::net::{TcpListener, TcpStream};
+use tonic::transport::Endpoint;
+
 use crate::support::{Cluster, Etcd, Request, WAIT_TIMEOUT, eventually};
 
 /// The names in etcd 3.7. Counters end with `_total`, and histograms have a `_count`.
@@ -144,4 +150,32 @@ async fn every_metric_has_etcds_name_and_counts() {
     for name in ["etcd_network_peer_sent_bytes_total", "etcd_network_client_grpc_received_bytes_total"] {
         assert!(sum(&figures, name) > 100.0, "{name}");
     }
+}
+
+/// etcd's usual alert counts `Unknown`, `Internal` and `Unavailable` as failures.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_closes_its_streams_is_no_failure_of_the_server() {
+    let node = Cluster::started(1, &[]).await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", relay.local_addr().expect("bound"));
+    let mut to_node = TcpStream::connect(node.url(0).trim_start_matches("http://")).await.expect("connected");
+    let connection = tokio::spawn(async move {
+        let (mut to_client, _) = relay.accept().await.expect("a client");
+        tokio::io::copy_bidirectional(&mut to_client, &mut to_node).await
+    });
+
+    let channel = Endpoint::from_shared(url).expect("a URL").connect().await.expect("connected");
+    let watch = WatchClient::new(channel.clone()).watch(stream::pending::<WatchRequest>()).await;
+    let renewals =
+        LeaseClient::new(channel).lease_keep_alive(stream::pending::<LeaseKeepAliveRequest>()).await;
+    let _open = (watch.expect("a watch"), renewals.expect("a stream"));
+    connection.abort();
+
+    let ended = eventually(WAIT_TIMEOUT, || async {
+        let mut ended = scrape(&node, 0).await;
+        ended.retain(|series, count| series.starts_with("grpc_server_handled_total") && *count > 0.0);
+        if ended.len() == 2 { Ok(ended) } else { Err(format!("{ended:?}")) }
+    })
+    .await;
+    assert!(ended.keys().all(|series| series.contains(r#"grpc_code="Canceled""#)), "{ended:?}");
 }

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use futures::{Stream, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{Api, Refused, Result, RpcResult, requires_leader, timeout_of, within};
 use crate::calls;
@@ -123,7 +123,7 @@ impl Api {
         let replies = replies(api.clone(), request.into_inner());
         Ok(Response::new(Box::pin(async_stream::stream! {
             let _permit = permit;
-            let mut guard = StreamMetricsGuard { api: &api, call, began, error: Some(Status::cancelled("the client left")) };
+            let mut guard = StreamMetricsGuard { api: &api, call, began, error: Some(client_left()) };
             let mut leaderless = std::pin::pin!(api.session.leaderless());
             let mut overdue = std::pin::pin!(tokio::time::sleep(timeout.unwrap_or_default()));
             let mut replies = std::pin::pin!(replies);
@@ -139,10 +139,23 @@ impl Api {
                 }
             };
             if let Some(status) = guard.error.clone() {
+                if is_broken_request(&status) {
+                    guard.error = Some(client_left());
+                }
                 yield Err(status);
             }
         })))
     }
+}
+
+fn client_left() -> Status {
+    Status::cancelled("the client left")
+}
+
+/// Whether the client has reset its stream of requests, or closed its connection. tonic reports that as a server's
+/// error, and keeps the transport's error as the source.
+fn is_broken_request(status: &Status) -> bool {
+    matches!(status.code(), Code::Unknown | Code::Internal) && std::error::Error::source(status).is_some()
 }
 
 /// Counts a stream when it is dropped, because the client may leave at any moment.
