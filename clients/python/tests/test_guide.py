@@ -60,12 +60,34 @@ def test_go(cluster, client, tmp_path):
     assert client.list() == {"color": "red", "backup/progress": 1}
 
 
+def node_program(source, directory):
+    shutil.copytree(ROOT / "tests/etcd/clients/javascript", directory, dirs_exist_ok=True)
+    fetch(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], directory)
+    (directory / "guide.mjs").write_text(f"import {{ Etcd3 }} from 'etcd3';\n{source}process.exit();")
+    return directory / "guide.mjs"
+
+
 def test_node(cluster, client, tmp_path):
-    shutil.copytree(ROOT / "tests/etcd/clients/javascript", tmp_path, dirs_exist_ok=True)
-    fetch(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], tmp_path)
-    (tmp_path / "guide.mjs").write_text(f"import {{ Etcd3 }} from 'etcd3';\n{code('js', cluster)}process.exit();")
-    run("node", tmp_path / "guide.mjs")
+    run("node", node_program(code("js", cluster), tmp_path))
     assert client.list() == {"config/color": "red", "seen": True}
+
+
+# Each client chooses its nodes at random, so some of them depend on the frozen one.
+FROZEN_NODE = """
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+const clients = Array.from({ length: 15 }, connect);
+const watchers = await Promise.all(clients.map((client) => client.watch().key("a").create()));
+const events = Promise.all(watchers.map((it) => Promise.race([once(it, "put"), once(it, "disconnected")])));
+execFileSync(process.env.BELLWETHER, ["node", "pause", "node-2"]);
+await Promise.all(clients.map((client) => client.put("a").value("1")));
+await events;
+"""
+
+
+def test_node_notices_a_frozen_node(cluster, tmp_path):
+    constructor = re.search(r"new Etcd3\(.*?^}\);", code("js", cluster), re.DOTALL | re.MULTILINE)[0]
+    run("node", node_program(f"const connect = () => {constructor}{FROZEN_NODE}", tmp_path))
 
 
 def test_java(cluster, client, tmp_path):

@@ -26,7 +26,7 @@ Examples:
   bellwether lock backup --timeout 0s -- make      give up if somebody holds the lock
   bellwether lock backup                           show whether somebody holds the lock
   bellwether lock --list                           list all locks with their holders
-  bellwether lock backup --release                 take the lock away from a holder that hangs
+  bellwether lock backup --release --token 42      take the lock away from a holder that hangs
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later holder. Systems that \
 the command changes can refuse older numbers. It also gets BELLWETHER_LEASE, and BELLWETHER_LOCK_KEY: a key that \
