@@ -1,0 +1,164 @@
+"""Calls arrive at a fixed rate while the leader is killed, while it is frozen, and while all nodes are silent.
+
+The client has TLS, a login and 1,024 descriptors, and holds a lock. Its even calls are linearizable reads, and each odd
+one increments a key of its own. It ends with its input, and prints these lines, in which TIME is Unix time:
+
+    began TIME
+    lost TIME
+    ok|unknown|failed TIME NUMBER [ERROR]
+"""
+
+import contextlib
+import json
+import os
+import signal
+import ssl
+import subprocess
+import sys
+import time
+import urllib.request
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import bellwether
+from launcher import Launcher
+from testkit import DEADLINE_SECONDS, eventually
+
+RATES = {"asyncio": 500, "threads": 200, "rust": 2000}
+DESCRIPTORS = 1024
+# The time after each fault, which is twice what a client may need to recover.
+CALM_SECONDS = 10
+FROZEN_SECONDS = 5
+SILENT_SECONDS = 15
+
+
+@dataclass
+class Call:
+    number: int
+    due_at: float
+    ended_at: float
+    outcome: str
+    error: str
+
+
+@dataclass
+class Fault:
+    began_at: float
+    recovered_at: float
+    """When a majority had a leader again."""
+
+
+@dataclass
+class History:
+    faults: dict[str, Fault] = field(default_factory=dict)
+    calls: list[Call] = field(default_factory=list)
+    lock_lost_at: float = float("inf")
+    counts: dict[int, int] = field(default_factory=dict)
+    """How often the increment with each number was applied."""
+
+    def avoidable_errors(self) -> list[str]:
+        """Those of the calls during which a majority answered all the time."""
+        silence = self.faults["silent"]
+        failed = [call for call in self.calls if call.outcome != "ok"]
+        return [it.error for it in failed if it.ended_at < silence.began_at or it.due_at > silence.recovered_at]
+
+
+class Cluster:
+    def __init__(self, directory):
+        program = os.environ["BELLWETHER"]
+        subprocess.run([program, "certs", "."], cwd=directory, check=True, capture_output=True)
+        flags = """--listen 127.0.0.1 --cert-file {name}.crt --key-file {name}.key --peer-trusted-ca-file peer-ca.crt
+            --peer-cert-file {name}.peer.crt --peer-key-file {name}.peer.key"""
+        self.nodes = Launcher(program, directory, *flags.split(), scheme="https")
+        self.endpoints = ",".join(self.nodes.urls.values())
+        self.cacert = directory / "ca.crt"
+        self.tls = ssl.create_default_context(cafile=self.cacert)
+        self.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
+    def start(self):
+        self.nodes.start(tls=self.tls)
+        command = [self.nodes.program, "auth", "enable", "--endpoint", self.endpoints, "--cacert", self.cacert]
+        subprocess.run(command, input=b"secret", check=True, capture_output=True)
+
+    def leader(self, but=None):
+        opener = urllib.request.build_opener(
+            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
+        )
+
+        def leads(node):
+            with opener.open(f"{self.nodes.urls[node]}/status?limit=0", timeout=DEADLINE_SECONDS) as response:
+                return json.load(response)["role"] == "leader"
+
+        return eventually(lambda: next(filter(leads, self.nodes.names.keys() - {but}), None), ignoring=(OSError,))
+
+    def kill_leader(self):
+        leader, began_at = self.leader(), time.time()
+        self.nodes.kill(leader)
+        self.leader(but=leader)
+        fault = Fault(began_at, time.time())
+        time.sleep(FROZEN_SECONDS)
+        self.nodes.start(tls=self.tls)
+        return fault
+
+    def freeze_leader(self):
+        leader, began_at = self.leader(), time.time()
+        self.nodes.running[leader].send_signal(signal.SIGSTOP)
+        self.leader(but=leader)
+        fault = Fault(began_at, time.time())
+        time.sleep(FROZEN_SECONDS)
+        self.nodes.running[leader].send_signal(signal.SIGCONT)
+        return fault
+
+    def silence_all(self):
+        began_at = time.time()
+        for node in self.nodes.running.values():
+            node.send_signal(signal.SIGSTOP)
+        time.sleep(SILENT_SECONDS)
+        for node in self.nodes.running.values():
+            node.send_signal(signal.SIGCONT)
+        self.leader()
+        return Fault(began_at, time.time())
+
+
+FAULTS = {"killed": Cluster.kill_leader, "frozen": Cluster.freeze_leader, "silent": Cluster.silence_all}
+
+
+def play(form: str, directory: Path, python_path: str | None = None) -> History:
+    """`python_path` names the source of another Python client. Raises `TimeoutExpired` if the client is stuck."""
+    cluster, history, output = Cluster(directory), History(), directory / "output"
+    program = [sys.executable, Path(__file__).with_name("callers.py"), form]
+    if form == "rust":
+        program = [os.environ["TRAFFIC_EXAMPLE"]]
+    command = ["sh", "-c", f'ulimit -n {DESCRIPTORS} && exec "$@"', "-", *program, cluster.endpoints, str(RATES[form])]
+    env = os.environ | ({"PYTHONPATH": python_path} if python_path else {})
+
+    with contextlib.closing(cluster.nodes), output.open("w") as file:
+        cluster.start()
+        with subprocess.Popen(command, cwd=directory, env=env, stdin=subprocess.PIPE, stdout=file) as client:
+            try:
+                eventually(output.read_text, what="the client begins")
+                time.sleep(CALM_SECONDS / 2)
+                for name, inject in FAULTS.items():
+                    history.faults[name] = inject(cluster)
+                    time.sleep(CALM_SECONDS)
+                client.communicate(timeout=DEADLINE_SECONDS)
+                assert client.returncode == 0
+            finally:
+                client.kill()
+
+        with bellwether.Client(cluster.endpoints, cacert=cluster.cacert, user="root", password="secret") as operator:
+            history.counts = {int(key.removeprefix("count/")): it for key, it in operator.list("count/").items()}
+
+    read_output(output, RATES[form], history)
+    return history
+
+
+def read_output(output, rate, history):
+    first, *lines = output.read_text().splitlines()
+    began_at = float(first.removeprefix("began "))
+    for word, at, *rest in map(str.split, lines):
+        if word == "lost":
+            history.lock_lost_at = float(at)
+        else:
+            number = int(rest[0])
+            history.calls.append(Call(number, began_at + number / rate, float(at), word, " ".join(rest[1:])))
