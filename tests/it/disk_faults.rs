@@ -31,9 +31,12 @@ pub struct SmallDiskCluster {
 impl SmallDiskCluster {
     /// Reports a skip and returns `None` if no small disk can be mounted here.
     pub async fn started(env: &[(&str, &str)]) -> Option<Self> {
+        Self::with_disks_of(DISK_BYTES, env).await
+    }
+
+    pub async fn with_disks_of(bytes: u64, env: &[(&str, &str)]) -> Option<Self> {
         let cluster = Cluster::new(3, env);
-        let disks: Result<_, _> =
-            (0..3).map(|i| SmallDisk::mount(&cluster.data_dir(i), DISK_BYTES)).collect();
+        let disks: Result<_, _> = (0..3).map(|i| SmallDisk::mount(&cluster.data_dir(i), bytes)).collect();
         let disks = disks.inspect_err(|why| skip(&format!("no small disk can be mounted: {why}"))).ok()?;
         cluster.start_all().await;
         cluster.wait_leader().await;

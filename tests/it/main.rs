@@ -94,6 +94,7 @@ mod threads;
 mod tidy;
 mod tls;
 mod top_and_slow_log;
+mod unequal_disks;
 mod upgrade;
 mod users;
 mod volumes;

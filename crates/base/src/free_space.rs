@@ -16,9 +16,11 @@ pub const RESERVE_BYTES: u64 = 64 * MIB;
 pub const SWEEP_BYTES: u64 = 32 * MIB;
 /// Below this, the pages in the database's cache matter while a snapshot is received.
 pub const SNAPSHOT_TIGHT_BYTES: u64 = 32 * MIB;
+/// Below this, deletions get only a small allowance, because other members may have some MiB less than the leader.
+pub const DELETION_FLOOR_BYTES: u64 = 16 * MIB;
 /// A step of a repack and the commit after it need less than this.
 pub const REPACK_BYTES: u64 = 4 * MIB;
-/// Deletions leave room for a commit, and for the small segment with which the log continues on a full disk.
+/// Even the smallest deletions leave room for a commit, and for the small segment with which the log continues on a full disk.
 pub const DELETION_BYTES: u64 = COMMIT_BYTES + MIB;
 /// A snapshot leaves this much, for the database's own pages and for what the log writes meanwhile.
 pub const SNAPSHOT_SPARE_BYTES: u64 = 2 * MIB;

@@ -21,6 +21,7 @@ use super::compression::StoredRow;
 use super::histories::{Histories, HistoriesBuilder, SlottedKey};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
+use super::tombstones::cost;
 use super::types::KeyRange;
 use bellwether_base::types::Revision;
 
@@ -155,6 +156,10 @@ impl History {
         1 + self.older.slices().iter().map(|versions| versions.len() as u64).sum::<u64>()
     }
 
+    fn tombstones(&self) -> u64 {
+        self.older().filter(|version| !version.live).count() as u64 + u64::from(!self.latest().is_live())
+    }
+
     /// The row with the key's value at revision `at` (`None`: the newest), if the key existed then.
     pub fn find(&self, at: Option<Revision>) -> Option<RowId> {
         let at = at.unwrap_or(Revision::MAX);
@@ -184,20 +189,22 @@ impl History {
         self.latest = next.into();
     }
 
-    /// Removes an older version. Returns false if the version is not there.
-    fn forget(&mut self, id: RowId) -> bool {
+    /// Removes an older version, and returns it if it was there.
+    fn forget(&mut self, id: RowId) -> Option<Older> {
         match &mut self.older {
-            OlderVersions::One(version) if version.id() == id => self.older = OlderVersions::None,
-            OlderVersions::None | OlderVersions::One(_) => return false,
+            &mut OlderVersions::One(version) if version.id() == id => {
+                self.older = OlderVersions::None;
+                Some(version)
+            }
+            OlderVersions::None | OlderVersions::One(_) => None,
             OlderVersions::Many(versions) => {
-                let Ok(place) = versions.binary_search_by_key(&id, Older::id) else { return false };
-                versions.remove(place);
+                let removed = versions.remove(versions.binary_search_by_key(&id, Older::id).ok()?);
                 if versions.len() == 1 {
                     self.older = OlderVersions::One(versions[0]);
                 }
+                removed
             }
         }
-        true
     }
 }
 
@@ -317,11 +324,13 @@ impl IndexBuilder {
         // The keys are usually sorted, or consist of long sorted runs. For such input, a stable
         // sort is faster than an unstable one.
         self.keys.sort();
+        let mut tombstone_bytes = 0;
         let order = KeyOrder::from_sorted(self.keys.into_iter().map(|key| {
-            let is_live = self.histories[key.slot].latest().is_live();
-            (key, is_live)
+            let history = &self.histories[key.slot];
+            tombstone_bytes += history.tombstones() * cost(key.as_slice());
+            (key, history.latest().is_live())
         }));
-        KeyIndex { histories: self.histories, order, versions }
+        KeyIndex { histories: self.histories, order, versions, tombstone_bytes }
     }
 }
 
@@ -334,9 +343,15 @@ pub(super) struct KeyIndex {
     order: KeyOrder,
     /// The number of versions of all keys together.
     versions: u64,
+    /// The disk space of those versions that are tombstones.
+    tombstone_bytes: u64,
 }
 
 impl KeyIndex {
+    pub fn tombstone_bytes(&self) -> u64 {
+        self.tombstone_bytes
+    }
+
     /// The number of keys, including deleted ones, and the number of their versions.
     pub fn size(&self) -> (usize, u64) {
         (self.order.len(), self.versions)
@@ -394,6 +409,9 @@ impl KeyIndex {
             None => {}
         }
         self.versions += 1;
+        if !next.is_live() {
+            self.tombstone_bytes += cost(key);
+        }
         Ok((before, next))
     }
 
@@ -414,6 +432,7 @@ impl KeyIndex {
         self.versions += deleted as u64;
         *last = keys.last().map(|last| last.key.clone());
         for SlottedKey { key, slot } in keys {
+            self.tombstone_bytes += cost(&key);
             let history = &mut self.histories[slot];
             history.push(Latest::tombstone(make_tombstone(key, history.latest())?));
         }
@@ -485,12 +504,20 @@ impl KeyIndex {
     pub fn forget(&mut self, key: &[u8], id: RowId) {
         let Some(slot) = self.histories.slot_of(key) else { return };
         let history = &mut self.histories[slot];
-        if history.latest().id != id {
-            self.versions -= u64::from(history.forget(id));
+        let was_live = if history.latest().id != id {
+            let Some(version) = history.forget(id) else { return };
+            version.live
         } else if !history.latest().is_live() && history.versions() == 1 {
             self.histories.remove(slot);
             self.order.remove(key);
-            self.versions -= 1;
+            false
+        } else {
+            return;
+        };
+
+        self.versions -= 1;
+        if !was_live {
+            self.tombstone_bytes -= cost(key);
         }
     }
 }
@@ -510,9 +537,9 @@ mod tests {
         let mut history = History::new(vec![Older::new(id(1), true)], latest(2));
         history.push(latest(3));
         history.push(latest(4));
-        assert!(history.forget(id(1)));
+        assert!(history.forget(id(1)).is_some());
         assert_eq!(history.older().map(|older| older.id()).collect::<Vec<_>>(), [id(2), id(3)]);
-        assert!(history.forget(id(2)));
+        assert!(history.forget(id(2)).is_some());
         assert_eq!(history.find(Some(3)), Some(id(3)));
     }
 }

@@ -56,7 +56,7 @@ impl Deletion {
 }
 
 /// The space of one tombstone, including its share of the page's unused end.
-fn cost(key: &[u8]) -> u64 {
+pub(super) fn cost(key: &[u8]) -> u64 {
     let bytes = key.len() as u64 + OVERHEAD_BYTES;
     PAGE_BYTES.checked_div(PAGE_BYTES / bytes).unwrap_or(bytes.next_power_of_two())
 }
@@ -77,6 +77,12 @@ impl Store {
     pub fn max_tombstone_bytes(&self) -> u64 {
         let stats = self.stats();
         2 * (stats.row_bytes + stats.keys * OVERHEAD_BYTES)
+    }
+
+    /// The space of the tombstones that no compaction has removed yet.
+    #[doc(hidden)]
+    pub fn stored_tombstone_bytes(&self) -> u64 {
+        self.inner.shared.state.read().index.tombstone_bytes()
     }
 
     /// The space that this deletion would take now. The count ends early once it has passed `limit`.

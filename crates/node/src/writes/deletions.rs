@@ -1,8 +1,15 @@
 //! Keeps deletions from filling the disk.
 //!
-//! A deletion writes a tombstone for each key, and frees nothing until it is compacted. It may use the reserve that
-//! other writes must leave, but only half of the room that is left. The other half is for members with a little less
-//! space, and for the next deletion: a compaction cannot remove the tombstones of the newest revision.
+//! A deletion writes a tombstone for each key, and frees nothing until it is compacted. So deletions may use the reserve
+//! that other writes must leave, but only down to a *floor*. The leader knows only its own disk, and the floor is for
+//! members that have less space.
+//!
+//! Below the floor, locks must still be released, and deleting is the way to make room. So the tombstones may still
+//! grow by a small *allowance*, which only a compaction renews. For example, the leader has 24 MiB free when many keys
+//! expire. It deletes keys until it has 15 MiB, and a follower that had 18 MiB keeps 9. The other keys wait.
+//!
+//! One deletion may take only half of the room that is left, because a compaction cannot remove the tombstones of the
+//! newest revision, and the next deletion must fit beside them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,10 +19,20 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::free_space;
 use bellwether_store::{Deletion, Store};
 
+/// The growth of the tombstones below the floor: some ten thousand locks.
+const ALLOWANCE_BYTES: u64 = 1 << 20;
+/// A node that starts below the floor may have used its allowance before, so each restart adds only this much.
+const ALLOWANCE_AT_BOOT_BYTES: u64 = ALLOWANCE_BYTES / 16;
+
 pub struct DeletionRoom {
     disk: Arc<dyn Disk>,
     store: Store,
+    floor_bytes: u64,
+    /// The free space that not even the allowance may use.
     kept_bytes: u64,
+    /// The size that the store's tombstones may reach below the floor. Followers track it too, so that a change of the
+    /// leader renews nothing.
+    max_stored_bytes: AtomicU64,
     /// True while even the deletion of all keys would fit, so that none has to be measured.
     is_ample: AtomicBool,
     /// The space of the deletions that are admitted, but not applied yet.
@@ -33,24 +50,48 @@ impl Drop for Reservation {
 
 impl DeletionRoom {
     pub fn new(disk: Arc<dyn Disk>, store: Store, min_free_bytes: u64) -> Self {
-        let kept_bytes = free_space::DELETION_BYTES.min(min_free_bytes / 4);
-        Self { disk, store, kept_bytes, is_ample: false.into(), reserved: Arc::default() }
+        let floor_bytes = free_space::DELETION_FLOOR_BYTES.min(min_free_bytes / 4);
+        let max_stored_bytes = ALLOWANCE_BYTES.max(store.stored_tombstone_bytes() + ALLOWANCE_AT_BOOT_BYTES);
+        Self {
+            disk,
+            store,
+            floor_bytes,
+            kept_bytes: free_space::DELETION_BYTES.min(floor_bytes),
+            max_stored_bytes: max_stored_bytes.into(),
+            is_ample: false.into(),
+            reserved: Arc::default(),
+        }
     }
 
     /// Must be called as often as the free space is checked.
     pub fn refresh(&self) {
-        self.is_ample.store(self.store.max_tombstone_bytes() < self.limit(), Ordering::Relaxed);
+        let free = self.free_bytes();
+        let renewed = self.store.stored_tombstone_bytes() + ALLOWANCE_BYTES;
+        if free >= self.floor_bytes {
+            self.max_stored_bytes.store(renewed, Ordering::Relaxed);
+        } else {
+            self.max_stored_bytes.fetch_min(renewed, Ordering::Relaxed);
+        }
+        self.is_ample.store(self.store.max_tombstone_bytes() < self.limit(free), Ordering::Relaxed);
     }
 
     pub fn is_ample(&self) -> bool {
         self.is_ample.load(Ordering::Relaxed)
     }
 
-    /// The most bytes that all deletions under way may take together.
-    fn limit(&self) -> u64 {
+    /// The free space once the applied changes have reached the database.
+    fn free_bytes(&self) -> u64 {
         // In this order, rows that are flushed in between count twice rather than not at all.
         let unflushed = self.store.stats().tail_bytes;
-        self.disk.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(unflushed + self.kept_bytes) / 2)
+        self.disk.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(unflushed))
+    }
+
+    /// The most bytes that all deletions under way may take together.
+    fn limit(&self, free: u64) -> u64 {
+        let max_stored = self.max_stored_bytes.load(Ordering::Relaxed);
+        let allowance = max_stored.saturating_sub(self.store.stored_tombstone_bytes());
+        let below_floor = allowance.min(free.saturating_sub(self.kept_bytes));
+        free.saturating_sub(self.floor_bytes).max(below_floor) / 2
     }
 
     /// Keep the result until the deletions are applied. A deletion that finds no key always fits.
@@ -58,7 +99,7 @@ impl DeletionRoom {
         if deletions.is_empty() || self.is_ample() {
             return Ok(None);
         }
-        let (limit, mut bytes) = (self.limit(), 0);
+        let (limit, mut bytes) = (self.limit(self.free_bytes()), 0);
         for deletion in &deletions {
             bytes += self.store.tombstone_bytes(deletion, limit - bytes).await;
             if bytes > limit {
@@ -69,7 +110,7 @@ impl DeletionRoom {
         // Others may have been admitted or applied during the count.
         let others = self.reserved.fetch_add(bytes, Ordering::Relaxed);
         let reservation = Reservation(self.reserved.clone(), bytes);
-        if bytes == 0 || others + bytes <= self.limit() {
+        if bytes == 0 || others + bytes <= self.limit(self.free_bytes()) {
             Ok(Some(reservation))
         } else {
             Err(Error::DiskFull)

@@ -280,6 +280,7 @@ impl Model {
 
     /// Checks that the store gives the same results as the model for all kinds of queries.
     pub fn check(&self, store: &Store) {
+        check_tombstone_bytes(store);
         let leases = store.leases_by_deadline(None, usize::MAX);
         assert_eq!(leases.len(), self.leases.len());
         for (id, lease) in &self.leases {
@@ -409,4 +410,14 @@ fn check_without_values(store: &Store, at: Revision, expected: &[KeyValue]) {
     while read.measure(|kv, value_len| measured.push((kv, value_len))).expect("readable") {}
     let lengths = expected.iter().map(|kv| kv.value.len());
     assert_eq!(measured, keys.into_iter().zip(lengths).collect::<Vec<_>>(), "lengths at revision {at}");
+}
+
+fn check_tombstone_bytes(store: &Store) {
+    let state = store.inner.shared.state.read();
+    let mut bytes = 0;
+    for (key, history) in state.index.after(None) {
+        let tombstones = history.newest_before(Revision::MAX).filter(|version| !version.is_live());
+        bytes += tombstones.count() as u64 * crate::tombstones::cost(key);
+    }
+    assert_eq!(state.index.tombstone_bytes(), bytes);
 }

@@ -1,0 +1,139 @@
+//! Deletions on nearly full disks of unequal size, with the default reserve. The leader admits them by its own free
+//! space, and must leave enough for members that have less.
+
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::disk_faults::SmallDiskCluster;
+use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, Request, SmallDisk, exclusive, seed};
+
+const MIB: u64 = 1 << 20;
+const DISK_BYTES: u64 = 300 * MIB;
+/// The tombstones of each group take 128 KiB, and those of all groups more than any member has free.
+const GROUPS: usize = 240;
+/// So many groups have a lease that expires.
+const LEASES: usize = 80;
+
+async fn write_group(cluster: &Cluster, group: usize, lease: Option<&str>) {
+    let put = |n| json!({"put": format!("k/{group}/{n:0900}"), "value": 1, "lease": lease});
+    let txn = json!({"then": Vec::from_iter((0..128).map(put))}).to_string();
+    cluster.ask_until(0, Request::post("/v1/txn?forward=true", txn), 200).await;
+}
+
+async fn grant(cluster: &Cluster, ttl_s: u64) -> String {
+    let granted = cluster.ask_until(0, Request::post(format!("/v1/leases?ttl={ttl_s}s"), ""), 200).await;
+    granted.json()["lease"].as_str().expect("an id").to_owned()
+}
+
+/// A repeated compaction of the same revision is refused, which is as good.
+async fn compact(cluster: &Cluster) {
+    let newest = cluster.ask_until(0, Request::get("/v1/keys?limit=1&consistency=linearizable"), 200).await;
+    cluster.post(0, &format!("/v1/compact?forward=true&revision={}", newest.json()["revision"]), "").await;
+}
+
+/// Writes all groups, and then leaves so many bytes free on each disk. The leases expire only after that.
+async fn fill(cluster: &Cluster, disks: &[SmallDisk], free: [u64; 3], leases: &[String]) {
+    let filling = async {
+        for group in 0..GROUPS {
+            write_group(cluster, group, leases.get(group).map(String::as_str)).await;
+        }
+        // A node flushes within five seconds, and gives its log back once the disk is tight. Another program takes that.
+        for _ in 0..16 {
+            disks.iter().zip(free).for_each(|(disk, free)| disk.fill(free + 64 * MIB));
+            sleep(Duration::from_millis(500)).await;
+        }
+        for _ in 0..4 {
+            disks.iter().zip(free).for_each(|(disk, free)| disk.fill(free));
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let renewing = async {
+        loop {
+            let renew = |lease| cluster.ask_until(0, Request::put(format!("/v1/leases/{lease}"), ""), 200);
+            futures::future::join_all(leases.iter().map(renew)).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! { _ = renewing => {}, () = filling => {} }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes much, and waits for expiries: .ci/run slow"]
+async fn no_member_stops_that_had_16_mib_and_at_most_8_less_than_the_others() {
+    let _alone = exclusive().await;
+    let seed = seed();
+    println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it unequal_disks -- --ignored");
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;
+    let Some(SmallDiskCluster { disks, cluster }) = started else { return };
+
+    // The first leader has the most, and one follower the least.
+    let leader = cluster.wait_leader().await;
+    let least = rng.random_range(16..=18) * MIB;
+    let mut free = [least + 8 * MIB, least, least + rng.random_range(0..=8) * MIB];
+    free.rotate_right(leader);
+    let mut leases = Vec::new();
+    for _ in 0..LEASES {
+        leases.push(grant(&cluster, rng.random_range(8..=14)).await);
+    }
+    fill(&cluster, &disks, free, &leases).await;
+
+    let mut groups = Vec::from_iter(LEASES..GROUPS);
+    groups.shuffle(&mut rng);
+    let mut statuses = Vec::new();
+    for (step, group) in groups.into_iter().enumerate() {
+        let leader = cluster.wait_leader().await;
+        statuses
+            .push(cluster.delete(leader, &format!("/v1/keys?prefix=k/{group}/&forward=true")).await.status);
+        match rng.random_range(0..40) {
+            0 => {
+                cluster.kill9(leader);
+                cluster.start(leader).await;
+            }
+            1 => {
+                cluster.stop(leader).await;
+                cluster.start(leader).await;
+            }
+            // An early compaction would free so much that no disk ever gets full.
+            2 if step > 120 => compact(&cluster).await,
+            _ => sleep(Duration::from_millis(100)).await,
+        }
+        cluster.check().expect("no member has stopped");
+    }
+
+    assert!([200, 507].iter().all(|status| statuses.iter().any(|it| it == status)), "{statuses:?}");
+    cluster.wait_equal_hashes().await;
+    cluster.check().expect("no member has stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes much: .ci/run slow"]
+async fn below_the_floor_old_tombstones_block_nothing_and_a_compaction_renews_the_allowance() {
+    let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;
+    let Some(SmallDiskCluster { disks, cluster }) = started else { return };
+    let delete = |group| Request::delete(format!("/v1/keys?prefix=k/{group}/&forward=true"));
+    for group in 0..40 {
+        write_group(&cluster, group, None).await;
+    }
+    for group in 0..16 {
+        cluster.ask_until(0, delete(group), 200).await;
+    }
+    for _ in 0..16 {
+        disks.iter().for_each(|disk| disk.fill(12 * MIB));
+        sleep(Duration::from_millis(500)).await;
+    }
+
+    let mut next = 16;
+    while cluster.ask(0, delete(next)).await.status == 200 && next < 40 {
+        next += 1;
+    }
+    assert!((16 + 4..=16 + 8).contains(&next), "{} groups of 128 KiB were deleted", next - 16);
+
+    compact(&cluster).await;
+    cluster.ask_until(0, delete(next), 200).await;
+}
