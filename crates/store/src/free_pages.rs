@@ -13,33 +13,53 @@ use std::ops::Range;
 use bellwether_base::env::File;
 
 use super::database::invalid;
-use super::pages::{Pages, REGION_PAGES, Visit, number};
+use super::pages::{PAGE_BYTES, Pages, REGION_PAGES, Visit, number};
 
 /// The first byte of the key of a region's record.
 const REGION: u8 = 3;
 
 /// The numbers of the pages that were free at the last commit, in order.
 pub(super) fn find(file: &dyn File) -> io::Result<Vec<Range<u64>>> {
+    read(file).map(|allocator| allocator.free)
+}
+
+/// The size that the file needs for all pages that were not free at the last commit.
+pub(super) fn needed_bytes(file: &dyn File) -> io::Result<u64> {
+    let Allocator { mut free, mut end } = read(file)?;
+    while let Some(block) = free.pop_if(|block| block.end == end) {
+        end = block.start;
+    }
+    Ok(end * PAGE_BYTES)
+}
+
+#[derive(Default)]
+struct Allocator {
+    free: Vec<Range<u64>>,
+    /// The first page after its last region.
+    end: u64,
+}
+
+fn read(file: &dyn File) -> io::Result<Allocator> {
     let unreadable = || invalid("the state of its allocator cannot be read");
     let mut pages = Pages::open(file)?;
-    let allocator = pages.system_tree("allocator_state")?;
+    let tree = pages.system_tree("allocator_state")?;
 
-    let mut free = Vec::new();
-    pages.walk(allocator, &mut |found| match found {
+    let mut allocator = Allocator::default();
+    pages.walk(tree, &mut |found| match found {
         Visit::Item { key: [REGION, region @ ..], value } => {
             // Page 0 has the header, and belongs to no region.
             let first_page = 1 + number(region, 0, 4) as u64 * REGION_PAGES;
-            add_region(value, first_page, &mut free).ok_or_else(unreadable)
+            add_region(value, first_page, &mut allocator).ok_or_else(unreadable)
         }
         Visit::Item { .. } => Ok(()),
         Visit::Lost { .. } => Err(unreadable()),
     })?;
 
-    free.sort_unstable_by_key(|block| block.start);
-    if free.windows(2).any(|pair| pair[0].end > pair[1].start) {
+    allocator.free.sort_unstable_by_key(|block| block.start);
+    if allocator.free.windows(2).any(|pair| pair[0].end > pair[1].start) {
         return Err(unreadable());
     }
-    Ok(free)
+    Ok(allocator)
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
@@ -53,9 +73,10 @@ fn part(record: &[u8], list: usize, count: usize, index: usize) -> Option<&[u8]>
 }
 
 /// Adds the free blocks of one region. Returns `None` if its record does not have the expected layout.
-fn add_region(record: &[u8], first_page: u64, free: &mut Vec<Range<u64>>) -> Option<()> {
+fn add_region(record: &[u8], first_page: u64, allocator: &mut Allocator) -> Option<()> {
     let orders = usize::from(*record.first()?) + 1;
     let region_pages = u32_at(record, 4)?;
+    allocator.end = allocator.end.max(first_page + region_pages as u64);
     for order in 0..orders {
         // A bitmap is a tree, of which only the last level has a bit for each block.
         let levels = part(record, 8, orders, order)?;
@@ -66,7 +87,7 @@ fn add_region(record: &[u8], first_page: u64, free: &mut Vec<Range<u64>>) -> Opt
 
         for block in (0..blocks).filter(|block| bits[block / 8] & (1 << (block % 8)) == 0) {
             let start = first_page + ((block as u64) << order);
-            free.push(start..start + (1 << order));
+            allocator.free.push(start..start + (1 << order));
         }
     }
     Some(())

@@ -4,11 +4,15 @@
 //! Each page's checksum is in its parent page. So an intact page is proven to be part of the last commit, and a
 //! corrupt one is located by the keys on either side of it.
 
+mod verify;
+
 use std::io;
+use std::ops::Range;
 
 use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
+pub use self::verify::verify_all;
 use crate::database::invalid;
 
 pub const PAGE_BYTES: u64 = 4096;
@@ -72,13 +76,48 @@ fn root(bytes: &[u8], flag_at: usize, at: usize) -> Option<Link> {
     (number(bytes, flag_at, 1) != 0).then_some(link)
 }
 
+/// The header has two commit slots from byte 64 on. The lowest bit of its byte 9 selects the current one.
+fn slot_range(flags: u8) -> Range<usize> {
+    let start = 64 + SLOT_BYTES * usize::from(flags & 1);
+    start..start + SLOT_BYTES
+}
+
+fn is_intact_slot(slot: &[u8]) -> bool {
+    let end = SLOT_BYTES - CHECKSUM_BYTES;
+    XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)
+}
+
+/// The trees that have the roots of our tables, and of redb's own.
+fn catalogs_in(slot: &[u8]) -> [Tree; 2] {
+    [root(slot, 1, 8), root(slot, 2, 40)].map(|root| Tree { root, ..Tree::default() })
+}
+
+impl Link {
+    /// The place of the page in the file.
+    fn bytes(self) -> Range<u64> {
+        const TWENTY_BITS: u64 = (1 << 20) - 1;
+        // A page number packs the page's order (log2 of its size in pages), its region, and its index in the region.
+        let order = self.number >> 59;
+        let region = self.number >> 20 & TWENTY_BITS;
+        let page = 1 + region * REGION_PAGES + ((self.number & TWENTY_BITS >> order) << order);
+        page * PAGE_BYTES..(page + (1 << order)) * PAGE_BYTES
+    }
+}
+
+impl Tree {
+    /// Decodes an item of a catalog.
+    fn defined_by(value: &[u8]) -> Self {
+        let width = |at| (number(value, at, 1) != 0).then(|| number(value, at + 1, 4) as usize);
+        Self { root: root(value, 9, 10), key_bytes: width(42), value_bytes: width(47) }
+    }
+}
+
 impl<'a> Pages<'a> {
     pub fn open(file: &'a dyn File) -> io::Result<Self> {
         let mut header = [0; HEADER_BYTES];
         file.read_at(0, &mut header)?;
 
-        // The header has two commit slots from byte 64 on. The lowest bit of byte 9 selects the current one.
-        let slot = &mut header[64 + SLOT_BYTES * usize::from(header[9] & 1)..][..SLOT_BYTES].to_vec();
+        let slot = &mut header[slot_range(header[9])].to_vec();
         let mut pages = Self {
             file,
             catalog: Tree::default(),
@@ -87,14 +126,10 @@ impl<'a> Pages<'a> {
             repaired: 0,
         };
 
-        let end = SLOT_BYTES - CHECKSUM_BYTES;
-        if !pages.verify_or_repair(slot, |slot| {
-            XxHash3_128::oneshot(&slot[..end]) == number(slot, end, CHECKSUM_BYTES)
-        }) {
+        if !pages.verify_or_repair(slot, is_intact_slot) {
             return Err(invalid("its header is corrupt"));
         }
-        pages.catalog.root = root(slot, 1, 8);
-        pages.system_catalog.root = root(slot, 2, 40);
+        [pages.catalog, pages.system_catalog] = catalogs_in(slot);
         Ok(pages)
     }
 
@@ -115,8 +150,7 @@ impl<'a> Pages<'a> {
                 return Err(invalid("its list of tables is corrupt"));
             };
             if key == name.as_bytes() {
-                let width = |at| (number(value, at, 1) != 0).then(|| number(value, at + 1, 4) as usize);
-                tree = Tree { root: root(value, 9, 10), key_bytes: width(42), value_bytes: width(47) };
+                tree = Tree::defined_by(value);
             }
             Ok(())
         })?;
@@ -127,7 +161,7 @@ impl<'a> Pages<'a> {
     pub fn walk(&mut self, tree: Tree, each: &mut dyn FnMut(Visit<'_>) -> io::Result<()>) -> io::Result<()> {
         let mut todo = Vec::from_iter(tree.root);
         while let Some(link) = todo.pop() {
-            let mut bytes = self.read(link.number);
+            let mut bytes = self.read(link);
             let is_intact = self
                 .verify_or_repair(&mut bytes, |bytes| Page { bytes, tree }.checksum() == Some(link.checksum));
             let page = Page { bytes: &bytes, tree };
@@ -144,15 +178,10 @@ impl<'a> Pages<'a> {
     }
 
     /// A page that cannot be read is empty, and so counts as corrupt.
-    fn read(&self, number: u64) -> Vec<u8> {
-        const TWENTY_BITS: u64 = (1 << 20) - 1;
-        // A page number packs the page's order (log2 of its size in pages), its region, and its index in the region.
-        let order = number >> 59;
-        let region = number >> 20 & TWENTY_BITS;
-        let page = 1 + region * REGION_PAGES + ((number & TWENTY_BITS >> order) << order);
-
-        let mut bytes = vec![0; (PAGE_BYTES << order) as usize];
-        let read = self.file.read_at(page.saturating_mul(PAGE_BYTES), &mut bytes);
+    fn read(&self, link: Link) -> Vec<u8> {
+        let Range { start, end } = link.bytes();
+        let mut bytes = vec![0; (end - start) as usize];
+        let read = self.file.read_at(start, &mut bytes);
         if read.is_ok() { bytes } else { Vec::new() }
     }
 

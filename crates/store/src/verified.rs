@@ -1,11 +1,11 @@
 //! The database's file, which verifies every page that is read from it.
 //!
-//! redb stores a checksum for each page, but compares them only in a pass over the whole file, which runs at startup
+//! redb stores a checksum for each page, but they are compared only in a pass over the whole file, which runs at startup
 //! (`check`). A bit that flips later would go unnoticed. So this layer below redb keeps a CRC32C of each page in
 //! memory, from the time that the startup check reads the page or redb writes it. That covers every read path, and
 //! the tree's own pages, for 1 MB of memory per GB and no change of the file's format.
 //!
-//! For example, the startup check reads page 7, and redb confirms it. A day later a client reads a key on that
+//! For example, the startup check reads page 7, and finds it intact. A day later a client reads a key on that
 //! page. If the page has another CRC by then, the read fails, and redb never sees the bytes.
 
 use std::io;

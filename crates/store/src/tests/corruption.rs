@@ -95,7 +95,8 @@ async fn a_scrub_finds_whatever_the_startup_check_would_find() {
     let mut refusals = 0;
     for seed in 0..40 {
         let fixture = Fixture::on(intact.copy());
-        assert!(scrub(&fixture.store).expect("intact") > u64::from(KEYS) * 1000);
+        let rows_bytes = fixture.store.stats().row_bytes - fixture.store.saved_bytes();
+        assert!(scrub(&fixture.store).expect("intact") > rows_bytes);
         corrupt_page(&fixture.disk, seed);
         let is_found = scrub(&fixture.store).is_err();
         assert_eq!(is_found, fixture.store.corruption_found().is_some(), "seed {seed}");

@@ -1,6 +1,7 @@
 //! Tests of the whole store: against a model, across crashes, and through snapshots.
 
 mod backups;
+mod check;
 mod checkpoints;
 mod compaction;
 mod compression;
