@@ -26,9 +26,10 @@ use super::{Caller, ReadOptions, Session};
 /// data that the backup needs.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Writes go before backups. Before each part, a backup pauses for this time per write that was
-/// done since the last part, but at most for `MAX_PAUSE`. So it finishes even under many writes.
+/// Writes go before backups. Before each part, a backup pauses for this time per write that was done since the last
+/// part. But it pauses no longer than that part took to make, so even under many writes it works half of the time.
 const PAUSE_PER_WRITE: Duration = Duration::from_micros(500);
+/// A part that took longer than this has waited for the disk or for a core, and so has left time for the writes.
 const MAX_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long the changes after a page are kept from compaction. A continuous backup asks again within a second.
@@ -132,6 +133,8 @@ pub struct BackupParts {
     session: Session,
     /// The store's newest revision when the last part was requested.
     newest: Revision,
+    /// The time for which the last part was awaited.
+    took: Duration,
     _in_progress: oneshot::Sender<()>,
 }
 
@@ -149,9 +152,12 @@ impl BackupParts {
         let written = newest.saturating_sub(std::mem::replace(&mut self.newest, newest));
         if written > 0 {
             let pause = PAUSE_PER_WRITE.saturating_mul(written.try_into().unwrap_or(u32::MAX));
-            tokio::time::sleep(pause.min(MAX_PAUSE)).await;
+            tokio::time::sleep(pause.min(self.took).min(MAX_PAUSE)).await;
         }
+
+        let began = Instant::now();
         let part = self.steps.next().await.and_then(|part| part).map_err(failed)?;
+        self.took = began.elapsed();
         if let Some(part) = &part {
             // A sender that knows the size does not ask again after the last part.
             self.left = self.left.saturating_sub(part.len() as u64);
@@ -298,6 +304,7 @@ impl Session {
             steps: workers.steps_in_background("backup", move || backup.next_chunk()),
             session: self.clone(),
             newest: node.store.revision(),
+            took: Duration::ZERO,
             _in_progress: in_progress,
         })
     }
