@@ -60,7 +60,7 @@ pub struct Compare {
     dir: PathBuf,
 
     /// Give each node a modelled cloud volume with ext4 instead of that disk. Needs root
-    #[arg(long, conflicts_with_all = ["scale", "maintenance"])]
+    #[arg(long, conflicts_with = "scale")]
     volumes: bool,
 
     /// Write the page to this file, and its pictures beside it [default: print the page]
@@ -95,7 +95,7 @@ pub struct Compare {
     #[arg(long, group = "page")]
     coordination: bool,
 
-    /// Measure restart, backup, restore, a new member, compaction and defragmentation instead
+    /// Measure restart, backup, restore, a new member, compaction and defragmentation instead, on an aged store
     #[arg(long, group = "page", conflicts_with = "only")]
     maintenance: bool,
 

@@ -32,13 +32,17 @@ pub struct System {
 impl System {
     /// Prepares three nodes in `dir`.
     pub fn cluster(&self, dir: &Path) -> Result<Cluster> {
+        let cluster = self.cluster_on_plain_disk(dir)?;
+        if self.has_volumes { cluster.on_volumes(None) } else { Ok(cluster) }
+    }
+
+    pub fn cluster_on_plain_disk(&self, dir: &Path) -> Result<Cluster> {
         let setting = self.setting.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
-        let cluster = match self.kind {
+        match self.kind {
             Kind::Bellwether => Cluster::bellwether(&self.program, dir, setting.as_slice()),
             Kind::Etcd => Cluster::etcd(&self.program, dir, NODES, &[ETCD_QUOTA]),
             Kind::ZooKeeper => zookeeper::cluster(&self.program, dir),
-        }?;
-        if self.has_volumes { cluster.on_volumes(None) } else { Ok(cluster) }
+        }
     }
 
     /// The position of the leader among these nodes. Fails if none of them leads.

@@ -32,9 +32,18 @@ pub fn file_bytes(path: &Path) -> Result<u64> {
 
 /// The bytes that a process has fetched from disks. Reads from the kernel's cache do not count.
 pub fn read_bytes(pid: u32) -> Result<u64> {
+    traffic(pid, "read_bytes: ")
+}
+
+/// The bytes that a process has written to files, whether or not they have reached the disk.
+pub fn written_bytes(pid: u32) -> Result<u64> {
+    traffic(pid, "write_bytes: ")
+}
+
+fn traffic(pid: u32, field: &str) -> Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("reading the traffic of a node")?;
-    let bytes = text.lines().find_map(|line| line.strip_prefix("read_bytes: "));
-    Ok(bytes.context("the kernel counts no reads")?.parse()?)
+    let bytes = text.lines().find_map(|line| line.strip_prefix(field));
+    Ok(bytes.context("the kernel counts no traffic")?.parse()?)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! The cluster begins with one node, and a second one joins. That member catches up exactly like a replacement, and
 //! three copies of the data would measure how they share one disk and one page cache.
 
+mod aged;
 pub mod maintenance;
 mod node;
 mod report;
@@ -12,14 +13,8 @@ mod watches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use bellwether_etcd_api::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, SnapshotRequest,
-};
+use anyhow::{Context, Result};
 use bellwether_load::probe::process::CpuTime;
-use bellwether_load::target::etcd::DELETE_RANGE;
-use bellwether_load::target::etcd::grpc::Channel;
-use bellwether_load::target::{Address, Driver};
 use bellwether_testkit::Cluster;
 use rustix::process::Signal;
 use serde::Serialize;
@@ -60,7 +55,7 @@ struct Size {
 
 #[derive(Debug, Serialize)]
 struct Step {
-    title: &'static str,
+    title: String,
     seconds: f64,
     /// The resources that the nodes used for the step. This shows whether a step waits for the CPU or for the disk.
     usage: Usage,
@@ -111,76 +106,34 @@ pub async fn run(compare: &Compare) -> Result<Scale> {
     }
     let mut sizes = Vec::new();
     for keys in keys {
-        let size = measure(&nodes()?, *keys, Copies::LeftOut).await;
+        let size = measure(&nodes()?, *keys).await;
         sizes.push(size.with_context(|| format!("{keys} keys"))?);
     }
     Ok(Scale { circumstances: compare.circumstances().await?, sizes, watches })
 }
 
-/// Whether the steps include those that make a copy of the data, for which the largest size may have no room.
-#[derive(Clone, Copy, PartialEq)]
-enum Copies {
-    Made,
-    LeftOut,
-}
-
-async fn measure(nodes: &Nodes<'_>, keys: u64, copies: Copies) -> Result<Size> {
+async fn measure(nodes: &Nodes<'_>, keys: u64) -> Result<Size> {
     let cluster = &nodes.cluster;
     nodes.start_first().await?;
-    let first = Address::parse(&cluster.url(0))?;
-    let connect = || Channel::open(&first, Driver::Runtime);
     let mut steps = Vec::new();
 
-    let write = async { fill::run(&first, keys, VALUE_BYTES, false).await.map(drop) };
+    let write = async { fill::run(&nodes.first()?, keys, VALUE_BYTES, false).await.map(drop) };
     steps.push(observed(cluster, "write all keys", write).await?);
     sleep(SETTLE).await;
     let disk_mib = allocated_bytes(&cluster.data_dir(0))? as f64 / MIB;
 
     for (title, signal) in [("restart after kill -9", Signal::KILL), ("stop and restart", Signal::TERM)] {
-        let restart = async {
-            cluster.signal(0, signal)?;
-            cluster.wait_end(0).await;
-            nodes.start_first().await
-        };
-        steps.push(timed(cluster, title, restart).await?);
+        steps.push(timed(cluster, title, nodes.restart_first(signal)).await?);
     }
-
-    let backup = async {
-        let call = "/etcdserverpb.Maintenance/Snapshot";
-        let bytes = connect().await?.count_reply(call, &SnapshotRequest {}).await?;
-        ensure!(bytes >= keys * VALUE_BYTES as u64, "the backup has only {bytes} bytes");
-        Ok(())
-    };
-    steps.push(observed(cluster, "download a backup", backup).await?);
-
-    if copies == Copies::Made {
-        nodes.save_backup()?;
-        steps.push(timed(cluster, "restore it", async { nodes.restore_backup() }).await?);
-        steps.push(timed(cluster, "defragment", async { nodes.defragment() }).await?);
-    }
+    steps.push(observed(cluster, "download a backup", nodes.download_backup(keys)).await?);
     steps.push(observed(cluster, "fill a new member", nodes.join_second()).await?);
-
-    let mut revision = 0;
-    let delete = async {
-        let half = DeleteRangeRequest { key: fill::key(0), range_end: fill::key(keys / 2), prev_kv: false };
-        let reply: DeleteRangeResponse = connect().await?.call(DELETE_RANGE, &half).await?;
-        revision = reply.header.context("a reply without a header")?.revision;
-        Ok(())
-    };
-    steps.push(observed(cluster, "delete half of the keys at once", delete).await?);
-
-    let request = CompactionRequest { revision: revision + 1, physical: true };
-    let compact = async { connect().await?.call("/etcdserverpb.KV/Compact", &request).await };
-    steps.push(observed(cluster, "compact them away", compact).await?);
+    steps.push(observed(cluster, "delete half of the keys at once", nodes.delete_half(keys)).await?);
+    steps.push(observed(cluster, "compact them away", nodes.compact()).await?);
     Ok(Size { keys, disk_mib, steps })
 }
 
 /// Times the work while another client writes.
-async fn observed(
-    cluster: &Cluster,
-    title: &'static str,
-    work: impl Future<Output = Result<()>>,
-) -> Result<Step> {
+async fn observed(cluster: &Cluster, title: &str, work: impl Future<Output = Result<()>>) -> Result<Step> {
     let observer = Observer::start(vec![cluster.url(0)], vec![cluster.pid(0)]);
     sleep(QUIET_PERIOD).await;
     let step = timed(cluster, title, work).await?;
@@ -189,18 +142,14 @@ async fn observed(
     Ok(Step { seen: Some(seen), ..step })
 }
 
-async fn timed(
-    cluster: &Cluster,
-    title: &'static str,
-    work: impl Future<Output = Result<()>>,
-) -> Result<Step> {
+async fn timed(cluster: &Cluster, title: &str, work: impl Future<Output = Result<()>>) -> Result<Step> {
     let before = cluster.pids().into_iter().map(|pid| Ok((pid, Usage::of(pid)?))).collect::<Result<_>>()?;
     let began = Instant::now();
-    timeout(TIMEOUT, work).await.context(title)?.context(title)?;
+    timeout(TIMEOUT, work).await.context(title.to_owned())?.context(title.to_owned())?;
     let seconds = began.elapsed().as_secs_f64();
 
     let usage = Usage::since(&before, cluster)?;
-    let step = Step { title, seconds, usage, memory_mib: memory_mib(cluster)?, seen: None };
+    let step = Step { title: title.to_owned(), seconds, usage, memory_mib: memory_mib(cluster)?, seen: None };
     eprintln!("{title}: {seconds:.1} s, {usage:.1?}, {:.0} MiB", step.memory_mib);
     cluster.check()?;
     Ok(step)

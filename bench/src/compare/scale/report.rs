@@ -38,7 +38,7 @@ fn table(Size { keys, disk_mib, steps }: &Size) -> String {
     );
     let rows = steps.iter().map(|step| {
         vec![
-            step.title.to_owned(),
+            step.title.clone(),
             number(Some(step.seconds), 1),
             number(Some(step.usage.cpu_seconds), 1),
             number(Some(step.usage.read_mib), 0),
