@@ -10,8 +10,9 @@ use http::{HeaderValue, Method, Response};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::call_queue::CallQueues;
 use crate::download::Download;
 use crate::download::{Headers, RECEIPT};
 use crate::idempotency::IdempotencyKeys;
@@ -33,6 +34,7 @@ const MAX_REFUSAL_BYTES: usize = 64 * 1024;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Inner>,
+    pub(crate) skips_queue: bool,
 }
 
 pub(crate) struct Inner {
@@ -41,6 +43,12 @@ pub(crate) struct Inner {
     pub endpoints: Vec<String>,
     /// The route of the last successful write. It may be outdated, which shows when it is used.
     pub route: Mutex<Option<Route>>,
+    pub queues: CallQueues,
+    /// Held by the queued call that searches for the route. The others then use its result.
+    pub searching: tokio::sync::Mutex<()>,
+    /// Held by the call that asks the endpoints because its own node is silent. Has the last endpoint that responded,
+    /// and when.
+    pub probing: tokio::sync::Mutex<Option<(String, Instant)>>,
     /// `None` until the endpoints have been compared, and always if there is only one.
     pub home: Mutex<Option<HomeCluster>>,
     /// A leader that other nodes name, but that this client cannot reach.
@@ -129,6 +137,9 @@ impl Client {
             transport,
             endpoints,
             route: Mutex::default(),
+            queues: CallQueues::default(),
+            searching: tokio::sync::Mutex::default(),
+            probing: tokio::sync::Mutex::default(),
             home: Mutex::default(),
             unreachable_leader: Mutex::default(),
             full_node: Mutex::default(),
@@ -140,7 +151,7 @@ impl Client {
             idempotency_keys: IdempotencyKeys::new()?,
             pending_revokes: watch::Sender::new(()),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Arc::new(inner), skips_queue: false })
     }
 
     /// Creates the same client for other nodes.

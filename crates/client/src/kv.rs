@@ -7,6 +7,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::call_queue::CallQueue;
 use crate::client::lock;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{self, Cluster, found, is_replay, parse, unexpected_reply};
@@ -170,7 +171,8 @@ impl Client {
 
     fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
         let target = options.on(target);
-        Read::new(if options.linearizable { target } else { self.with_consistency(target) }, options.timeout)
+        let target = if options.linearizable { target } else { self.with_consistency(target) };
+        Read { queue: Some(CallQueue::Ordinary), ..Read::new(target, options.timeout) }
     }
 
     pub(crate) fn with_consistency(&self, target: Target) -> Target {
@@ -262,6 +264,7 @@ impl Client {
 
     pub(crate) fn key_write(&self, method: Method, target: Target, options: &WriteOptions) -> Write {
         let mut write = Write::new(method, options.on(target), options.timeout);
+        write.queue = Some(CallQueue::Ordinary);
         write.headers.extend(options.header());
         write.repeat = match (options.ack, &options.idempotency_key) {
             (Some(Ack::Leader), None) => Repeat::Never,

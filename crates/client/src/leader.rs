@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
 
 use crate::client::{CALL_TIMEOUT, lock};
 use crate::one_cluster::ANOTHER_CLUSTER;
 use crate::status_poll::{StatusPoll, reasons, require_response};
-use crate::transport::OVERDUE;
+use crate::transport::{OVERDUE, SendError};
 use crate::{Client, Error, NodeStatus, parse_endpoint};
 
 /// The target of a write.
@@ -33,6 +36,24 @@ impl Client {
         let route = self.find_leader(poll).await?;
         self.remember(Some(route.clone()));
         Ok(route)
+    }
+
+    /// Like [`Client::route`], but one call searches at a time. The wait for that ends after `limit`.
+    pub(crate) async fn shared_route(
+        &self,
+        poll: &mut StatusPoll<'_>,
+        limit: Duration,
+    ) -> Result<Route, Error> {
+        let known = lock(&self.inner.route).clone();
+        if let Some(route) = known {
+            return Ok(route);
+        }
+        let Ok(_searching) = timeout(limit, self.inner.searching.lock()).await else {
+            return Err(
+                Error::Timeout { why: SendError::TimedOut.why(&self.endpoints().join(", ")) }.before_write()
+            );
+        };
+        self.route(poll).await
     }
 
     /// A client whose only endpoint leads to the leader itself, if need be through another node.

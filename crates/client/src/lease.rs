@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::Method;
 use serde::{Deserialize, Deserializer, de};
 
+use crate::call_queue::CallQueue;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{found, parse};
 use crate::requests::{Read, Repeat, Write};
@@ -112,7 +113,9 @@ impl Client {
     /// Grants a lease.
     pub async fn grant_lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let target = Target::new("/v1/leases").with_time("ttl", ttl);
-        let response = found(self.write(Write::new(Method::POST, target, DEFAULT_TIMEOUT)).await?)?;
+        let write =
+            Write { queue: Some(CallQueue::Grants), ..Write::new(Method::POST, target, DEFAULT_TIMEOUT) };
+        let response = found(self.write(write).await?)?;
         let body: LeaseBody = parse(&response)?;
         Ok(Lease { id: body.lease, ttl: Duration::from_secs(body.ttl) })
     }

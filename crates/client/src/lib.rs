@@ -6,6 +6,7 @@
 
 mod admin;
 mod boot_clock;
+mod call_queue;
 mod client;
 mod connector;
 mod debug;

@@ -80,7 +80,11 @@ impl Client {
         ttl: Ttl,
     ) -> Result<Write, Error> {
         let options = WriteOptions { condition, ttl, ack: Some(Ack::Quorum), ..WriteOptions::default() };
-        Ok(Write { forwards: true, ..self.key_write(method, Target::of("/key", key)?, &options) })
+        Ok(Write {
+            forwards: true,
+            queue: None,
+            ..self.key_write(method, Target::of("/key", key)?, &options)
+        })
     }
 
     /// Only the first request must succeed. From then on, the waiter outlasts any outage.
@@ -215,8 +219,13 @@ impl Waiter<'_> {
     /// Reads the queue, and waits until it may have moved. This adds no data, so it works on a full store, too.
     async fn look(&mut self) -> Result<Step, Error> {
         let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
-        let queue =
-            self.client.pages(&KeyRange::prefix(&self.prefix), &options).keys_only().read_all().await?;
+        let queue = self
+            .client
+            .without_queue()
+            .pages(&KeyRange::prefix(&self.prefix), &options)
+            .keys_only()
+            .read_all()
+            .await?;
         let key = self.key();
         let Some(own) = queue.entries.iter().find(|place| place.key == key.as_str()) else {
             return Ok(Step::Join);
@@ -258,6 +267,7 @@ impl Waiter<'_> {
                 headers: cluster.headers(),
                 timeout: POLL_TIMEOUT,
                 wait_until: Some(Instant::now() + POLL_WAIT),
+                queue: None,
             };
             let response = found(self.client.read(read).await?)?;
             cluster.learn(response.headers());
@@ -266,7 +276,7 @@ impl Waiter<'_> {
             let page: ChangesBody = parse(&response)?;
             if !page.changes.is_empty()
                 || page.revision < since
-                || self.client.get(&self.key(), &options).await?.is_none()
+                || self.client.without_queue().get(&self.key(), &options).await?.is_none()
             {
                 return Ok(());
             }

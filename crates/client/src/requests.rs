@@ -18,6 +18,7 @@ use http::{Method, Response, StatusCode};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::call_queue::CallQueue;
 use crate::client::lock;
 use crate::jitter::jittered;
 use crate::leader::Route;
@@ -66,6 +67,7 @@ pub(crate) struct Write {
     pub timeout: Duration,
     /// Whether a follower should forward the write, even if the client took it for the leader.
     pub forwards: bool,
+    pub queue: Option<CallQueue>,
 }
 
 impl Write {
@@ -78,6 +80,7 @@ impl Write {
             repeat: Repeat::Keyed(None),
             timeout,
             forwards: false,
+            queue: None,
         }
     }
 
@@ -105,11 +108,12 @@ pub(crate) struct Read {
     pub timeout: Duration,
     /// The node may wait for a change until then. The timeout counts after that.
     pub wait_until: Option<Instant>,
+    pub queue: Option<CallQueue>,
 }
 
 impl Read {
     pub fn new(target: Target, timeout: Duration) -> Self {
-        Self { target, headers: Vec::new(), timeout, wait_until: None }
+        Self { target, headers: Vec::new(), timeout, wait_until: None, queue: None }
     }
 }
 
@@ -154,15 +158,22 @@ impl Deadline {
 impl Client {
     /// Sends a write until it succeeds, fails permanently, or the deadline passes.
     pub(crate) async fn write(&self, write: Write) -> Outcome {
+        let turn = self.wait_for_turn(write.queue, write.timeout).await.map_err(Error::before_write)?;
         self.reach_cluster(write.timeout).await.map_err(Error::before_write)?;
-        let mut deadline = Deadline::after(write.timeout);
-        let mut poll = StatusPoll::new(self, write.timeout);
+        let mut deadline = Deadline::after(turn.time_left);
+        let mut poll = StatusPoll::new(self, turn.time_left);
         let mut earlier = EarlierAttempts::default();
         let mut key = None;
         loop {
+            let routing = async {
+                match write.queue {
+                    Some(_) => self.shared_route(&mut poll, deadline.remaining()).await,
+                    None => self.route(&mut poll).await,
+                }
+            };
             let route = tokio::select! { biased;
                 Some(outcome) = earlier.outcome() => return outcome,
-                route = self.route(&mut poll) => route,
+                route = routing => route,
             };
             let attempt = match route {
                 Err(error @ Error::Unreachable { .. }) if !earlier.may_apply() => return Err(error),
@@ -263,8 +274,9 @@ impl Client {
 
     /// Reads from any node, until the deadline passes.
     pub(crate) async fn read(&self, read: Read) -> Outcome {
+        let turn = self.wait_for_turn(read.queue, read.timeout).await?;
         self.reach_cluster(read.timeout).await?;
-        let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + read.timeout);
+        let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + turn.time_left);
         let mut last: Option<Error> = None;
         let mut overdue = OverdueReads::new();
         loop {

@@ -202,13 +202,21 @@ impl Client {
 
     /// Returns when a connection to `node` is overdue, and another endpoint has responded.
     pub(crate) async fn until_another_responds(&self, node: &str, limit: Duration) {
+        let began = Instant::now();
         sleep(self.inner.transport.overdue_after()).await;
+
+        // All running calls get here at about the same time, and one response serves them all.
+        let mut last_response = self.inner.probing.lock().await;
+        if last_response.as_ref().is_some_and(|(endpoint, at)| endpoint != node && *at >= began) {
+            return;
+        }
         let mut poll = StatusPoll::new(self, limit);
         poll.endpoints.retain(|endpoint| *endpoint != node);
         loop {
             poll.begin_round();
-            while let Some((_, status)) = poll.next(Duration::ZERO).await {
+            while let Some((endpoint, status)) = poll.next(Duration::ZERO).await {
                 if status.is_ok() {
+                    *last_response = Some((endpoint, Instant::now()));
                     return;
                 }
             }
