@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
@@ -10,7 +11,9 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::disk_faults::SmallDiskCluster;
-use crate::support::{Cluster, LONGER_ELECTION_TIMEOUT, Request, SmallDisk, exclusive, seed};
+use crate::support::{
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, SmallDisk, WAIT_TIMEOUT, eventually, exclusive, run_ok, seed,
+};
 
 const MIB: u64 = 1 << 20;
 const DISK_BYTES: u64 = 300 * MIB;
@@ -136,4 +139,52 @@ async fn below_the_floor_old_tombstones_block_nothing_and_a_compaction_renews_th
 
     compact(&cluster).await;
     cluster.ask_until(0, delete(next), 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes much: .ci/run slow"]
+async fn a_large_deletion_at_the_newest_revision_does_not_block_the_way_out() {
+    let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;
+    let Some(SmallDiskCluster { disks, cluster }) = started else { return };
+    for group in (1000..1016).chain(2..6) {
+        write_group(&cluster, group, None).await;
+    }
+    let leader = cluster.wait_leader().await;
+    for _ in 0..16 {
+        for (i, disk) in disks.iter().enumerate() {
+            disk.fill(if i == leader { 23 * MIB } else { 15 * MIB });
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+
+    // The followers exceed their allowance with tombstones that no compaction can remove.
+    cluster.delete(leader, "/v1/keys?prefix=k/10").await.expect(200);
+    cluster.kill9(leader);
+    let survivor = cluster.url(cluster.wait_leader_other_than(leader).await);
+    run_ok(&["del", "--prefix", "k/", "--compact", "--endpoint", &survivor]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "waits for expiries: .ci/run slow"]
+async fn expiries_that_wait_for_room_keep_no_lock_from_ending() {
+    let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;
+    let Some(SmallDiskCluster { disks, cluster }) = started else { return };
+    // Each TTL makes a lease. The allowance has room for about 500 of these keys.
+    let writes = (0..1024).map(|n| Request::put(format!("/key/s/{n:01900}?ttl=20s&forward=true"), "1"));
+    futures::stream::iter(writes)
+        .for_each_concurrent(32, async |put| drop(cluster.ask_until(0, put, 200).await))
+        .await;
+    cluster.post(0, "/v1/locks/dead?ttl=23s", "").await.expect(200);
+    let held = cluster.post(0, "/v1/locks/alive?ttl=600s", "").await.json();
+    disks.iter().for_each(|disk| disk.fill(12 * MIB));
+
+    let gone = async || {
+        disks.iter().for_each(|disk| disk.fill(12 * MIB));
+        let locks = cluster.get(0, "/v1/keys?prefix=locks/dead/").await.json();
+        if locks["count"] == 0 { Ok(()) } else { Err(locks.to_string()) }
+    };
+    eventually(2 * WAIT_TIMEOUT, gone).await;
+    let release = format!("/v1/locks/alive?lease={}", held["lease"].as_str().expect("an id"));
+    cluster.delete(0, &release).await.expect(200);
+    assert!(cluster.get(0, "/v1/keys?prefix=s/&limit=1").await.json()["count"].as_u64() > Some(256));
 }

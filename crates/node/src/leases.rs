@@ -37,7 +37,7 @@ use bellwether_base::error::Result;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{LeaseExpire, LeaseTick};
 use bellwether_raft::Consensus;
-use bellwether_store::{Deletion, Reply, Store};
+use bellwether_store::{Reply, Store};
 
 /// How often a leader reads its clock and checks for expired leases. A lease expires late by this
 /// much at most. The interval is a fraction of `MAX_STEP` in `lease_clock.rs`, so that the clock loses no
@@ -98,6 +98,7 @@ pub struct Leases {
 impl Leases {
     pub async fn run(self) {
         let (mut ticks, mut swept_at) = (self.consensus.ticks(POLL_INTERVAL), Instant::now());
+        let mut postponed_upto = None;
         loop {
             ticks.tick().await;
             let mut has_unused = swept_at.elapsed() >= SWEEP_INTERVAL;
@@ -106,7 +107,7 @@ impl Leases {
             }
             // Expired leases come first, because a client may be waiting for their keys to be deleted.
             loop {
-                while self.propose_next_action().await {}
+                while self.propose_next_action(&mut postponed_upto).await {}
                 has_unused = has_unused && self.expire_unused().await;
                 if !has_unused {
                     break;
@@ -141,15 +142,27 @@ impl Leases {
         self.writes.submit_as_leader(UnusedLeases::command(ids), timeout).await.is_ok() && is_full
     }
 
-    /// Returns true if there may be more to do at once.
-    async fn propose_next_action(&self) -> bool {
+    /// Returns true if there may be more to do at once. While a full disk postpones more leases than one command takes,
+    /// each call continues after `postponed_upto`, so that a later lease with few keys still gets its turn.
+    async fn propose_next_action(&self, postponed_upto: &mut Option<(i64, u64)>) -> bool {
         let Some(clock_ms) = self.clock_if_responsible() else { return false };
         let written_ms = self.store.lease_clock_ms();
         // The response to a keep-alive can be in flight for that long without the election of another leader.
         let grace = self.consensus.timing().lease();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let first = self.store.leases_by_deadline(None, MAX_EXPIRED_AT_ONCE);
-        let first = self.postpone_without_room(first, clock_ms.saturating_sub(grace_ms)).await;
+
+        let after = postponed_upto.take();
+        let mut first = self.store.leases_by_deadline(after, MAX_EXPIRED_AT_ONCE);
+        let last = first.get(MAX_EXPIRED_AT_ONCE - 1).copied();
+        let outcome = self.postpone_without_room(&mut first, clock_ms.saturating_sub(grace_ms)).await;
+        if outcome.is_err() {
+            *postponed_upto = last;
+        }
+        // Later leases say nothing about those before them.
+        if outcome.is_err() || after.is_none() {
+            self.writes.metrics.background.note("delete the keys of an expired lease", &outcome);
+        }
+
         let action = LeaseAction::of(&first, clock_ms, written_ms, grace_ms);
         let full = matches!(&action, LeaseAction::Expire(expire) if expire.ids.len() == MAX_EXPIRED_AT_ONCE);
         let Some(op) = action.command() else { return false };
@@ -163,10 +176,10 @@ impl Leases {
     }
 
     /// Postpones the expired leases for whose tombstones the disk has no room, so that they do not hold up the others.
-    async fn postpone_without_room(&self, mut leases: Vec<(i64, u64)>, until_ms: u64) -> Vec<(i64, u64)> {
+    async fn postpone_without_room(&self, leases: &mut [(i64, u64)], until_ms: u64) -> Result<(), String> {
         let (mut reservations, mut outcome) = (Vec::new(), Ok(()));
         for (id, deadline_ms) in leases.iter_mut().filter(|(_, deadline_ms)| *deadline_ms <= until_ms) {
-            match self.writes.deletion_room.reserve(vec![Deletion::Lease(*id)]).await {
+            match self.writes.deletion_room.reserve_for_expiry(*id).await {
                 Ok(reservation) => reservations.push(reservation),
                 Err(error) => {
                     *deadline_ms = u64::MAX;
@@ -177,8 +190,7 @@ impl Leases {
         if let Err(error) = &outcome {
             tracing::error!("cannot delete the keys of the expired {error}");
         }
-        self.writes.metrics.background.note("delete the keys of an expired lease", &outcome);
-        leases
+        outcome
     }
 
     /// An expiry deletes keys without a client, so the audit log must explain it, too.

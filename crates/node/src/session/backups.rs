@@ -27,7 +27,7 @@ use super::{Caller, ReadOptions, Session};
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes go before backups. Before each part, a backup pauses for this time per write that was done since the last
-/// part. But it pauses no longer than that part took to make, so even under many writes it works half of the time.
+/// part. But it pauses no longer than that part took to make, so even under many writes it works about half of the time.
 const PAUSE_PER_WRITE: Duration = Duration::from_micros(500);
 /// A part that took longer than this has waited for the disk or for a core, and so has left time for the writes.
 const MAX_PAUSE: Duration = Duration::from_millis(20);

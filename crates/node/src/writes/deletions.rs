@@ -14,6 +14,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use futures::FutureExt;
+
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::free_space;
@@ -22,7 +24,9 @@ use bellwether_store::{Deletion, Store};
 /// The growth of the tombstones below the floor: some ten thousand locks.
 const ALLOWANCE_BYTES: u64 = 1 << 20;
 /// A node that starts below the floor may have used its allowance before, so each restart adds only this much.
-const ALLOWANCE_AT_BOOT_BYTES: u64 = ALLOWANCE_BYTES / 16;
+const ALLOWANCE_AT_BOOT_BYTES: u64 = ALLOWANCE_BYTES / 8;
+/// Expiries leave this much of the allowance, so that a backlog of them keeps no client from releasing its lock.
+const KEPT_FOR_CLIENTS_BYTES: u64 = ALLOWANCE_AT_BOOT_BYTES / 2;
 
 pub struct DeletionRoom {
     disk: Arc<dyn Disk>,
@@ -65,14 +69,23 @@ impl DeletionRoom {
 
     /// Must be called as often as the free space is checked.
     pub fn refresh(&self) {
-        let free = self.free_bytes();
+        self.renew_allowance();
+        self.is_ample.store(self.store.max_tombstone_bytes() < self.limit(0), Ordering::Relaxed);
+    }
+
+    fn renew_allowance(&self) {
         let renewed = self.store.stored_tombstone_bytes() + ALLOWANCE_BYTES;
-        if free >= self.floor_bytes {
+        if self.free_bytes() >= self.floor_bytes || self.is_fully_compacted() {
             self.max_stored_bytes.store(renewed, Ordering::Relaxed);
         } else {
             self.max_stored_bytes.fetch_min(renewed, Ordering::Relaxed);
         }
-        self.is_ample.store(self.store.max_tombstone_bytes() < self.limit(free), Ordering::Relaxed);
+    }
+
+    /// The remaining tombstones, however many, then go only after another deletion has made a newer revision.
+    fn is_fully_compacted(&self) -> bool {
+        let (revision, compacted) = self.store.revisions();
+        revision == compacted && self.store.swept(compacted).now_or_never().is_some()
     }
 
     pub fn is_ample(&self) -> bool {
@@ -86,21 +99,33 @@ impl DeletionRoom {
         self.disk.free_bytes().map_or(u64::MAX, |free| free.saturating_sub(unflushed))
     }
 
-    /// The most bytes that all deletions under way may take together.
-    fn limit(&self, free: u64) -> u64 {
+    /// The most bytes that all deletions under way may take together, if they must leave `spared` of the allowance.
+    fn limit(&self, spared: u64) -> u64 {
+        let free = self.free_bytes();
         let max_stored = self.max_stored_bytes.load(Ordering::Relaxed);
-        let allowance = max_stored.saturating_sub(self.store.stored_tombstone_bytes());
+        let allowance = max_stored.saturating_sub(self.store.stored_tombstone_bytes() + spared);
         let below_floor = allowance.min(free.saturating_sub(self.kept_bytes));
         free.saturating_sub(self.floor_bytes).max(below_floor) / 2
     }
 
     /// Keep the result until the deletions are applied. A deletion that finds no key always fits.
     pub async fn reserve(&self, deletions: Vec<Deletion>) -> Result<Option<Reservation>> {
+        self.reserve_sparing(&deletions, 0).await
+    }
+
+    pub async fn reserve_for_expiry(&self, lease: i64) -> Result<Option<Reservation>> {
+        self.reserve_sparing(&[Deletion::Lease(lease)], KEPT_FOR_CLIENTS_BYTES).await
+    }
+
+    async fn reserve_sparing(&self, deletions: &[Deletion], spared: u64) -> Result<Option<Reservation>> {
         if deletions.is_empty() || self.is_ample() {
             return Ok(None);
         }
-        let (limit, mut bytes) = (self.limit(self.free_bytes()), 0);
-        for deletion in &deletions {
+        // A client may have compacted since the last refresh.
+        self.renew_allowance();
+
+        let (limit, mut bytes) = (self.limit(spared), 0);
+        for deletion in deletions {
             bytes += self.store.tombstone_bytes(deletion, limit - bytes).await;
             if bytes > limit {
                 return Err(Error::DiskFull);
@@ -110,7 +135,7 @@ impl DeletionRoom {
         // Others may have been admitted or applied during the count.
         let others = self.reserved.fetch_add(bytes, Ordering::Relaxed);
         let reservation = Reservation(self.reserved.clone(), bytes);
-        if bytes == 0 || others + bytes <= self.limit(self.free_bytes()) {
+        if bytes == 0 || others + bytes <= self.limit(spared) {
             Ok(Some(reservation))
         } else {
             Err(Error::DiskFull)
