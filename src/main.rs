@@ -1,16 +1,40 @@
 //! Parses the command line, runs the command, and turns its result into an exit code.
 
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+use bellwether_base::env::process::memory_limit;
 
 /// `docs/adr/0014-mimalloc.md` explains why this replaces the system's allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The milliseconds for which mimalloc keeps freed memory. The default is a second.
+const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+/// A follower that catches up frees some 50 MiB in that second, for which a smaller limit has no room.
+const TIGHT_MEMORY_BYTES: u64 = 256 << 20;
+
 fn main() -> ExitCode {
     bellwether_base::env::panics::abort_unless_parsing();
     bellwether::cli::answer_shell();
-    match bellwether::cli::Cli::of_process(std::env::args_os()).run() {
+    let cli = bellwether::cli::Cli::of_process(std::env::args_os());
+    if cli.is_node() && memory_limit().is_some_and(|limit| limit < TIGHT_MEMORY_BYTES) {
+        return_freed_memory_at_once();
+    }
+
+    match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
+    }
+}
+
+/// Executes this program again in the same process, because only a variable can configure mimalloc without `unsafe`.
+/// Returns if the variable is set already, or if that fails.
+fn return_freed_memory_at_once() {
+    let mut arguments = std::env::args_os();
+    if std::env::var_os(PURGE_DELAY).is_none()
+        && let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next())
+    {
+        let _ = Command::new(program).arg0(name).args(arguments).env(PURGE_DELAY, "0").exec();
     }
 }

@@ -191,6 +191,12 @@ impl Cli {
         })
     }
 
+    /// Whether the command makes this process a node.
+    #[doc(hidden)]
+    pub fn is_node(&self) -> bool {
+        matches!(self.command, Command::Serve(_) | Command::Etcd(_))
+    }
+
     pub fn run(self) -> Result<(), Failure> {
         match self.command {
             Command::Up(up) => up.run(),

@@ -184,8 +184,25 @@ def backlog():
     assert peaks[1] <= 1.5 * peaks[0]
 
 
+def smallest():
+    """A small store runs in the least memory that a node accepts, also on a follower that catches up in either way."""
+    with machines(4096 * MIB, 64 * MIB) as cluster:
+        load(cluster, 10_000, 100)
+        for name, leave in [("the log", lambda: cluster.stop(2)), ("a snapshot", lambda: wiped_member(cluster))]:
+            leave()
+            churn(cluster, 200)
+            expect_keys(cluster, 10_000)
+            assert ("installed a snapshot" in cluster.log(2).read_text()) == (name == "a snapshot")
+            print(f"in 64 MiB, after catching up from {name}: {[cluster.peak_mib(it) for it in cluster.names]} MiB")
+
+
 # A value of 66,000 bytes takes a page of 128 KiB, which is the worst case.
-CASES = {"small": lambda: operate(1_000_000, 100), "large": lambda: operate(5000, 66_000), "backlog": backlog}
+CASES = {
+    "small": lambda: operate(1_000_000, 100),
+    "large": lambda: operate(5000, 66_000),
+    "backlog": backlog,
+    "smallest": smallest,
+}
 
 if __name__ == "__main__":
     for name in sys.argv[1:] or CASES:
