@@ -1,10 +1,12 @@
 """What lies between a client and a node: names with several addresses, proxies, TLS and other event loops."""
 
 import asyncio
+import gc
+import os
 import socket
 import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import bellwether
 import pytest
@@ -110,3 +112,67 @@ def test_a_write_has_failed_if_its_nodes_died_while_the_event_loop_was_blocked(c
 
     with pytest.raises(bellwether.UnavailableError):
         asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
+
+
+def test_cancelled_calls_leave_the_files_of_the_program_alone(secured):
+    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
+    complaints = []
+
+    async def cancel_after(turns):
+        async with bellwether.AsyncClient(secured.endpoints, **options) as client:
+            await client.get("backup/a")
+            calls = [asyncio.create_task(client.get("backup/a")) for _ in range(3)]
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            for call in calls:
+                call.cancel()
+
+            files = []
+            for _ in range(8):
+                await asyncio.sleep(0)
+                files.append(os.open(os.devnull, os.O_RDONLY))
+            await asyncio.wait(calls)
+        return files
+
+    async def main():
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: complaints.append(context["message"]))
+        for turns in range(1, 25):
+            files = await cancel_after(turns)
+            gc.collect()
+            for file in files:
+                os.close(file)
+
+    uvloop.run(main())
+    assert complaints == []
+
+
+def test_a_slow_handshake_gets_its_time(form, secured):
+    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
+    server = socket.create_server(("127.0.0.1", 0))
+
+    def copy(source, sink):
+        time.sleep(2.5)
+        with source, suppress(OSError):
+            while data := source.recv(65536):
+                sink.sendall(data)
+
+    def relay():
+        while True:
+            client = server.accept()[0]
+            node = socket.create_connection(("127.0.0.1", int(secured.endpoints[0].rpartition(":")[2])))
+            for ends in ((client, node), (node, client)):
+                threading.Thread(target=copy, args=ends, daemon=True).start()
+
+    threading.Thread(target=relay, daemon=True).start()
+    assert call(form, f"127.0.0.1:{server.getsockname()[1]}", "increment", "backup/count", **options) == 1
+
+
+def test_a_second_running_event_loop_is_refused_before_anything_is_sent(cluster, client):
+    async def main():
+        async with bellwether.AsyncClient() as own:
+            await own.get("a")
+            with pytest.raises(RuntimeError, match="another event loop"):
+                await asyncio.to_thread(asyncio.run, own.put("a", 1))
+
+    asyncio.run(main())
+    assert client.list() == {}

@@ -131,6 +131,23 @@ def test_new_calls_overtake_those_that_are_stuck_at_a_frozen_leader(cluster):
     run(main())
 
 
+def test_a_long_search_keeps_asking_the_nodes_that_have_refused(cluster):
+    cluster.cli("node", "pause", "node-1")
+    for node in (2, 3):
+        cluster.cli("node", "kill", f"node-{node}")
+    port = int(cluster.endpoints[1].rpartition(":")[2])
+    with bellwether.Client(timeout=DEADLINE_SECONDS) as own, ThreadPoolExecutor(1) as pool:
+        waiting = pool.submit(own.get, "a")
+        # With pauses that double, these connections would take minutes.
+        with socket.create_server(("127.0.0.1", port)) as stand_in:
+            stand_in.settimeout(10)
+            for _ in range(8):
+                stand_in.accept()[0].close()
+        for node in (2, 3):
+            cluster.cli("node", "start", f"node-{node}")
+        assert waiting.result() is None
+
+
 def test_a_cancelled_call_leaves_its_search_to_the_others(cluster):
     relay = Relay(cluster.endpoints[0], b"/status")
 

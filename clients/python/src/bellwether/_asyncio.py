@@ -78,6 +78,8 @@ class _Driver:
 
     async def run(self, steps: Steps[T], *, outlives_close: bool = False) -> T:
         self.follow_loop()
+        if asyncio.get_running_loop() is not self._loop and not self._is_closed:
+            raise RuntimeError("another event loop is using this AsyncClient; give each loop a client of its own")
         try:
             step = steps.send(None)
             while True:

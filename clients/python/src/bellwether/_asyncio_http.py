@@ -7,6 +7,7 @@ because only the session knows whether that is safe.
 import asyncio
 import socket
 import ssl
+from contextlib import suppress
 from functools import lru_cache
 from itertools import zip_longest
 from typing import Any, TypeAlias
@@ -37,11 +38,12 @@ class Connections:
         # Each node's connections, the most recently used one last. A dict is a stack that any item can leave.
         self._idle: dict[str, dict[_Connection, None]] = {}
         self._lookups: dict[str, asyncio.Task[list[Address]]] = {}
+        self._handshakes: dict[asyncio.Task[Any], socket.socket] = {}
         self._is_closed = False
 
     async def send(self, request: Request) -> Response:
         try:
-            connection = self._take_idle(request.node) or await self._connect_within(request.node, request.timeout)
+            connection = self._take_idle(request.node) or await self._connect_in_time(request)
         except OSError as error:
             raise network_error(request.node, error, was_sent=False) from None
 
@@ -58,6 +60,10 @@ class Connections:
         self._is_closed = True
         for lookup in self._lookups.values():
             lookup.cancel()
+        for connected in self._handshakes.values():
+            _interrupt(connected)
+        if self._handshakes:
+            await asyncio.wait(self._handshakes)
         for connection in self._open.copy():
             connection.fail(ConnectionAbortedError("the client is closed"))
         # The transports close their sockets in the next turn of the loop.
@@ -72,26 +78,38 @@ class Connections:
             connection.fail(ConnectionResetError())
         return None
 
-    async def _connect_within(self, node: str, seconds: float) -> "_Connection":
+    async def _connect_in_time(self, request: Request) -> "_Connection":
         # Before Python 3.12, `wait_for` loses a cancellation that coincides with the result.
-        connecting = asyncio.create_task(self._connect(node))
+        connecting = asyncio.create_task(self._connect(request))
         connecting.add_done_callback(_has_failed)
         try:
-            ended, _ = await asyncio.wait([connecting], timeout=seconds)
+            ended, _ = await asyncio.wait([connecting], timeout=request.timeout)
         finally:
             connecting.cancel()
         if not ended:
             raise TimeoutError("timed out while connecting")
         return connecting.result()
 
-    async def _connect(self, node: str) -> "_Connection":
-        url = _parsed(node)
-        connected = await _connect_to_any(await self._look_up(node))
-        connection = _Connection(connected, self._open, self._idle[node])
+    async def _connect(self, request: Request) -> "_Connection":
+        url = _parsed(request.node)
+        connected = await _connect_to_any(await self._look_up(request.node))
+        connection = _Connection(connected, self._open, self._idle[request.node])
         tls: dict[str, Any] = {}
         if url.scheme == "https":
-            tls = {"ssl": self._tls, "server_hostname": url.raw_host.decode()}
-        await asyncio.get_running_loop().create_connection(lambda: connection, sock=connected, **tls)
+            host = url.raw_host.decode()
+            tls = {"ssl": self._tls, "server_hostname": host, "ssl_handshake_timeout": request.handshake_timeout}
+
+        loop = asyncio.get_running_loop()
+        handshake = asyncio.create_task(loop.create_connection(lambda: connection, sock=connected, **tls))
+        self._handshakes[handshake] = connected
+        handshake.add_done_callback(_has_failed)
+        handshake.add_done_callback(self._handshakes.pop)
+        try:
+            # If this were cancelled, uvloop 0.22 would close the descriptor twice, and so somebody else's file.
+            await asyncio.shield(handshake)
+        except asyncio.CancelledError:
+            _interrupt(connected)
+            raise
         return connection
 
     async def _look_up(self, node: str) -> list[Address]:
@@ -229,6 +247,12 @@ class _Connection(asyncio.Protocol):
 @lru_cache
 def _parsed(node: str) -> httpx.URL:
     return httpx.URL(node)
+
+
+def _interrupt(connected: socket.socket) -> None:
+    """Makes its transport fail, which then closes it."""
+    with suppress(OSError):
+        connected.shutdown(socket.SHUT_RDWR)
 
 
 def _has_failed(task: "asyncio.Task[Any]") -> bool:

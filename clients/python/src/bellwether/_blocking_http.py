@@ -7,6 +7,8 @@ connection is a client of its own, which one thread uses at a time. The session 
 import ssl
 from collections import deque
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import httpx
 
@@ -41,7 +43,7 @@ class Connections:
             request.node + request.target,
             content=request.body,
             headers=request.headers,
-            extensions={"timeout": timeout.as_dict(), "trace": _sockets.trace},
+            extensions={"timeout": timeout.as_dict(), "trace": partial(_trace, request)},
         )
 
         idle = self._idle.setdefault(request.node, deque())
@@ -69,3 +71,10 @@ class Connections:
             with suppress(IndexError):
                 while self.is_closed or idle[0][0] < now() - IDLE_SECONDS:
                     idle.popleft()[1].close()
+
+
+def _trace(request: Request, event: str, details: dict[str, Any]) -> None:
+    # httpx has one timeout for each address and for the handshake. These details are the handshake's arguments.
+    if event == "connection.start_tls.started":
+        details["timeout"] = request.handshake_timeout
+    _sockets.trace(event, details)

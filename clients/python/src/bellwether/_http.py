@@ -36,6 +36,12 @@ class Request:
     """The seconds of silence after which the request fails."""
     body: bytes
     headers: Mapping[str, str]
+    is_patient: bool = False
+    """A slow TLS handshake gets the whole timeout. Otherwise it suggests a frozen node, whose kernel still connects."""
+
+    @property
+    def handshake_timeout(self) -> float:
+        return self.timeout if self.is_patient else min(self.timeout, CONNECT_SECONDS)
 
 
 @dataclass(slots=True)

@@ -38,7 +38,8 @@ def revoke(session: Session, lease: str, key: str, *, is_urgent: bool = False) -
         if error.code == "lease-not-found":
             return False
         log.warning("%s may stay until its lease ends: %s", key, error)
-        with suppress(ClosedError):
+        # An interpreter that is exiting starts no thread.
+        with suppress(ClosedError, RuntimeError):
             yield Job(lambda: _revoke_after_outage(session, lease))
     return True
 

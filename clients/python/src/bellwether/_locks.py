@@ -37,7 +37,7 @@ from ._freshness import log
 from ._http import parse
 from ._keys import raw_txn, result_of, row_of, scan
 from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
-from ._session import GRACE_SECONDS, PROMPT_SECONDS, Call, Session
+from ._session import GRACE_SECONDS, IN_DOUBT, PROMPT_SECONDS, Call, Session
 from ._steps import Job, Sleep, Steps, Task, now, until
 from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
 from ._watch import Cursor
@@ -302,7 +302,7 @@ class Contender:
             except (UnavailableError, OutcomeUnknownError) as error:
                 # A waiter sits an outage out. An unknown write has no lasting effect, because it ends with the lease.
                 if now() >= deadline or not is_waiting:
-                    raise UnavailableError(str(error), error.code) from None
+                    raise UnavailableError(str(error).removeprefix(IN_DOUBT), error.code) from None
                 log.warning("still waiting for %s/%s: %s", self._kind, self._name, error)
             except AuthError as error:
                 refused_at = refused_at or now()

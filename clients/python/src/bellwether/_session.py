@@ -51,6 +51,8 @@ CLUSTER = "x-bellwether-cluster"
 # Results that the cluster stores with the idempotency key, so a repetition gets them only if the first attempt did.
 RESULTS = ("precondition-failed", "key-not-found", "no-integer")
 
+IN_DOUBT = "the write may or may not have been applied: "
+
 QueueName: TypeAlias = Literal["ordinary", "grants"] | None
 
 
@@ -129,7 +131,7 @@ class Session:
         while True:
             node, due = None, math.inf
             try:
-                node = self._node or (yield from self._join_search(deadline))
+                node = self._node or (yield from self._join_search(deadline, timeout))
                 if call.effect == "once" and key is None and self._has_keys:
                     key = uuid.uuid4().hex
                 can_repeat = call.effect != "once" or key is not None
@@ -150,7 +152,7 @@ class Session:
                 if isinstance(error, NoAnswerError) and call.effect == "once":
                     doubt = doubt or error
                 if doubt and (key is None or now() + pause >= deadline):
-                    raise OutcomeUnknownError(f"the write may or may not have been applied: {doubt}") from None
+                    raise OutcomeUnknownError(f"{IN_DOUBT}{doubt}") from None
                 if now() + pause >= deadline:
                     raise UnavailableError(str(error), error.code) from None
 
@@ -171,11 +173,11 @@ class Session:
             self._node = None
         self._endpoints = sorted(self._endpoints, key=lambda other: other == node)
 
-    def _join_search(self, deadline: float) -> Steps[str]:
+    def _join_search(self, deadline: float, timeout: float) -> Steps[str]:
         deadline = max(deadline, now() + GRACE_SECONDS)
         self._needed_by = min(self._needed_by, deadline)
         # Later calls will wait for this search, too.
-        search = self._search(max(deadline, now() + self.timeout))
+        search = self._search(max(deadline, now() + timeout))
         if node := (yield from self._searches.join("leader", search, deadline)):
             return node
         raise UnavailableError("; ".join(self._failures.values()) or "no node answered in time")

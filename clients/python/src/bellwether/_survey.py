@@ -37,7 +37,7 @@ class Survey:
         self._pending: set[str] = set()
         # Other threads append to this.
         self._results: deque[tuple[str, Json | Exception]] = deque()
-        self._began = self._asked_at = self._answered_at = now()
+        self._began = self._round_began = self._asked_at = self._answered_at = now()
         # How long the other nodes may take once one has answered.
         self._grace = STATUS_SECONDS
 
@@ -53,12 +53,19 @@ class Survey:
                 yield self._ask(self._unasked.popleft())
             elif now() > self._ends_at():
                 break
-            elif not self.answers and waited > STATUS_SECONDS + self._asked_at - self._began:
-                # A node may be back, or a load balancer may choose another one.
-                self._unasked.extend(self._endpoints)
+            elif not self.answers and waited > HEAD_START_SECONDS and (due := self._ask_again()):
+                self._unasked.extend(due)
             else:
                 yield Sleep(min(0.001 + waited / 10, LONGEST_SLEEP))
         return None
+
+    def _ask_again(self) -> Sequence[str]:
+        """A node that has refused may be back. Behind a silent endpoint, a load balancer may choose another node."""
+        # Each request to a silent endpoint keeps a connection, so the pause between those doubles.
+        if now() - self._round_began > STATUS_SECONDS + self._round_began - self._began:
+            self._round_began = now()
+            return self._endpoints
+        return [node for node in self._endpoints if node not in self._pending]
 
     def _spare_seconds(self, since: float) -> float:
         # A call that has already given up must not leave the others with the first node that answers.
@@ -98,7 +105,7 @@ class Survey:
 
 
 def _status(node: str, timeout: float) -> Steps[Json]:
-    response: Response = yield Request(node, "GET", "/status?limit=0", timeout, b"", {})
+    response: Response = yield Request(node, "GET", "/status?limit=0", timeout, b"", {}, is_patient=True)
     if "role" not in (status := fields_of(response)):
         raise UnavailableError(f"{node} does not answer like a Bellwether node: {message_of(node, response)}")
     return status
