@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 import bellwether
 import pytest
 import uvloop
+from bellwether.testing import Cluster
 from support import LossyProxy
 from testkit import DEADLINE_SECONDS
 
@@ -146,8 +147,9 @@ def test_cancelled_calls_leave_the_files_of_the_program_alone(secured):
     assert complaints == []
 
 
-def test_a_slow_handshake_gets_its_time(form, secured):
-    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
+@pytest.fixture
+def slow_link():
+    """An endpoint whose handshakes take 2.5 s, and the options for it."""
     server = socket.create_server(("127.0.0.1", 0))
 
     def copy(source, sink):
@@ -159,12 +161,31 @@ def test_a_slow_handshake_gets_its_time(form, secured):
     def relay():
         while True:
             client = server.accept()[0]
-            node = socket.create_connection(("127.0.0.1", int(secured.endpoints[0].rpartition(":")[2])))
+            node = socket.create_connection(("127.0.0.1", int(cluster.endpoints[0].rpartition(":")[2])))
             for ends in ((client, node), (node, client)):
                 threading.Thread(target=copy, args=ends, daemon=True).start()
 
-    threading.Thread(target=relay, daemon=True).start()
-    assert call(form, f"127.0.0.1:{server.getsockname()[1]}", "increment", "backup/count", **options) == 1
+    with Cluster("--tls", "--nodes=1") as cluster:
+        threading.Thread(target=relay, daemon=True).start()
+        yield f"127.0.0.1:{server.getsockname()[1]}", {"cacert": cluster.env["BELLWETHER_CACERT"]}
+
+
+def test_a_slow_handshake_gets_its_time(form, slow_link):
+    endpoint, options = slow_link
+    assert call(form, endpoint, "increment", "backup/count", **options) == 1
+
+
+def test_each_further_connection_gets_that_time_too(slow_link):
+    endpoint, options = slow_link
+
+    async def main():
+        async with bellwether.AsyncClient(endpoint, timeout=20, **options) as client:
+            watches = await asyncio.gather(*(client.watch("backup/") for _ in range(20)))
+            changes = asyncio.gather(*map(anext, watches))
+            await client.put("backup/a", 1)
+            assert {change.value for change in await changes} == {1}
+
+    asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
 
 
 def test_a_second_running_event_loop_is_refused_before_anything_is_sent(cluster, client):

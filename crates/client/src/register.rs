@@ -87,7 +87,7 @@ impl Entry {
 
     async fn put(&self, value: Value, lease: LeaseId) -> Result<Version, Error> {
         let options = WriteOptions { ttl: Ttl::Lease(lease), ..WriteOptions::default() };
-        match self.client.put(&self.key, value.clone(), &options).await {
+        match self.client.without_queue().put(&self.key, value.clone(), &options).await {
             Ok(written) => {
                 Ok(Version { value, lease: Some(lease), revision: written.revision.unwrap_or_default() })
             }

@@ -159,7 +159,7 @@ impl Client {
     /// Sends a write until it succeeds, fails permanently, or the deadline passes.
     pub(crate) async fn write(&self, write: Write) -> Outcome {
         let turn = self.wait_for_turn(write.queue, write.timeout).await.map_err(Error::before_write)?;
-        self.reach_cluster(write.timeout).await.map_err(Error::before_write)?;
+        self.reach_cluster(turn.time_left).await.map_err(Error::before_write)?;
         let mut deadline = Deadline::after(turn.time_left);
         let mut poll = StatusPoll::new(self, turn.time_left);
         let mut earlier = EarlierAttempts::default();
@@ -275,7 +275,7 @@ impl Client {
     /// Reads from any node, until the deadline passes.
     pub(crate) async fn read(&self, read: Read) -> Outcome {
         let turn = self.wait_for_turn(read.queue, read.timeout).await?;
-        self.reach_cluster(read.timeout).await?;
+        self.reach_cluster(turn.time_left).await?;
         let mut deadline = Deadline::at(read.wait_until.unwrap_or_else(Instant::now) + turn.time_left);
         let mut last: Option<Error> = None;
         let mut overdue = OverdueReads::new();

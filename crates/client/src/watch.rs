@@ -150,7 +150,7 @@ impl Client {
         };
         let first = KeyRange::key(if first.is_empty() { "\0" } else { first });
         let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
-        let page = self.pages(&first, &options).keys_only().next().await?;
+        let page = self.without_queue().pages(&first, &options).keys_only().next().await?;
         Ok(page.map_or(0, |page| page.revision))
     }
 }

@@ -124,6 +124,7 @@ class Session:
         wait_until, patience = began + call.wait, min(timeout / 3, call.patience)
         # The node that has used up the time of an attempt.
         silent: str | None = None
+        failed: str | None = None
 
         if not self._has_keys and now() > self._found_at + UPGRADE_SECONDS:
             self._node = None
@@ -141,7 +142,7 @@ class Session:
                 rest = replace(call, wait=max(round(wait_until - now(), 2), 0)) if call.wait else call
                 limit = min(deadline - now() - rest.wait, patience if is_short else timeout, LONGEST_ATTEMPT)
                 due = now() + rest.wait + limit - FIRST_PAUSE
-                return (yield from self._attempt(node, rest, key, max(limit, 0.001)))
+                return (yield from self._attempt(node, rest, key, max(limit, 0.001), is_patient=node == failed))
             except RefusedError as error:
                 if doubt is None or error.code in RESULTS:
                     raise
@@ -149,6 +150,7 @@ class Session:
             except (UnavailableError, NoAnswerError) as error:
                 self._leave(node)
                 silent = node if now() >= due else None
+                failed = node
                 if isinstance(error, NoAnswerError) and call.effect == "once":
                     doubt = doubt or error
                 if doubt and (key is None or now() + pause >= deadline):
@@ -247,7 +249,7 @@ class Session:
             raise UnavailableError(f"only nodes of another cluster answer: {groups}")
         self._cluster, self._members, self._cluster_id = fingerprint, frozenset(), None
 
-    def _attempt(self, node: str, call: Call, key: str | None, limit: float) -> Steps[Response]:
+    def _attempt(self, node: str, call: Call, key: str | None, limit: float, *, is_patient: bool) -> Steps[Response]:
         params = {**call.params, "timeout": f"{limit * 1000:.0f}ms"}
         if call.effect != "none":
             params["forward"] = "true"
@@ -267,7 +269,7 @@ class Session:
             if token:
                 headers["Authorization"] = f"Bearer {token}"
             response: Response = yield Request(
-                node, call.method, target, call.wait + limit + GRACE_SECONDS, call.body, headers
+                node, call.method, target, call.wait + limit + GRACE_SECONDS, call.body, headers, is_patient
             )
             if response.status != 401 or not self._login or is_fresh:
                 break
