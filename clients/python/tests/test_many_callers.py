@@ -34,11 +34,13 @@ class Relay:
         return sum(text in request for request in self.requests.copy())
 
     def _accept(self):
-        while True:
-            client, node = self._server.accept()[0], socket.create_connection(("127.0.0.1", self._port))
-            self.connections += 1
-            for ends in ((client, node), (node, client)):
-                threading.Thread(target=self._copy, args=ends, daemon=True).start()
+        # The cluster may be gone before the last connection is accepted.
+        with suppress(ConnectionError):
+            while True:
+                client, node = self._server.accept()[0], socket.create_connection(("127.0.0.1", self._port))
+                self.connections += 1
+                for ends in ((client, node), (node, client)):
+                    threading.Thread(target=self._copy, args=ends, daemon=True).start()
 
     def _copy(self, source, sink):
         with source, suppress(OSError):

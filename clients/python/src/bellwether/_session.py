@@ -125,6 +125,8 @@ class Session:
         # The node that has used up the time of an attempt.
         silent: str | None = None
         failed: str | None = None
+        # Why the last search has found no node.
+        refusals: str | None = None
 
         if not self._has_keys and now() > self._found_at + UPGRADE_SECONDS:
             self._node = None
@@ -132,7 +134,7 @@ class Session:
         while True:
             node, due = None, math.inf
             try:
-                node = self._node or (yield from self._join_search(deadline, timeout))
+                node = self._node or (yield from self._join_search(deadline, timeout, refusals))
                 if call.effect == "once" and key is None and self._has_keys:
                     key = uuid.uuid4().hex
                 can_repeat = call.effect != "once" or key is not None
@@ -151,6 +153,7 @@ class Session:
                 self._leave(node)
                 silent = node if now() >= due else None
                 failed = node
+                refusals = None if node else str(error)
                 if isinstance(error, NoAnswerError) and call.effect == "once":
                     doubt = doubt or error
                 if doubt and (key is None or now() + pause >= deadline):
@@ -175,14 +178,15 @@ class Session:
             self._node = None
         self._endpoints = sorted(self._endpoints, key=lambda other: other == node)
 
-    def _join_search(self, deadline: float, timeout: float) -> Steps[str]:
+    def _join_search(self, deadline: float, timeout: float, refusals: str | None) -> Steps[str]:
         deadline = max(deadline, now() + GRACE_SECONDS)
         self._needed_by = min(self._needed_by, deadline)
         # Later calls will wait for this search, too.
         search = self._search(max(deadline, now() + timeout))
         if node := (yield from self._searches.join("leader", search, deadline)):
             return node
-        raise UnavailableError("; ".join(self._failures.values()) or "no node answered in time")
+        # A search that the deadline cuts short says less than the one before, such as that a certificate is wrong.
+        raise UnavailableError(refusals or "; ".join(self._failures.values()) or "no node answered in time")
 
     def _search(self, deadline: float) -> Steps[str]:
         try:
