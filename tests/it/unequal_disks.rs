@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use crate::disk_faults::SmallDiskCluster;
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Request, SmallDisk, WAIT_TIMEOUT, eventually, exclusive, run_ok, seed,
+    Cluster, LONGER_ELECTION_TIMEOUT, Request, SmallDisk, WAIT_TIMEOUT, eventually, exclusive, others,
+    run_ok, seed,
 };
 
 const MIB: u64 = 1 << 20;
@@ -39,17 +40,24 @@ async fn compact(cluster: &Cluster) {
     cluster.post(0, &format!("/v1/compact?forward=true&revision={}", newest.json()["revision"]), "").await;
 }
 
-/// Writes all groups, and then leaves so many bytes free on each disk. The leases expire only after that.
-async fn fill(cluster: &Cluster, disks: &[SmallDisk], free: [u64; 3], leases: &[String]) {
+/// Gives all disks equally little space, until the nodes have flushed, have given their logs back, and have stopped
+/// handing the leadership to the one that was filled last. Returns the leader.
+async fn fill_equally(cluster: &Cluster, disks: &[SmallDisk], free: u64) -> usize {
+    for _ in 0..16 {
+        disks.iter().for_each(|disk| disk.fill(free));
+        sleep(Duration::from_millis(500)).await;
+    }
+    cluster.wait_leader().await
+}
+
+/// Writes all groups, and then leaves so many bytes free on each disk, beginning with the leader's. The leases expire
+/// only after that.
+async fn fill(cluster: &Cluster, disks: &[SmallDisk], mut free: [u64; 3], leases: &[String]) {
     let filling = async {
         for group in 0..GROUPS {
             write_group(cluster, group, leases.get(group).map(String::as_str)).await;
         }
-        // A node flushes within five seconds, and gives its log back once the disk is tight. Another program takes that.
-        for _ in 0..16 {
-            disks.iter().zip(free).for_each(|(disk, free)| disk.fill(free + 64 * MIB));
-            sleep(Duration::from_millis(500)).await;
-        }
+        free.rotate_right(fill_equally(cluster, disks, 40 * MIB).await);
         for _ in 0..4 {
             disks.iter().zip(free).for_each(|(disk, free)| disk.fill(free));
             sleep(Duration::from_millis(500)).await;
@@ -76,10 +84,8 @@ async fn no_member_stops_that_had_16_mib_and_at_most_8_less_than_the_others() {
     let Some(SmallDiskCluster { disks, cluster }) = started else { return };
 
     // The first leader has the most, and one follower the least.
-    let leader = cluster.wait_leader().await;
     let least = rng.random_range(16..=18) * MIB;
-    let mut free = [least + 8 * MIB, least, least + rng.random_range(0..=8) * MIB];
-    free.rotate_right(leader);
+    let free = [least + 8 * MIB, least, least + rng.random_range(0..=8) * MIB];
     let mut leases = Vec::new();
     for _ in 0..LEASES {
         leases.push(grant(&cluster, rng.random_range(8..=14)).await);
@@ -126,10 +132,7 @@ async fn below_the_floor_old_tombstones_block_nothing_and_a_compaction_renews_th
     for group in 0..16 {
         cluster.ask_until(0, delete(group), 200).await;
     }
-    for _ in 0..16 {
-        disks.iter().for_each(|disk| disk.fill(12 * MIB));
-        sleep(Duration::from_millis(500)).await;
-    }
+    fill_equally(&cluster, &disks, 12 * MIB).await;
 
     let mut next = 16;
     while cluster.ask(0, delete(next)).await.status == 200 && next < 40 {
@@ -149,13 +152,12 @@ async fn a_large_deletion_at_the_newest_revision_does_not_block_the_way_out() {
     for group in (1000..1016).chain(2..6) {
         write_group(&cluster, group, None).await;
     }
-    let leader = cluster.wait_leader().await;
-    for _ in 0..16 {
-        for (i, disk) in disks.iter().enumerate() {
-            disk.fill(if i == leader { 23 * MIB } else { 15 * MIB });
-        }
-        sleep(Duration::from_millis(500)).await;
+    let leader = fill_equally(&cluster, &disks, 23 * MIB).await;
+    for follower in others(leader) {
+        disks[follower].fill(15 * MIB);
     }
+    // Until they have checked their space.
+    sleep(Duration::from_secs(1)).await;
 
     // The followers exceed their allowance with tombstones that no compaction can remove.
     cluster.delete(leader, "/v1/keys?prefix=k/10").await.expect(200);
