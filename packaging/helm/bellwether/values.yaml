@@ -20,7 +20,8 @@ storage:
   size: 10Gi
   className: ""
 
-# A node fits its caches to the memory limit. It needs at least 64Mi.
+# A node fits its caches to the memory limit. It needs at least 64Mi. The limit includes the page cache, so 1Gi keeps
+# about 200 MB of data cached. With more data, backups, large lists and new members are limited by the volume's IOPS.
 resources:
   requests: {cpu: 250m, memory: 512Mi}
   limits: {memory: 1Gi}
