@@ -33,13 +33,10 @@ def recovery(history: scenario.History, name: str) -> str:
     return "never" if seconds > scenario.CALM_SECONDS - 1 else f"{seconds:.1f}"
 
 
-def recovery_row(title: str, form: str, source: str | None) -> str:
+def recovery_row(title: str, form: str) -> str:
     with tempfile.TemporaryDirectory() as directory:
-        try:
-            history = scenario.play(form, Path(directory), source)
-            cells = [*(recovery(history, name) for name in scenario.FAULTS), f"{len(history.avoidable_errors()):,}"]
-        except subprocess.TimeoutExpired:
-            cells = ["stuck"] * (len(scenario.FAULTS) + 1)
+        history = scenario.play(form, Path(directory))
+    cells = [*(recovery(history, name) for name in scenario.FAULTS), f"{len(history.avoidable_errors()):,}"]
     return f"| {title} | {scenario.RATES[form]:,} | {' | '.join(cells)} |"
 
 
@@ -72,13 +69,8 @@ def main(earlier: Path) -> None:
         str(earlier / "src"),
         re.findall(r'(?m)^version = "(.*)"', (earlier / "pyproject.toml").read_text()),
     )
-    recoveries = [
-        recovery_row("`AsyncClient`", "asyncio", None),
-        recovery_row(f"`AsyncClient` {version}", "asyncio", source),
-        recovery_row("`Client`, 200 threads", "threads", None),
-        recovery_row(f"`Client` {version}, 200 threads", "threads", source),
-        recovery_row("Rust", "rust", None),
-    ]
+    titles = {"asyncio": "`AsyncClient`", "threads": "`Client`, 200 threads", "rust": "Rust"}
+    recoveries = [recovery_row(title, form) for form, title in titles.items()]
     libraries: list[tuple[str, str, str | None]] = []
     for name in ("AsyncClient", "Client"):
         libraries += [(f"`{name}`", name, None), (f"`{name}` {version}", name, source)]
@@ -99,7 +91,7 @@ Measured with the release build and Python {platform.python_version()}, on {os.c
 Calls arrive at a fixed rate, without waiting for each other, through one client with TLS, a login, default timeouts and \
 {scenario.DESCRIPTORS:,} descriptors. Half of them are linearizable reads, and half are increments. The table shows the seconds \
 from the cluster's recovery until no new call fails or takes more than {SLOW_SECONDS} s, in one run. *Never* means not within \
-{scenario.CALM_SECONDS - 1} s, and *stuck* that the client had not finished a minute after its last call.
+{scenario.CALM_SECONDS - 1} s.
 
 | client | calls a second | leader killed | leader frozen | all nodes silent for {scenario.SILENT_SECONDS} s | failed calls while a majority answered |
 |---|---:|---:|---:|---:|---:|"""

@@ -123,18 +123,16 @@ class Cluster:
 FAULTS = {"killed": Cluster.kill_leader, "frozen": Cluster.freeze_leader, "silent": Cluster.silence_all}
 
 
-def play(form: str, directory: Path, python_path: str | None = None) -> History:
-    """`python_path` names the source of another Python client. Raises `TimeoutExpired` if the client is stuck."""
+def play(form: str, directory: Path) -> History:
     cluster, history, output = Cluster(directory), History(), directory / "output"
     program = [sys.executable, Path(__file__).with_name("callers.py"), form]
     if form == "rust":
         program = [os.environ["TRAFFIC_EXAMPLE"]]
     command = ["sh", "-c", f'ulimit -n {DESCRIPTORS} && exec "$@"', "-", *program, cluster.endpoints, str(RATES[form])]
-    env = os.environ | ({"PYTHONPATH": python_path} if python_path else {})
 
     with contextlib.closing(cluster.nodes), output.open("w") as file:
         cluster.start()
-        with subprocess.Popen(command, cwd=directory, env=env, stdin=subprocess.PIPE, stdout=file) as client:
+        with subprocess.Popen(command, cwd=directory, stdin=subprocess.PIPE, stdout=file) as client:
             try:
                 eventually(output.read_text, what="the client begins")
                 time.sleep(CALM_SECONDS / 2)
