@@ -41,7 +41,7 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Client {
-    /// The same client, for the few calls of a lock, a watch or a registration.
+    /// Returns a clone whose reads and writes skip the queue. Locks, watches and registrations use it.
     pub(crate) fn without_queue(&self) -> Self {
         Self { inner: self.inner.clone(), skips_queue: true }
     }

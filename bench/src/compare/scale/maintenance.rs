@@ -22,7 +22,7 @@ use crate::probe::disk::{allocated_bytes, read_bytes, written_bytes};
 
 const KEYS: u64 = 300_000;
 const QUICK_KEYS: u64 = 10_000;
-/// What the sizing guide prescribes for a node with [`KEYS`] keys to run.
+/// The memory that the sizing guide prescribes for a node with [`KEYS`] keys.
 const LITTLE_MEMORY_MIB: u64 = 428;
 const WRITES_PER_SECOND: u64 = 2000;
 /// The time for writers to begin, and that in which their rate without a backup is measured.

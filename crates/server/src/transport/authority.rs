@@ -155,7 +155,7 @@ impl Next {
 }
 
 impl Text {
-    /// The same string in Huffman code, which is only skipped.
+    /// A string in Huffman code is not decoded, so it counts as some other name or value.
     fn unreadable(self) -> Self {
         match self {
             Text::MatchingName | Text::OtherName => Text::OtherName,
