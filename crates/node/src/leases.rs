@@ -155,8 +155,12 @@ impl Leases {
         let mut first = self.store.leases_by_deadline(after, MAX_EXPIRED_AT_ONCE);
         let last = first.get(MAX_EXPIRED_AT_ONCE - 1).copied();
         let outcome = self.postpone_without_room(&mut first, clock_ms.saturating_sub(grace_ms)).await;
-        if outcome.is_err() {
+        if let Err(error) = &outcome {
             *postponed_upto = last;
+            // The log limits only repeats of the same line, and each later page would name another lease.
+            if after.is_none() {
+                tracing::error!("cannot delete the keys of the expired {error}");
+            }
         }
         // Later leases say nothing about those before them.
         if outcome.is_err() || after.is_none() {
@@ -186,9 +190,6 @@ impl Leases {
                     outcome = outcome.and(Err(format!("lease {id:016x}: {error}")));
                 }
             }
-        }
-        if let Err(error) = &outcome {
-            tracing::error!("cannot delete the keys of the expired {error}");
         }
         outcome
     }
