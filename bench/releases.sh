@@ -2,7 +2,7 @@
 # Sourced by the benchmarks: builds earlier versions from the history, below $target.
 
 # shellcheck disable=SC2034  # The callers use it.
-readonly LAST_RELEASE=7207e981
+readonly LAST_RELEASE=5898cd97
 
 # build_commit COMMIT: prints the path of its program.
 build_commit() {
