@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, WAIT_TIMEOUT, eventually, id, others};
+use crate::support::{Cluster, ProxiedCluster, Route, WAIT_TIMEOUT, eventually, id, others};
 
 /// Waits until every node reports exactly these addresses.
 async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
@@ -131,6 +131,27 @@ async fn a_new_advertise_url_is_taken_over_if_it_leads_to_the_node() {
         wait_for_urls(&cluster, &expected).await;
     }
     cluster.wait_logged(changed, "does not find this node there").await;
+}
+
+/// A proxy or a name server may be slower to start than the node.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_advertise_url_that_failed_at_a_start_is_used_again_once_it_works() {
+    let net = ProxiedCluster::start(Cluster::new(3, &[]), Route::default(), Some(3000)).await;
+    let cluster = &net.cluster;
+    let advertised: Vec<String> = net.proxies.iter().map(|proxy| proxy.url()).collect();
+    let restarted = (cluster.wait_leader().await + 1) % 3;
+    works(cluster, "1").await;
+
+    cluster.stop(restarted).await;
+    net.proxies[restarted].set(Route { largest_packet_bytes: Some(0), ..Route::default() });
+    net.start_node(restarted).await;
+    let mut guessed = advertised.clone();
+    guessed[restarted] = cluster.url(restarted);
+    wait_for_urls(cluster, &guessed).await;
+
+    net.proxies[restarted].set(Route::default());
+    wait_for_urls(cluster, &advertised).await;
+    works(cluster, "2").await;
 }
 
 /// No node knows where the others are. Each node says what to do.

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use bellwether_base::types::{ClusterId, MemberId};
@@ -216,9 +215,7 @@ impl Node {
     ) -> Arc<Registration> {
         let Shared { local, guard, log, store, health, .. } = &*self.shared;
         consensus.addresses().set_client_urls(guard.boots.client_urls());
-        let locator =
-            Locator { local: local.clone(), consensus: consensus.clone(), unnamed: Mutex::default() };
-        let locator = Arc::new(locator);
+        let locator = Arc::new(Locator::new(local.clone(), consensus.clone()));
         let looking = locator.clone().relocate_silent_members();
         let start = Registration {
             local: local.clone(),

@@ -418,7 +418,7 @@ impl Registration {
     async fn note_own_address(&self, member: MemberId, reached_at: &str) {
         match &self.local.config.advertise_url {
             Some(advertised) if advertised != reached_at => tracing::warn!(
-                "ADVERTISE_URL is {advertised}, but member {member} does not find this node there and continues to use {reached_at}"
+                "ADVERTISE_URL is {advertised}, but member {member} does not find this node there and continues to use {reached_at} until it does"
             ),
             // Others may reach it by another way that works as well.
             None if self.progress.knows_own_address.swap(true, Ordering::Relaxed) => {}

@@ -13,6 +13,8 @@
 //!    ([`Locator::note_move`]).
 //! 5. The leader puts the new address into the membership (`changes`), where `/status`,
 //!    etcd's member list and members that come back find it.
+//! 6. If a member's `ADVERTISE_URL` failed in step 1, it is tried again until it works
+//!    ([`Locator::retry_advertised_urls`]). It may only have been slow, or its name too new.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,15 +85,26 @@ fn with_host(url: &str, ip: IpAddr) -> Option<String> {
     Some(format!("{scheme}://{}", SocketAddr::new(ip, port.parse().ok()?)))
 }
 
+/// Whether a node responded at its own `ADVERTISE_URL`.
+fn is_advertised((url, hello): &(String, Hello)) -> bool {
+    hello.response.advertise.as_ref() == Some(url)
+}
+
 /// Finds the other members, and remembers where they are.
 pub struct Locator {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
     /// Members that the log does not name yet, and where they responded.
-    pub unnamed: Mutex<BTreeMap<MemberId, String>>,
+    unnamed: Mutex<BTreeMap<MemberId, String>>,
+    /// The `ADVERTISE_URL` of each member that was found only elsewhere when it registered.
+    failed_advertised_urls: Mutex<BTreeMap<MemberId, String>>,
 }
 
 impl Locator {
+    pub fn new(local: Arc<LocalNode>, consensus: Consensus) -> Self {
+        Self { local, consensus, unnamed: Mutex::default(), failed_advertised_urls: Mutex::default() }
+    }
+
     /// The URL of a member, from the membership or from this node's own search.
     pub fn url_of(&self, member: MemberId) -> Option<String> {
         let peer = self.consensus.peer(member).map(|peer| peer.url());
@@ -106,6 +119,19 @@ impl Locator {
                 if self.consensus.peer(member.id).is_some_and(|peer| peer.is_silent()) {
                     self.relocate(member.id).await;
                 }
+            }
+            self.retry_advertised_urls().await;
+        }
+    }
+
+    async fn retry_advertised_urls(&self) {
+        let mut failed = self.failed_advertised_urls.lock().clone();
+        failed.retain(|member, _| self.consensus.peer(*member).is_some());
+        for (member, url) in failed {
+            let found = self.responding_urls(member, None, std::slice::from_ref(&url)).await;
+            if found.iter().any(is_advertised) {
+                self.failed_advertised_urls.lock().remove(&member);
+                self.note_move(member, &url).await;
             }
         }
     }
@@ -126,6 +152,8 @@ impl Locator {
     pub async fn locate(&self, member: MemberId, request: &RegisterRequest) -> Option<String> {
         let known = self.consensus.peer(member)?.url();
         let run = request.header.as_ref().and_then(|header| header.run);
+        self.failed_advertised_urls.lock().remove(&member);
+
         let here = self.responding_urls(member, run, std::slice::from_ref(&known)).await.pop();
         // While the known URL works, only the member's own ADVERTISE_URL is preferred to it.
         let candidates = match &here {
@@ -140,8 +168,10 @@ impl Locator {
         };
 
         let found = self.responding_urls(member, run, &candidates).await;
-        let advertised = found.iter().find(|(url, hello)| hello.response.advertise.as_ref() == Some(url));
-        let Some((url, _)) = advertised.or(found.first()) else { return here.map(|(url, _)| url) };
+        let (url, hello) = found.iter().find(|it| is_advertised(it)).or(found.first()).or(here.as_ref())?;
+        if let Some(advertised) = hello.response.advertise.clone().filter(|advertised| advertised != url) {
+            self.failed_advertised_urls.lock().insert(member, advertised);
+        }
         self.note_move(member, url).await;
         Some(url.clone())
     }
