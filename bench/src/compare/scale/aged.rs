@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::slice::Chunks;
 
 use anyhow::{Context, Result};
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
@@ -19,6 +20,9 @@ use super::{SETTLE, VALUE_BYTES, fill};
 
 /// Each round overwrites a quarter of the keys, and compacts the history before it.
 pub const ROUNDS: u64 = 8;
+/// etcd replays its log from its last snapshot, which it takes every 10,000 entries, whatever their size. Without these
+/// writes, its start would read all the transactions that have built the store.
+pub const SINGLE_WRITES: usize = 12_000;
 
 /// A copy of the first node's data directory.
 pub struct AgedStore(PathBuf);
@@ -32,10 +36,11 @@ impl AgedStore {
         for round in 1..=ROUNDS {
             let revision = nodes.revision().await?;
             let chosen = sample(&mut rng, keys as usize, keys as usize / 4).into_vec();
-            overwrite(nodes, &chosen, &values, round).await?;
+            overwrite(nodes, chosen.chunks(fill::KEYS_PER_TXN as usize), &values, round).await?;
             let () =
                 nodes.connect().await?.call(COMPACT, &CompactionRequest { revision, physical: true }).await?;
         }
+        overwrite(nodes, [0; SINGLE_WRITES].chunks(1), &values, 0).await?;
         tokio::time::sleep(SETTLE).await;
         nodes.stop_first(Signal::TERM).await?;
 
@@ -61,9 +66,9 @@ impl AgedStore {
     }
 }
 
-async fn overwrite(nodes: &Nodes<'_>, numbers: &[usize], values: &Values, round: u64) -> Result<()> {
+async fn overwrite(nodes: &Nodes<'_>, batches: Chunks<'_, usize>, values: &Values, round: u64) -> Result<()> {
     let mut channel = nodes.connect().await?;
-    for some in numbers.chunks(fill::KEYS_PER_TXN as usize) {
+    for some in batches {
         let puts = some.iter().map(|number| PutRequest {
             key: fill::key(*number as u64),
             value: values.get(*number as u64 + round).clone(),

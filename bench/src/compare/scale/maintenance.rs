@@ -16,7 +16,7 @@ use super::{MIB, VALUE_BYTES, timed};
 use crate::compare::Compare;
 use crate::compare::page::{self, Page, RunInfo};
 use crate::compare::ratios::{self, Results};
-use crate::compare::system::System;
+use crate::compare::system::{Kind, System};
 use crate::number::count;
 use crate::probe::disk::{allocated_bytes, read_bytes, written_bytes};
 
@@ -129,7 +129,14 @@ impl Bench<'_> {
 
     async fn with_little_memory(&self, limit: &MemoryLimit) -> Result<Table> {
         let mut table = Table::new(format!("With {LITTLE_MEMORY_MIB} MiB of memory"));
-        self.start_cold(&mut table, Some(limit)).await?;
+        match self.start_cold(&mut table, Some(limit)).await {
+            // The limit is our own guide's, which promises nothing for etcd.
+            Err(why) if self.nodes.system.kind == Kind::Etcd => {
+                eprintln!("{why:#}");
+                return Ok(table);
+            }
+            started => started?,
+        }
         self.time(&mut table, "download a backup", self.nodes.download_backup(self.keys)).await?;
         self.add_member(&mut table).await?;
         Ok(table)
@@ -224,7 +231,7 @@ impl Page for Maintenance {
         for (place, Table { title, rows }) in self.systems[0].rounds[0].iter().enumerate() {
             let rows = rows.iter().enumerate().map(|(line, row)| {
                 ratios::row(&self.systems, &row.title, row.decimals, |round| {
-                    Some(round[place].rows[line].figure)
+                    Some(round[place].rows.get(line)?.figure)
                 })
             });
             tables += &page::table(&ratios::header(&self.systems, title), rows);
@@ -234,14 +241,16 @@ impl Page for Maintenance {
             "{head}\n\n{tables}## How it is measured\n\n\
             - Rounds: {rounds}, on one system after the other. Each table begins with a copy of the same store.\n\
             - The values are random letters. To age the store, a random quarter of its keys is overwritten {aging} times, and each time the history before \
-            that is compacted.\n\
+            that is compacted. {single} single writes follow, so that etcd has a recent snapshot.\n\
             - A start ends with the first accepted write, and adding a member with its first linearizable read. The \
             transfer begins when the new member has written {begun} MiB. It stays for the later rows.\n\
-            - The memory limit is that of a control group, so it includes the page cache. Only the first node has it.\n\
+            - The memory limit is that of a control group, so it includes the page cache. Only the first node has it. \
+            A dash means that etcd did not start with it.\n\
             - Each system's own tool restores a backup that `etcdctl` has saved, on the machine's own disk.\n\
             - The writers are 128 clients of `bellwether bench put`, with values of 256 bytes.\n",
             rounds = self.systems[0].rounds.len(),
             aging = aged::ROUNDS,
+            single = count(aged::SINGLE_WRITES as u64),
             begun = TRANSFER_BEGUN_BYTES >> 20,
         )
     }

@@ -22,7 +22,7 @@ pub const COMPACT: &str = "/etcdserverpb.KV/Compact";
 
 pub struct Nodes<'a> {
     pub cluster: Cluster,
-    system: &'a System,
+    pub system: &'a System,
     /// The directory with etcd's tools, which serve both systems.
     tools: PathBuf,
     peer_urls: [String; 2],
