@@ -10,6 +10,7 @@ from contextlib import ExitStack, suppress
 
 import bellwether
 import pytest
+from bellwether._tls import ReloadingContext
 import uvloop
 from bellwether.testing import Cluster
 from support import LossyProxy
@@ -101,6 +102,30 @@ def test_a_silent_address_of_a_name_leaves_time_for_the_next(form, cluster, monk
         sockets.enter_context(socket.create_server(("127.0.0.2", port), backlog=0))
         sockets.enter_context(socket.create_connection(("127.0.0.2", port)))
         assert call(form, f"kv.test:{port}", "increment", "count") == 1
+
+
+def test_a_burst_of_calls_begins_one_handshake_in_each_turn_of_the_event_loop(secured, monkeypatch):
+    options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
+    turn, handshakes, wrap_bio = 0, [], ReloadingContext.wrap_bio
+
+    def note(*args, **kwargs):
+        handshakes.append(turn)
+        return wrap_bio(*args, **kwargs)
+
+    async def main():
+        nonlocal turn
+        async with bellwether.AsyncClient(secured.endpoints, **options) as client:
+            await client.put("backup/color", "red")
+            monkeypatch.setattr(ReloadingContext, "wrap_bio", note)
+            burst = asyncio.gather(*(client.get("backup/color") for _ in range(100)))
+            while not burst.done():
+                turn += 1
+                await asyncio.sleep(0)
+            return burst.result()
+
+    assert asyncio.run(main()) == ["red"] * 100
+    # The kernel may report a few connections together.
+    assert 1 <= max(map(handshakes.count, handshakes)) <= 10
 
 
 def test_a_write_has_failed_if_its_nodes_died_while_the_event_loop_was_blocked(cluster):

@@ -7,6 +7,7 @@ because only the session knows whether that is safe.
 import asyncio
 import socket
 import ssl
+from collections import deque
 from contextlib import suppress
 from functools import lru_cache
 from itertools import zip_longest
@@ -22,6 +23,8 @@ from ._http import CONNECT_SECONDS, IDLE_SECONDS, Request, Response, network_err
 ATTEMPT_DELAY = 0.25
 # A slow lookup outlasts the request that has begun it, so its result stays this long for the next attempt.
 LOOKUP_KEPT_SECONDS = 2.0
+# The share of its timeout after which a request connects out of turn, because the application's turns are slow.
+WAITING_SHARE = 0.2
 # The limit of httpx for the head of a response.
 MAX_HEAD_BYTES = 100 * 1024
 
@@ -37,11 +40,16 @@ class Connections:
         self._open: set[_Connection] = set()
         # Each node's connections, the most recently used one last. A dict is a stack that any item can leave.
         self._idle: dict[str, dict[_Connection, None]] = {}
+        # The requests that have found no idle connection to their node, the oldest first.
+        self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
         self._lookups: dict[str, asyncio.Task[list[Address]]] = {}
         self._handshakes: dict[asyncio.Task[Any], socket.socket] = {}
         self._is_closed = False
 
     async def send(self, request: Request) -> Response:
+        if request.is_queued and (request.node in self._waiting or not self._idle.get(request.node)):
+            await self._wait_for_turn(request.node, request.timeout * WAITING_SHARE)
+
         try:
             connection = self._take_idle(request.node) or await self._connect_in_time(request)
         except OSError as error:
@@ -68,6 +76,36 @@ class Connections:
             connection.fail(ConnectionAbortedError("the client is closed"))
         # The transports close their sockets in the next turn of the loop.
         await asyncio.sleep(0)
+
+    async def _wait_for_turn(self, node: str, limit: float) -> None:
+        """Lets one connection begin in each turn of the loop, so this never waits for the network.
+
+        A TLS handshake takes ten times the CPU time of a request. If a burst of calls began one each, they would stall
+        the loop, although the first few connections could have served them all.
+        """
+        loop = asyncio.get_running_loop()
+        if node not in self._waiting:
+            self._waiting[node] = deque()
+            loop.call_soon(self._admit, node)
+        self._waiting[node].append(turn := loop.create_future())
+        timer = loop.call_later(limit, _grant, turn)
+        try:
+            await turn
+        finally:
+            timer.cancel()
+        if self._is_closed:
+            raise ClosedError("the client is closed")
+
+    def _admit(self, node: str) -> None:
+        waiting = self._waiting[node]
+        for _ in range(min(len(waiting), len(self._idle.get(node, ())) + 1)):
+            _grant(waiting.popleft())
+
+        if waiting:
+            # The admitted requests run before this, and take their connections.
+            asyncio.get_running_loop().call_soon(self._admit, node)
+        else:
+            del self._waiting[node]
 
     def _take_idle(self, node: str) -> "_Connection | None":
         idle = self._idle.setdefault(node, {})
@@ -247,6 +285,11 @@ class _Connection(asyncio.Protocol):
 @lru_cache
 def _parsed(node: str) -> httpx.URL:
     return httpx.URL(node)
+
+
+def _grant(turn: "asyncio.Future[None]") -> None:
+    if not turn.done():
+        turn.set_result(None)
 
 
 def _interrupt(connected: socket.socket) -> None:

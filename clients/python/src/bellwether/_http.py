@@ -38,6 +38,8 @@ class Request:
     headers: Mapping[str, str]
     is_patient: bool = False
     """A slow TLS handshake gets the whole timeout. Otherwise it suggests a frozen node, whose kernel still connects."""
+    is_queued: bool = False
+    """It may wait for another request's connection, which a renewal or a watch must not."""
 
     @property
     def handshake_timeout(self) -> float:

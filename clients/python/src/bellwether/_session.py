@@ -272,8 +272,9 @@ class Session:
                 token, is_fresh = (yield from self._get_token(node, self._login, max(limit, STATUS_SECONDS))), True
             if token:
                 headers["Authorization"] = f"Bearer {token}"
+            timeout, is_queued = call.wait + limit + GRACE_SECONDS, call.queue is not None
             response: Response = yield Request(
-                node, call.method, target, call.wait + limit + GRACE_SECONDS, call.body, headers, is_patient
+                node, call.method, target, timeout, call.body, headers, is_patient, is_queued
             )
             if response.status != 401 or not self._login or is_fresh:
                 break
