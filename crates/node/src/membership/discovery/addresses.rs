@@ -56,6 +56,8 @@ impl SenderAddress {
 
 /// The interval between searches for an unreachable member, which may be down for a long time.
 const RELOCATE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a member must respond at an `ADVERTISE_URL` that has failed before.
+const RESPONSES_IN_A_ROW: usize = 12;
 /// The limit of remembered senders that the log does not list. There are a few new members at most.
 const MAX_UNNAMED: usize = 16;
 
@@ -128,12 +130,21 @@ impl Locator {
         let mut failed = self.failed_advertised_urls.lock().clone();
         failed.retain(|member, _| self.consensus.peer(*member).is_some());
         for (member, url) in failed {
-            let found = self.responding_urls(member, None, std::slice::from_ref(&url)).await;
-            if found.iter().any(is_advertised) {
+            if self.always_leads_to(member, &url).await {
                 self.failed_advertised_urls.lock().remove(&member);
                 self.note_move(member, &url).await;
             }
         }
+    }
+
+    /// The URL may be that of a load balancer, which must not replace a working address by a lucky response.
+    async fn always_leads_to(&self, member: MemberId, advertised: &str) -> bool {
+        for _ in 0..RESPONSES_IN_A_ROW {
+            if !self.responding_urls(member, None, &[advertised.to_owned()]).await.iter().any(is_advertised) {
+                return false;
+            }
+        }
+        true
     }
 
     /// The addresses of `urls` at which that very member responds, in their order.
