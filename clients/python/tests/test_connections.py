@@ -10,8 +10,8 @@ from contextlib import ExitStack, suppress
 
 import bellwether
 import pytest
-from bellwether._tls import ReloadingContext
 import uvloop
+from bellwether._tls import ReloadingContext
 from bellwether.testing import Cluster
 from support import LossyProxy
 from testkit import DEADLINE_SECONDS
