@@ -40,7 +40,7 @@ class Reader:
                     if language == "console":
                         compare(self.site[host], commands)
                     else:
-                        self.site[host].run(commands)
+                        self.site[host].pipe(commands)
 
 
 def compare(host, transcript):

@@ -13,7 +13,7 @@ NAMES = ["admin", "backup", "node-1", "node-2", "node-3", "node-4", "node-5"]
 ADDRESSES = {name: f"192.0.2.{number}" for number, name in enumerate(NAMES, 1)}
 # Not in /dev, because systemd ignores such entries of /etc/fstab in a container.
 DISK = "/disk"
-COMMAND_SECONDS = 180
+COMMAND_SECONDS = 400
 
 FIRST_BOOT = r"""
 useradd --create-home --shell /bin/bash --password '*' ops
@@ -24,14 +24,17 @@ cp /etc/ssh/ssh_host_ed25519_key.pub /home/ops/.ssh/authorized_keys
 echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" > /etc/ssh/ssh_known_hosts
 echo 'KexAlgorithms curve25519-sha256' > /etc/ssh/ssh_config.d/quick.conf
 rm -f /etc/systemd/system/timers.target.wants/* /etc/systemd/system/multi-user.target.wants/haproxy.service
+# One of the two systems gets uutils' install, as current Ubuntu has it.
+if grep -q trixie /etc/os-release; then ln -s /files/install /usr/local/bin/; fi
 : > /etc/resolv.conf
 : > /etc/machine-id
 """
 
-# Each script continues with the variables of the one before, as in one terminal.
+# Each script continues with the variables and the directory of the one before, as in one terminal.
 TERMINAL = r"""
 cd; set -e -a -o pipefail
 [ ! -f .variables ] || source .variables
+cd "$PWD"
 trap 'export -p > ~/.variables.$$; mv ~/.variables.$$ ~/.variables' EXIT
 """
 
@@ -123,12 +126,17 @@ class Host:
         user = "setpriv --reuid=ops --regid=ops --init-groups --reset-env"
         return [*f"nsenter --all --target {self.init()} {user} bash -c".split(), script]
 
-    def run(self, script):
+    def pipe(self, script):
+        """As in a terminal without bracketed paste, a command that reads its input swallows the lines after it."""
+        printed = self.run(f"{script}\necho the end", is_piped=True)
+        assert printed.endswith("the end"), f"on {self.name}, a command has swallowed the rest of: {script}"
+
+    def run(self, script, is_piped=False):
         """Returns the standard output. Fails at the first command that fails."""
         print(f"{self.name}$ {script.strip()}", flush=True)
         done = subprocess.run(
-            self.command(TERMINAL + script),
-            stdin=subprocess.DEVNULL,
+            self.command("exec bash" if is_piped else TERMINAL + script),
+            input=TERMINAL + script if is_piped else "",
             stdout=subprocess.PIPE,
             stderr=1,
             text=True,

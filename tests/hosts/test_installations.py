@@ -68,7 +68,7 @@ def count_to(host, count):
 @pytest.mark.parametrize("volume", ["private/bellwether", "bellwether/data", "private/bellwether-backup"])
 def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
     host = site["node-1"]
-    install(host, "released")
+    install(host, "0.7.0")
     mount(host, f"/var/lib/{volume}")
     if volume == "bellwether/data":
         # On Debian 13, the old unit starts with this volume only if an older systemd has chosen the directory's owner.
@@ -81,7 +81,7 @@ def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
     host.reboot()
     count_to(host, 3)
 
-    install(host, "released")
+    install(host, "0.7.0")
     count_to(host, 4)
     host.reboot()
     count_to(host, 5)
@@ -97,7 +97,7 @@ def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
 )
 def test_a_directory_from_a_drop_in_keeps_working(site, volume, directory, drop_in):
     host = site["node-1"]
-    install(host, "released")
+    install(host, "0.7.0")
     mount(host, volume)
     host.run(f"""
         sudo install -d -m 770 -g ops {volume}
@@ -107,14 +107,14 @@ def test_a_directory_from_a_drop_in_keeps_working(site, volume, directory, drop_
         sudo systemctl start bellwether
     """)
     count_to(host, 1)
-    for count, package in enumerate(["current", "released"], 2):
+    for count, package in enumerate(["current", "0.7.0"], 2):
         install(host, package)
         count_to(host, count)
 
 
 def test_the_archive_replaces_running_units(site):
     host = site["node-1"]
-    install(host, "released")
+    install(host, "0.7.0")
     host.run(CREDENTIALS)
     count_to(host, 1)
 

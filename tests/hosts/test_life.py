@@ -1,41 +1,10 @@
 """One cluster from its installation to its removal, by the guides, while a client writes."""
 
-import re
-import subprocess
-
 from guides import NODES, Reader
-from testkit import eventually
+from playbook import Operator
+from writer import Writer
 
 ALL_READY = "bellwether status --all-ready"
-# It uses whichever endpoints and login the administrator has exported last.
-WRITER = """
-cd
-for n in $(seq 100000); do
-    (source .variables; bellwether put written/$n $n) &>/dev/null && echo $n >> acknowledged
-    sleep 0.2
-done
-"""
-
-
-class Writer:
-    """Ends with its host."""
-
-    def __init__(self, admin):
-        self.admin = admin
-        self.excused = set()
-        admin.run("touch acknowledged")
-        self.process = subprocess.Popen(admin.command(WRITER))
-
-    def acknowledged(self):
-        return set((self.admin.root / "home/ops/acknowledged").read_text().split())
-
-    def check(self, voters=NODES):
-        """The cluster has these voters, takes writes, and has lost none."""
-        before = self.acknowledged()
-        eventually(lambda: self.acknowledged() != before, what="another write")
-        stored = re.findall(r'"value":(\d+)', self.admin.run("bellwether export written/ --output jsonl"))
-        assert before - self.excused <= set(stored)
-        assert sorted(re.findall(r"(?m)^(\S+) +\S+ +yes", self.admin.run("bellwether member list"))) == voters
 
 
 def prepare(reader, hosts):
@@ -153,8 +122,15 @@ def test_the_life_of_a_cluster(site):
     writer = Writer(site["admin"])
     writer.check()
 
+    operator = Operator(site)
+    operator.play(fails_with="that this playbook did not set up")
+
     for stage in [secure, maintain, repair, restore, replace_machines, retire]:
         stage(reader, writer)
 
-    # test_installations.py runs that section.
-    assert reader.unread == {"deployment: Install from the archive"}
+    # The other test files run these sections.
+    assert reader.unread == {
+        "deployment: Install from the archive",
+        "deployment: Set up a cluster with Ansible",
+        "upgrading: Move the secret and the certificate",
+    }

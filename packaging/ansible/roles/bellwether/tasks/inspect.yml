@@ -1,0 +1,56 @@
+- name: Find the addresses of the nodes
+  ansible.builtin.set_fact:
+    bellwether_addresses: "{{ bellwether_addresses | default({}) | combine({item: address}) }}"
+    bellwether_urls: "{{ bellwether_urls | default({}) | combine({item: 'https://' ~ host ~ ':' ~ number}) }}"
+  vars:
+    address: "{{ hostvars[item].bellwether_address | default(hostvars[item].ansible_host) | default(item) }}"
+    host: "{{ '[' ~ address ~ ']' if ':' in address else address }}"
+    number: "{{ hostvars[item].bellwether_settings.port | default(4000) }}"
+  loop: "{{ bellwether_nodes }}"
+
+- name: Inspect every host, also beyond --limit
+  ansible.builtin.script: inspect {{ (bellwether_urls[item] | default('0')).split(':') | last }}
+  delegate_to: "{{ item }}"
+  loop: "{{ (bellwether_nodes + groups['bellwether_backup'] | default([])) | unique }}"
+  register: bellwether_inspection
+  ignore_unreachable: true
+  check_mode: false
+  changed_when: false
+
+- name: Read the results
+  ansible.builtin.set_fact:
+    bellwether_hosts: >-
+      {{ dict(reached | map(attribute='item') | zip(reached | map(attribute='stdout_lines') | map('last') | map('from_json'))) }}
+  vars:
+    reached: "{{ bellwether_inspection.results | selectattr('rc', 'defined') | list }}"
+
+# A host that an operator has added by hand has the secret of the others.
+- name: Refuse a cluster that this playbook did not set up
+  ansible.builtin.assert:
+    that: >-
+      host.is_managed or not (host.has_data or host.runs or host.listens or host.backs_up or host.joins)
+      or host.secret_sum in bellwether_states | selectattr('is_managed') | map(attribute='secret_sum')
+    fail_msg: >-
+      {{ item }} has a node, data or a backup that this playbook did not set up, or its port is taken. Nothing was
+      changed. Continue to manage that cluster by hand, or take the host out of the inventory.
+    quiet: true
+  vars: {host: "{{ bellwether_hosts[item] }}"}
+  loop: "{{ bellwether_hosts | list }}"
+
+- name: Bootstrap only with every node
+  ansible.builtin.assert:
+    that: bellwether_exists or missing | length == 0
+    fail_msg: >-
+      No cluster was found, and a new one needs every node. These were not reached, or are outside --limit:
+      {{ missing | join(', ') }}. Nothing was changed.
+    quiet: true
+  vars:
+    missing: "{{ bellwether_nodes | difference(ansible_play_hosts | intersect(bellwether_hosts | list)) }}"
+
+- name: Refuse to replace a cluster whose data is gone
+  ansible.builtin.assert:
+    that: not bellwether_exists or bellwether_states | selectattr('has_data') | list | length > 0
+    fail_msg: >-
+      These hosts had a cluster, but none that was reached has data. Nothing was changed. Mount the disks, or follow
+      "Restore a backup" in the guide Recovery. To start afresh, follow "Uninstall" in the guide Deployment.
+    quiet: true

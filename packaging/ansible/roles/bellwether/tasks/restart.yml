@@ -1,0 +1,36 @@
+# Only a user sees all members. They are asked at the addresses from before this run, which it may be changing.
+- name: Ask the members whether they are ready
+  ansible.builtin.command:
+    cmd: bellwether status --output json --user root --password-file -
+    stdin: "{{ bellwether_root_password }}"
+  environment: "{{ bellwether_client | combine({'BELLWETHER_ENDPOINT': urls | join(',')}) }}"
+  vars:
+    urls: "{{ bellwether_states | map(attribute='url') | select }}"
+  register: bellwether_status
+  changed_when: false
+  failed_when: false
+  no_log: true
+
+- name: Require a quorum without this node
+  ansible.builtin.assert:
+    that: ready | length > voters | length / 2
+    fail_msg: >-
+      {{ inventory_hostname }} was not restarted, because the ready voters without it are no majority:
+      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first. If you accept an outage,
+      or if a node is broken, stop its service: the playbook then updates and starts it. {{ bellwether_status.stderr }}
+    quiet: true
+  vars:
+    members: "{{ bellwether_status.stdout | default('[]', true) | from_json | selectattr('nodeId', 'defined') | selectattr('nodeId') | list }}"
+    voting: "{{ members | rejectattr('role', 'eq', 'learner') | list }}"
+    voters: "{{ voting | map(attribute='nodeId') | unique | list }}"
+    ready: "{{ voting | selectattr('ready') | map(attribute='nodeId') | unique | reject('eq', inventory_hostname) | list }}"
+
+- name: Stop and update the node
+  ansible.builtin.include_tasks: package.yml
+  vars: {bellwether_action: install, bellwether_with_settings: true}
+
+- name: Start the node again
+  ansible.builtin.systemd: {name: bellwether, state: started}
+
+- name: Wait for the node
+  ansible.builtin.include_tasks: wait.yml

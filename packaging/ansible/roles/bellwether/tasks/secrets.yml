@@ -1,0 +1,34 @@
+- name: Read the package
+  ansible.builtin.stat: {path: "{{ bellwether_package_file }}", follow: true, checksum_algorithm: sha256}
+  register: bellwether_package_stat
+
+- name: Require a package
+  ansible.builtin.assert:
+    that: bellwether_package_stat.stat.checksum is defined and bellwether_package is search('[.](deb|tar[.]gz)$')
+    fail_msg: "bellwether_package must name a .deb or .tar.gz file on this machine, not: {{ bellwether_package_file }}"
+    quiet: true
+
+- name: Create the secrets of a new cluster, and renew certificates
+  ansible.builtin.command:
+    argv: "{{ ['bash', role_path ~ '/files/make-secrets', bellwether_dir, ansible_check_mode | string, is_new | string] + pairs }}"
+  vars:
+    is_new: "{{ bellwether_states | selectattr('secret_sum') | list | length == 0 }}"
+    nodes: "{{ bellwether_nodes | intersect(ansible_play_hosts) }}"
+    pairs: "{{ nodes | zip(nodes | map('extract', bellwether_addresses)) | map('join', '=') | list }}"
+  register: bellwether_made
+  check_mode: false
+  changed_when: bellwether_made.stdout != ''
+
+- name: Refuse the secret of another cluster
+  ansible.builtin.assert:
+    that: bellwether_hosts[item].secret_sum == bellwether_secret_sum
+    fail_msg: "{{ item }} has another secret than {{ bellwether_dir }}/secret. No host was changed."
+    quiet: true
+  loop: "{{ bellwether_hosts | list }}"
+  when: bellwether_hosts[item].secret_sum != ''
+
+- name: Write the variables for the command line
+  ansible.builtin.template: {src: cluster.env.j2, dest: "{{ bellwether_dir }}/cluster.env", mode: "0600"}
+
+- name: Leave the script that the guides use
+  ansible.builtin.copy: {src: issue-cert, dest: "{{ bellwether_dir }}/issue-cert", mode: "0600"}

@@ -1,0 +1,141 @@
+"""The Ansible playbook through the life of a cluster, while a client writes."""
+
+from pathlib import Path
+
+import pytest
+from guides import NODES, Reader
+from playbook import Operator
+from test_life import restore
+from writer import Writer
+
+ROLE = Path("packaging/ansible/roles/bellwether")
+
+
+def interrupt_the_first_run(operator):
+    site = operator.site
+    assert all(operator.play("--check").values())
+    operator.play("--limit node-1,node-2", fails_with="a new one needs every node")
+    operator.admin.run("test ! -e secrets")
+
+    # The other nodes start, and wait for this one.
+    site["node-3"].run("sudo touch /var/lib/bellwether")
+    operator.play(fails_with="This node is not ready", wait_seconds=3)
+    site["node-3"].run("sudo systemctl stop bellwether; sudo rm /var/lib/bellwether")
+    operator.play(wait_seconds=60)
+    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
+
+
+def change_settings(operator):
+    before = operator.processes()
+    operator.play("--check", fails_with="history_age", settings={"history_age": "7d"})
+    operator.play(fails_with="history_age")
+    changes = operator.play("--check", settings={"history_age_ms": "7d"})
+    assert [host for host, count in sorted(changes.items()) if count] == NODES
+    assert '+history_age_ms = "7d"' in operator.output
+    assert not operator.restarted_since(before)
+
+    # The check cannot know that this port is taken.
+    operator.play(fails_with="is not ready", settings={"listen_metrics_urls": "http://0.0.0.0:22"}, wait_seconds=3)
+    assert operator.restarted_since(before) == ["node-1"]
+    operator.play(settings={"history_age_ms": "7d"}, wait_seconds=60)
+    assert operator.restarted_since(before) == NODES
+
+
+def upgrade(operator):
+    before = operator.processes()
+    operator.play(package="/files/current.deb")
+    assert operator.restarted_since(before) == NODES
+    for host in [*NODES, "backup"]:
+        operator.site[host].run("cmp /usr/bin/bellwether <(ssh admin cat /usr/bin/bellwether)")
+
+
+def renew_with_one_node_down(operator):
+    operator.site["node-3"].crash()
+    operator.admin.run(
+        "openssl x509 -req -in node-1.csr -extfile node-1.ext -days 9 -CA ca.crt -CAkey ca.key -out node-1.crt"
+    )
+    before, settings = operator.processes(), operator.variables["bellwether_settings"]
+    operator.play(fails_with="are no majority", settings={})
+    operator.play(fails_with="This host was not reached", settings=settings)
+    assert not operator.restarted_since(before)
+    operator.admin.run(f"openssl x509 -in node-1.crt -checkend {300 * 24 * 3600}")
+    operator.admin.wait("openssl s_client -connect node-1:4000 2>&1 | openssl x509 | cmp - node-1.crt")
+
+
+def refill_an_emptied_host(operator):
+    operator.site.lose("node-3")
+    assert operator.site["node-3"].is_running()
+    before = operator.processes()
+    operator.play("--limit node-3")
+    assert operator.restarted_since(before) == ["node-3"]
+
+
+def move_to_another_machine(operator):
+    operator.admin.run("cd; mv secrets kept")
+    operator.play(fails_with="secret is missing")
+    operator.admin.run("test ! -e secrets; mkdir secrets; cp kept/{ca.*,*.password} secrets; echo x > secrets/secret")
+    operator.play(fails_with="has another secret")
+    operator.admin.run("rm -r secrets; mv kept secrets; cd secrets")
+
+
+def test_the_playbook_through_the_life_of_a_cluster(site):
+    operator = Operator(site)
+    interrupt_the_first_run(operator)
+    writer = Writer(operator.admin)
+    operator.changes_nothing()
+
+    for stage in [change_settings, upgrade, renew_with_one_node_down, refill_an_emptied_host, move_to_another_machine]:
+        stage(operator)
+        writer.check()
+
+    reader = Reader(site)
+    restore(reader, writer)
+    reader.follow("security: Renew certificates")
+
+    operator.nodes.append("node-4")
+    assert site["node-4"].is_running()
+    operator.play()
+    writer.check(operator.nodes)
+    operator.changes_nothing("--check")
+    operator.admin.run("bellwether doctor")
+
+    for node in operator.nodes:
+        site[node].run("sudo systemctl stop bellwether; sudo mv /var/lib/bellwether/{data,old}")
+    operator.play(fails_with="none that was reached has data")
+
+
+def test_the_guide_leads_to_a_first_write(site):
+    for host in [*NODES, "backup"]:
+        assert site[host].is_running()
+    site["admin"].run("cp /files/current.deb bellwether.deb")
+    Reader(site).follow("deployment: Set up a cluster with Ansible")
+    assert site["admin"].run("cat ~/inventory.yml") == Path("packaging/ansible/inventory.yml").read_text().strip()
+    site["admin"].run("if bellwether get greeting --user root:guess; then exit 1; fi")
+
+
+@pytest.mark.parametrize("site", ["trixie"], indirect=True)
+def test_the_archive_with_certificates_of_a_company(site):
+    [archive] = site["admin"].run("cd /files; ls *.tar.gz; cd").split()
+    operator = Operator(site, archive)
+    operator.admin.run(
+        f"mkdir secrets; bash ~/unpacked/usr/share/bellwether/ansible/roles/bellwether/files/make-secrets company False True {' '.join(f'{node}={node}' for node in NODES)}"
+    )
+    operator.admin.run("cp company/ca.crt company/node-?.{crt,key} secrets; cp company/node-1.crt secrets/node-2.crt")
+    operator.play(fails_with="node-2.crt is not a valid certificate")
+
+    operator.admin.run("cp company/node-2.crt secrets")
+    operator.play()
+    operator.changes_nothing()
+    operator.admin.run("cd secrets; test ! -e ca.key")
+    Reader(site).follow("security: Renew certificates")
+    for node in NODES:
+        operator.admin.run(
+            f"ssh {node} sudo cat /etc/bellwether/node.{{crt,key}} | cmp - <(cat ~/company/{node}.{{crt,key}})"
+        )
+
+
+def test_the_playbook_leaves_the_script_of_the_guide():
+    assert (
+        f"cat > issue-cert <<'END'\n{(ROLE / 'files/issue-cert').read_text()}END\n"
+        in Path("docs/guides/security.md").read_text()
+    )
