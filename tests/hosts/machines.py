@@ -52,6 +52,7 @@ class Host:
         self.process = None
         self.disk = None
 
+        # A host that replaces another gets its MAC address, which the others still have in their caches.
         link = self.dir.name
         sh(f"""
             cd {self.dir}; mkdir upper work root
@@ -59,7 +60,7 @@ class Host:
             ip netns add {link}
             ip link add {link} up master hub type veth peer eth0 netns {link}
             ip -n {link} address add {ADDRESSES[name]}/24 dev eth0
-            ip -n {link} link set eth0 up
+            ip -n {link} link set eth0 address 02:00:00:00:00:{NAMES.index(name):02x} up
             ip -n {link} link set lo up
         """)
         known = "".join(f"{address} {host}\n" for host, address in ADDRESSES.items())

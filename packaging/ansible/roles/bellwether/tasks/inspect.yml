@@ -14,6 +14,8 @@
   loop: "{{ (bellwether_nodes + groups['bellwether_backup'] | default([])) | unique }}"
   register: bellwether_inspection
   ignore_unreachable: true
+  # Otherwise an unreachable host still ends a play with any_errors_fatal.
+  ignore_errors: true
   check_mode: false
   changed_when: false
 
@@ -22,7 +24,7 @@
     bellwether_hosts: >-
       {{ dict(reached | map(attribute='item') | zip(reached | map(attribute='stdout_lines') | map('last') | map('from_json'))) }}
   vars:
-    reached: "{{ bellwether_inspection.results | selectattr('rc', 'defined') | list }}"
+    reached: "{{ bellwether_inspection.results | selectattr('rc', 'defined') | rejectattr('rc') | list }}"
 
 # A host that an operator has added by hand has the secret of the others.
 - name: Refuse a cluster that this playbook did not set up
