@@ -95,7 +95,7 @@ async fn no_member_stops_that_had_16_mib_and_at_most_8_less_than_the_others() {
     let mut groups = Vec::from_iter(LEASES..GROUPS);
     groups.shuffle(&mut rng);
     let mut statuses = Vec::new();
-    for (step, group) in groups.into_iter().enumerate() {
+    for group in groups {
         let leader = cluster.wait_leader().await;
         statuses
             .push(cluster.delete(leader, &format!("/v1/keys?prefix=k/{group}/&forward=true")).await.status);
@@ -108,8 +108,8 @@ async fn no_member_stops_that_had_16_mib_and_at_most_8_less_than_the_others() {
                 cluster.stop(leader).await;
                 cluster.start(leader).await;
             }
-            // An early compaction would free so much that no disk ever gets full.
-            2 if step > 120 => compact(&cluster).await,
+            // An earlier compaction could free so much that no disk ever gets full.
+            2 if statuses.iter().any(|it| *it == 507) => compact(&cluster).await,
             _ => sleep(Duration::from_millis(100)).await,
         }
         cluster.check().expect("no member has stopped");
