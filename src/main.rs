@@ -1,6 +1,7 @@
 //! Parses the command line, runs the command, and turns its result into an exit code.
 
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use bellwether_base::env::process::memory_limit;
@@ -33,8 +34,22 @@ fn main() -> ExitCode {
 fn return_freed_memory_at_once() {
     let mut arguments = std::env::args_os();
     if std::env::var_os(PURGE_DELAY).is_none()
-        && let (Ok(program), Some(name)) = (std::env::current_exe(), arguments.next())
+        && let (Some(program), Some(name)) = (executed_path(), arguments.next())
     {
         let _ = Command::new(program).arg0(name).args(arguments).env(PURGE_DELAY, "0").exec();
     }
+}
+
+/// Links stay unresolved, because the path names the process: `pkill etcd` must find one that was started as `etcd`.
+#[cfg(target_os = "linux")]
+fn executed_path() -> Option<PathBuf> {
+    use std::os::unix::ffi::OsStrExt;
+
+    // A bare name would be looked up in the PATH.
+    std::path::absolute(std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn executed_path() -> Option<PathBuf> {
+    std::env::current_exe().ok()
 }
