@@ -28,7 +28,7 @@ from harness import (
 
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
-RELEASED_CHART = "7207e981"
+RELEASED_CHART = "5898cd97"
 
 
 def lifecycle() -> None:
