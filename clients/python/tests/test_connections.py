@@ -85,7 +85,7 @@ def test_large_values_and_odd_keys_pass_tls(form, secured):
     call(form, secured.endpoints, "put", key, value, **options)
     assert call(form, secured.endpoints, "list", "backup/", **options) == {key: value}
     with pytest.raises(bellwether.UnavailableError, match="CERTIFICATE"):
-        call(form, secured.endpoints, "put", key, 1, timeout=3)
+        call(form, secured.endpoints, "put", key, 1, timeout=1)
 
 
 @pytest.mark.parametrize("form", ["blocking", "asyncio"])

@@ -106,6 +106,23 @@ def test_locks_and_watches_do_not_wait_behind_ordinary_calls(cluster, client):
     run(main())
 
 
+def test_a_lock_survives_many_new_watches_in_a_busy_event_loop(cluster):
+    """If each new connection took one turn of the loop, the watches would delay a renewal beyond the TTL."""
+
+    async def main():
+        async with bellwether.AsyncClient(timeout=600) as own, own.lock("a", ttl=3) as lock:
+            watches = [await own.watch("c/") for _ in range(200)]
+            changes = asyncio.gather(*map(anext, watches))
+            for _ in range(160):
+                time.sleep(0.025)  # noqa: ASYNC251  The application blocks the loop.
+                await asyncio.sleep(0)
+            assert not lock.is_lost
+            await lock.put("c/a", 1)
+            await changes
+
+    run(main())
+
+
 def test_a_write_that_never_got_its_turn_has_failed(cluster, client):
     relay = Relay(cluster.endpoints[0], b"/key/stuck")
 
