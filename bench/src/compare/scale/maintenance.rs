@@ -16,7 +16,7 @@ use super::{MIB, VALUE_BYTES, timed};
 use crate::compare::Compare;
 use crate::compare::page::{self, Page, RunInfo};
 use crate::compare::ratios::{self, Results};
-use crate::compare::system::{Kind, System};
+use crate::compare::system::System;
 use crate::number::count;
 use crate::probe::disk::{allocated_bytes, read_bytes, written_bytes};
 
@@ -129,14 +129,7 @@ impl Bench<'_> {
 
     async fn with_little_memory(&self, limit: &MemoryLimit) -> Result<Table> {
         let mut table = Table::new(format!("With {LITTLE_MEMORY_MIB} MiB of memory"));
-        match self.start_cold(&mut table, Some(limit)).await {
-            // The limit is our own guide's, which promises nothing for etcd.
-            Err(why) if self.nodes.system.kind == Kind::Etcd => {
-                eprintln!("{why:#}");
-                return Ok(table);
-            }
-            started => started?,
-        }
+        self.start_cold(&mut table, Some(limit)).await?;
         self.time(&mut table, "download a backup", self.nodes.download_backup(self.keys)).await?;
         self.add_member(&mut table).await?;
         Ok(table)
@@ -231,7 +224,7 @@ impl Page for Maintenance {
         for (place, Table { title, rows }) in self.systems[0].rounds[0].iter().enumerate() {
             let rows = rows.iter().enumerate().map(|(line, row)| {
                 ratios::row(&self.systems, &row.title, row.decimals, |round| {
-                    Some(round[place].rows.get(line)?.figure)
+                    Some(round[place].rows[line].figure)
                 })
             });
             tables += &page::table(&ratios::header(&self.systems, title), rows);
@@ -244,8 +237,7 @@ impl Page for Maintenance {
             that is compacted. {single} single writes follow, so that etcd has a recent snapshot.\n\
             - A start ends with the first accepted write, and adding a member with its first linearizable read. The \
             transfer begins when the new member has written {begun} MiB. It stays for the later rows.\n\
-            - The memory limit is that of a control group, so it includes the page cache. Only the first node has it. \
-            A dash means that etcd did not start with it.\n\
+            - The memory limit is that of a control group, so it includes the page cache. Only the first node has it.\n\
             - Each system's own tool restores a backup that `etcdctl` has saved, on the machine's own disk.\n\
             - The writers are 128 clients of `bellwether bench put`, with values of 256 bytes.\n",
             rounds = self.systems[0].rounds.len(),
