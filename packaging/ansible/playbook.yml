@@ -32,5 +32,5 @@
     - name: Require that every host was reached
       ansible.builtin.assert:
         that: inventory_hostname in bellwether_hosts
-        fail_msg: This host was not reached, and is unchanged.
+        fail_msg: This host was not reached, or its inspection failed at the beginning of the run. It is unchanged.
         quiet: true

@@ -13,7 +13,9 @@ NAMES = ["admin", "backup", "node-1", "node-2", "node-3", "node-4", "node-5"]
 ADDRESSES = {name: f"192.0.2.{number}" for number, name in enumerate(NAMES, 1)}
 # Not in /dev, because systemd ignores such entries of /etc/fstab in a container.
 DISK = "/disk"
-COMMAND_SECONDS = 400
+COMMAND_SECONDS = 180
+# One run of the playbook updates all hosts.
+PLAY_SECONDS = 400
 
 FIRST_BOOT = r"""
 useradd --create-home --shell /bin/bash --password '*' ops
@@ -141,7 +143,7 @@ class Host:
             stdout=subprocess.PIPE,
             stderr=1,
             text=True,
-            timeout=COMMAND_SECONDS,
+            timeout=PLAY_SECONDS if "ansible-playbook" in script else COMMAND_SECONDS,
             check=False,
         )
         print(done.stdout[-2000:], flush=True)

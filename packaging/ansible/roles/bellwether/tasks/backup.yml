@@ -10,12 +10,10 @@
     group: bellwether-backup
     mode: "0640"
   diff: false
-  register: bellwether_password
   when: not (ansible_check_mode and 'create backup.password' in bellwether_made.stdout_lines)
 
 - name: Write the settings of the backup
   ansible.builtin.template: {src: backup.env.j2, dest: /etc/bellwether/backup.env, mode: "0644"}
-  register: bellwether_backup_settings
 
 - name: Try the login of the backup
   ansible.builtin.command: bellwether user list --user backup --password-file /etc/bellwether/backup.password
@@ -46,17 +44,23 @@
   ansible.builtin.fail: {msg: "{{ bellwether_user.stderr }}"}
   when: bellwether_user.rc | default(0) != 0
 
+- name: Ask whether the backup has worked with these files
+  ansible.builtin.command: sha256sum --check --status /etc/bellwether/ansible.backup
+  register: bellwether_backup_files
+  check_mode: false
+  changed_when: false
+  failed_when: false
+
 - name: Start the backup
   ansible.builtin.systemd:
     name: bellwether-backup
     enabled: true
-    state: "{{ 'restarted' if bellwether_is_outdated or results | select('changed') | list else 'started' }}"
-  vars:
-    results: ["{{ bellwether_keys.results[0] }}", "{{ bellwether_password }}", "{{ bellwether_backup_settings }}", "{{ bellwether_login }}"]
+    state: "{{ 'restarted' if bellwether_backup_files.rc or bellwether_login is changed else 'started' }}"
   register: bellwether_backup_start
 
 - name: Wait until the backup saves a new write
   ansible.builtin.shell: |
+    rm -f /etc/bellwether/ansible.backup
     probe=$(date +%s)
     bellwether put backup-probe $probe --user backup --password-file /etc/bellwether/backup.password || exit
     until [ "$(bellwether get backup-probe --from /var/lib/bellwether-backup 2>/dev/null)" = $probe ]; do
@@ -66,6 +70,8 @@
         fi
         sleep 1
     done
+    umask 077
+    sha256sum /etc/bellwether/{ansible.state,ca.crt,backup.env,backup.password} >/etc/bellwether/ansible.backup
   args: {executable: /bin/bash}
   environment: "{{ bellwether_client }}"
   changed_when: true

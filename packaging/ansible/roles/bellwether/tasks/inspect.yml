@@ -43,7 +43,7 @@
   ansible.builtin.assert:
     that: bellwether_exists or missing | length == 0
     fail_msg: >-
-      No cluster was found, and a new one needs every node. These were not reached, or are outside --limit:
+      No cluster was found, and a new one needs every node. These are outside --limit, or their inspection failed above:
       {{ missing | join(', ') }}. Nothing was changed.
     quiet: true
   vars:

@@ -50,7 +50,6 @@
     - {file: "{{ inventory_hostname }}.key", name: node.key}
     - {file: "{{ inventory_hostname }}.crt", name: node.crt}
   loop_control: {label: "{{ item.name }}"}
-  register: bellwether_keys
   when:
     - bellwether_is_node or item.name == 'ca.crt'
     - not (ansible_check_mode and item.file is match(inventory_hostname) and bellwether_has_new_certificate)

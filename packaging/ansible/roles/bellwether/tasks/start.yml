@@ -4,7 +4,7 @@
   vars: {bellwether_action: install, bellwether_with_settings: true}
   when:
     - bellwether_needs_restart and not ansible_check_mode
-    - not bellwether_host.runs or not (bellwether_exists or bellwether_host.is_ready)
+    - not bellwether_host.runs or not (bellwether_exists or bellwether_states | selectattr('is_ready') | list)
 
 - name: Start the node
   ansible.builtin.systemd: {name: bellwether, state: started, enabled: true}
