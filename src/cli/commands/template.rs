@@ -42,7 +42,7 @@ Templates are written for MiniJinja, which has the syntax of Jinja and most of i
 
 get(KEY) is the value of a key. A missing key is an error, unless a second argument gives a default. \
 list(PREFIX) has all keys with a prefix: `key`, `name` (the key without the prefix) and `value`. \
-All values are those of one revision. \
+All values are those of one revision. A loop over an object gets its fields sorted by name. \
 A value such as 1.10 keeps its digits, so it is text except in arithmetic, comparisons, sort, min and max; `| float` \
 converts it. Inside an object or a list, 1.10 is the number 1.1. \
 Macros, Python's methods such as split(), and include, import and extends work; they find files in and below the \

@@ -40,6 +40,14 @@ fn not_json(text: &str, why: &str) -> Failure {
     /// A hint does not repeat longer values.
     const SHOWN_BYTES: usize = 40;
     let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
+    // Stored as a string, a broken object would be useless to its readers.
+    if text.trim_start().starts_with(['{', '[']) {
+        return failure.hint(
+            "correct the JSON, and put it in single quotes so that the shell keeps its double quotes: '{\"x\":1}'. \
+             If it is not meant to be JSON, add --string, or --raw for plain text",
+        );
+    }
+
     let as_string = if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {
         "add --string".to_owned()
     } else {

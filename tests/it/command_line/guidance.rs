@@ -139,3 +139,13 @@ async fn the_hint_for_set_stores_a_string() {
     let stored = user.node.get(0, "/key/KEY").await.expect(200).json();
     assert!(stored["value"] == "TEXT" && stored["encoding"].is_null(), "{stored}");
 }
+
+#[test]
+fn a_broken_object_is_to_be_corrected_rather_than_stored_as_a_string() {
+    for (value, advice) in
+        [("{x:1}", "correct the JSON"), (" [1,]", "correct the JSON"), ("red", "to store a string")]
+    {
+        let printed = output_text(&bellwether(&["put", "a", value]));
+        assert!(printed.contains(&format!("hint: {advice}")), "{printed}");
+    }
+}
