@@ -4,6 +4,7 @@
 mod completion;
 mod grammar;
 mod guidance;
+mod history;
 mod json;
 mod locks;
 mod messages;

@@ -69,6 +69,14 @@ fn value_of(bytes: Bytes) -> Value {
     json.unwrap_or(Value::Bytes(bytes))
 }
 
+pub(super) fn version_of(change: Change, time_ms: Option<u64>) -> KeyVersion {
+    let (revision, value, version, create_revision) = match change {
+        Change::Put(kv) => (kv.mod_revision, Some(value_of(kv.value)), kv.version, kv.create_revision),
+        Change::Delete { revision, .. } => (revision, None, 0, 0),
+    };
+    KeyVersion { revision, time: time_ms.map(time), value, version, create_revision }
+}
+
 impl Backup {
     pub fn keys(self, wanted: KeyFilter<'_>) -> Result<Keys, Problem> {
         let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, KeyMetadata>::new(), 0);
@@ -110,21 +118,8 @@ impl Backup {
     pub fn history(self, key: &str, limit: usize, before: Option<u64>) -> Result<Option<History>, Problem> {
         let (mut versions, mut more) = (VecDeque::new(), false);
         let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms| {
-            let (revision, value, version, create_revision) = match change {
-                _ if change.key() != key => return Ok(()),
-                Change::Put(kv) => {
-                    (kv.mod_revision, Some(value_of(kv.value)), kv.version, kv.create_revision)
-                }
-                Change::Delete { revision, .. } => (revision, None, 0, 0),
-            };
-            if before.is_none_or(|before| revision < before) {
-                versions.push_front(KeyVersion {
-                    revision,
-                    time: time_ms.map(time),
-                    value,
-                    version,
-                    create_revision,
-                });
+            if change.key() == key && before.is_none_or(|before| change.revision() < before) {
+                versions.push_front(version_of(change, time_ms));
                 more |= versions.len() > limit;
                 versions.truncate(limit);
             }

@@ -15,6 +15,7 @@ mod folder;
 mod keys;
 #[cfg(test)]
 mod power_cuts;
+mod prefix_history;
 pub mod rotation;
 mod scratch;
 pub mod series;

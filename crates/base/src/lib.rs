@@ -24,6 +24,8 @@ pub mod env;
 pub mod error;
 #[doc(hidden)]
 pub mod free_space;
+#[doc(hidden)]
+pub mod history;
 pub mod limits;
 pub mod metrics;
 pub mod problem;

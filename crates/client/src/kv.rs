@@ -137,7 +137,7 @@ struct HistoryBody<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct VersionRow<'a> {
+pub(crate) struct VersionRow<'a> {
     revision: u64,
     time: Option<String>,
     #[serde(borrow, default, deserialize_with = "present")]
@@ -150,7 +150,7 @@ struct VersionRow<'a> {
 }
 
 impl VersionRow<'_> {
-    fn read(self) -> Result<KeyVersion, String> {
+    pub fn read(self) -> Result<KeyVersion, String> {
         let time = self.time.map(|time| humantime::parse_rfc3339(&time)).transpose();
         Ok(KeyVersion {
             revision: self.revision,

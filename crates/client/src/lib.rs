@@ -27,6 +27,7 @@ mod lock_status;
 mod one_cluster;
 mod options;
 mod password;
+mod prefix_history;
 mod queue;
 mod register;
 mod reply;
@@ -81,5 +82,6 @@ pub mod internal {
     pub use crate::jitter::jittered;
     pub use crate::one_cluster::ANOTHER_CLUSTER;
     pub use crate::password::{should_retry, should_retry_login};
+    pub use crate::prefix_history::{KeyChange, PrefixHistory};
     pub use crate::wire_text::{is_leaderless, is_permission_denied, is_refusal};
 }

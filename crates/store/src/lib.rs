@@ -77,6 +77,7 @@ mod pins;
 mod preflight;
 mod queues;
 mod range;
+mod range_history;
 mod read;
 mod rebuild;
 mod recent;
@@ -128,6 +129,8 @@ pub use leases::{implicit_lease_id, is_implicit_lease};
 pub use preflight::{CheckedDatabase, CorruptDatabase};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
+#[doc(hidden)]
+pub use range_history::{FoundChange, RangeHistory};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use salvage::{LostRows, Salvaged, salvage};
 pub use scrub::Scrub;
@@ -145,6 +148,7 @@ pub use users::{Access, Principal, ROOT, Users};
 use apply::Applier;
 use bellwether_base::env::workers::Worker;
 use bellwether_base::env::{Disk, Workers};
+use bellwether_base::history::ChangeId;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
@@ -370,6 +374,12 @@ impl Store {
         limit: PageLimit,
     ) -> Result<KeyHistory, ReadError> {
         self.inner.shared.key_history(key, before, limit)
+    }
+
+    /// Begins to read the changes of a range after the revision `since`, newest first.
+    #[doc(hidden)]
+    pub fn range_history(&self, range: KeyRange, since: Revision, before: Option<ChangeId>) -> RangeHistory {
+        RangeHistory::begin(&self.inner.shared, range, since, before)
     }
 
     /// The leader's time when the revision was made, in milliseconds since 1970. `None` if there is no

@@ -1,10 +1,12 @@
-//! `bellwether history`: shows the versions of a key, and what each of them changed.
+//! `bellwether history`: shows the versions of a key or of all keys with a prefix, and what each of them changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod prefix;
+
 use std::time::SystemTime;
 
-use bellwether_client::{KeyVersion, ReadOptions, Value};
-use serde_json::value::RawValue;
+use bellwether_base::history::{ChangeId, changed_fields};
+use bellwether_client::internal::PrefixHistory;
+use bellwether_client::{Client, KeyVersion, ReadOptions, Value};
 
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
@@ -18,6 +20,9 @@ const EXAMPLES: &str = "\
 Examples:
   bellwether history config/color           show the last 20 versions
   bellwether history config --limit 1       show only the last change
+  bellwether history --prefix config/       show the last 20 changes below config/
+  bellwether history --prefix '' --skip-leased
+                                            the same for all keys, without locks and registrations
 
 If the value is a JSON object, the table shows which fields were changed (a 1 → 2), added (+b 3) and \
 removed (-c). `bellwether get --revision` prints an old version, and `bellwether revert` brings it back.";
@@ -29,13 +34,21 @@ pub struct History {
     #[arg(add = complete::keys())]
     key: String,
 
+    /// List the changes of all keys that begin with KEY, including deleted keys
+    #[arg(long)]
+    prefix: bool,
+
+    /// Leave out locks, registrations and other keys with a lease
+    #[arg(long, requires = "prefix")]
+    skip_leased: bool,
+
     /// The number of versions, the newest first
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
 
-    /// Only versions before this revision
+    /// Only versions before this revision. With --prefix, the cursor of a change continues inside a revision
     #[arg(long, value_name = "REVISION")]
-    before: Option<u64>,
+    before: Option<ChangeId>,
 
     #[command(flatten)]
     at: AtArgs,
@@ -56,8 +69,15 @@ pub struct History {
 impl History {
     pub fn run(self) -> Result<(), Failure> {
         let limit = usize::from(self.limit);
+        if self.prefix {
+            return prefix::print(&self.read_prefix(limit + 1)?, limit, self.format.format());
+        }
+        if self.before.is_some_and(|before| before.sub > 0) {
+            return Err(Failure::usage("for one key, --before must be a revision"));
+        }
+
         // One version more than the table has, to show what the last line changed.
-        let found = self.read(limit + 1)?.ok_or_else(|| Failure::key_not_found(&self.key))?;
+        let found = self.read(limit + 1)?.ok_or_else(|| self.not_found())?;
         let shown = &found.versions[..limit.min(found.versions.len())];
         let format = self.format.format();
         if format != Format::Table {
@@ -72,16 +92,42 @@ impl History {
         Ok(())
     }
 
+    fn not_found(&self) -> Failure {
+        let failure = Failure::key_not_found(&self.key);
+        if !self.key.ends_with('/') {
+            return failure;
+        }
+        let prefix = output::shell::word(&self.key);
+        failure
+            .hint(format!("`bellwether history --prefix -- {prefix}` lists the changes of the keys below it"))
+    }
+
     fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
-            return Ok(backup.history(&self.key, limit, self.before)?);
+            return Ok(backup.history(&self.key, limit, self.before.map(|before| before.revision))?);
         }
         let client = self.local.client(&self.endpoints)?;
         endpoints::run(Call::Read, async {
-            let last = self.at.apply(&client, ReadOptions::default()).await?.revision;
-            let before = self.before.into_iter().chain(last.map(|last| last.saturating_add(1))).min();
+            let before = self.end(&client).await?.map(|before| before.revision);
             Ok(client.history(&self.key, limit, before).await?)
         })
+    }
+
+    fn read_prefix(&self, limit: usize) -> Result<PrefixHistory, Failure> {
+        if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
+            return Ok(backup.prefix_history(&self.key, limit, self.before, self.skip_leased)?);
+        }
+        let client = self.local.client(&self.endpoints)?;
+        endpoints::run(Call::Read, async {
+            let cursor = self.end(&client).await?.map(|before| before.to_string());
+            Ok(PrefixHistory::read(&client, &self.key, limit, cursor, self.skip_leased).await?)
+        })
+    }
+
+    /// The first change that `--before` or `--at` excludes.
+    async fn end(&self, client: &Client) -> Result<Option<ChangeId>, Failure> {
+        let last = self.at.apply(client, ReadOptions::default()).await?.revision;
+        Ok(self.before.into_iter().chain(last.map(|last| ChangeId::first_of(last.saturating_add(1)))).min())
     }
 }
 
@@ -89,20 +135,20 @@ fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
     match format {
         // A deletion has no value.
         Format::Raw => version.value.as_ref().map(|value| value.plain().into_owned()),
-        _ => Some(as_json(version).into_bytes()),
+        _ => Some(format!("{{{}}}", json_fields(version)).into_bytes()),
     }
 }
 
-/// The version as the HTTP API shows it, in one line.
-fn as_json(version: &KeyVersion) -> String {
+/// The fields of the version as the HTTP API shows them, in one line.
+fn json_fields(version: &KeyVersion) -> String {
     let KeyVersion { revision, create_revision, version: number, .. } = version;
     let time = version.time.map(|time| format!(",\"time\":\"{}\"", format_time(time))).unwrap_or_default();
     match &version.value {
-        None => format!("{{\"revision\":{revision}{time},\"deleted\":true}}"),
+        None => format!("\"revision\":{revision}{time},\"deleted\":true"),
         Some(value) => {
             let value = output::one_line(&value.to_fields());
             format!(
-                "{{\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}}}"
+                "\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}"
             )
         }
     }
@@ -112,40 +158,24 @@ fn format_time(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
+fn time_cell(version: &KeyVersion) -> String {
+    version.time.map_or_else(|| "-".to_owned(), format_time)
+}
+
 /// Versions beyond the limit serve only for comparison.
 fn table(versions: &[KeyVersion], limit: usize) -> String {
     let line = |(index, version): (usize, &KeyVersion)| {
-        let time = version.time.map_or_else(|| "-".to_owned(), format_time);
-        [version.revision.to_string(), time, change(version, versions.get(index + 1))]
+        let previous = versions.get(index + 1).and_then(|older| older.value.as_ref());
+        [version.revision.to_string(), time_cell(version), change(version, previous)]
     };
     output::table(["REVISION", "TIME", "CHANGE"], versions.iter().enumerate().take(limit).map(line))
 }
 
 /// The changed fields of an object, or else the new value.
-fn change(version: &KeyVersion, before: Option<&KeyVersion>) -> String {
+fn change(version: &KeyVersion, previous: Option<&Value>) -> String {
     let Some(value) = &version.value else { return "deleted".to_owned() };
-    let fields = before.and_then(|before| changed_fields(before.value.as_ref()?, value));
+    let fields = previous.and_then(|previous| changed_fields(previous.as_bytes(), value.as_bytes()));
     fields.unwrap_or_else(|| output::listed_value(value))
-}
-
-/// Returns `None` if one of the values is no object, or if all fields are the same.
-fn changed_fields(old: &Value, new: &Value) -> Option<String> {
-    let fields = |value: &Value| value.parse::<BTreeMap<String, Box<RawValue>>>().ok();
-    let (old, new) = (fields(old)?, fields(new)?);
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-    let short = |value: &RawValue| output::value_excerpt(&Value::Json(value.get().to_owned()));
-    let changes = names.into_iter().filter_map(|name| {
-        let shown = output::cell(name);
-        match (old.get(name), new.get(name)) {
-            (None, Some(new)) => Some(format!("+{shown} {}", short(new))),
-            (Some(_), None) => Some(format!("-{shown}")),
-            (Some(old), Some(new)) if old.get() != new.get() => {
-                Some(format!("{shown} {} → {}", short(old), short(new)))
-            }
-            _ => None,
-        }
-    });
-    Some(changes.collect::<Vec<_>>().join(", ")).filter(|changes| !changes.is_empty())
 }
 
 #[cfg(test)]

@@ -104,7 +104,14 @@ pub const ENDPOINT: Param = param("endpoint", ParamType::Text, "the `--endpoint`
 pub const EXCERPTS: Param = param("excerpts", ParamType::Flag, "only the beginning of each value, as text");
 pub const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", ParamType::Flag, "a follower sends the request to the leader");
+pub(crate) const GROUP: Param = param(
+    "group",
+    ParamType::Flag,
+    "with `prefix`, list three changes of each revision and count the others; `limit` then counts revisions",
+);
 pub const INITIAL: Param = param("initial", ParamType::Flag, "send the existing keys first");
+pub(crate) const IS_PREFIX: Param =
+    param("prefix", ParamType::Flag, "the changes of all keys that begin with the key, which may be empty");
 pub const KEEP: Param = param("keep", ParamType::Text, "the name of the node whose data is kept");
 pub const KEY: Param = param("key", ParamType::Text, "one key");
 pub const KEYS_ONLY: Param = param("keys_only", ParamType::Flag, "leave out the values");
@@ -128,6 +135,8 @@ pub const REVISION: Param =
 pub const SERIALIZABLE: Param =
     param("serializable", ParamType::Text, "with `true`, the node only has to read its own data");
 pub const SINCE: Param = param("since", REVISIONS, "only changes after this revision");
+pub(crate) const SKIP_LEASED: Param =
+    param("skip_leased", ParamType::Flag, "with `prefix`, leave out locks and other keys with a lease");
 pub const START: Param = param("start", ParamType::Text, "the first key of the range");
 pub const STATUS_LIMIT: Param =
     param("limit", ParamType::Number(0, MAX_STATUS_KEYS), "the maximum number of keys, by default 100");

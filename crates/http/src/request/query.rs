@@ -74,6 +74,10 @@ impl<'a> Query<'a> {
         self.warning.as_deref()
     }
 
+    pub(crate) fn has(&self, param: Param) -> bool {
+        self.values.iter().any(|(name, _)| *name == param.name)
+    }
+
     pub fn text(&self, param: Param) -> Option<&str> {
         value!(self, param, Text).map(|text| &**text)
     }

@@ -203,8 +203,13 @@ routes! { |request, body, scrape|
         json::<increment::IncrementReply<'_>>().fails(&[NO_INTEGER]),
         Box::pin(increment::post(request)).await;
 
-    History: GET "/v1/history/{key}" [LIMIT, BEFORE, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT],
-        read("the versions of a key, with the time of each"),
+    History: GET "/v1/history/{key}"
+        [LIMIT, BEFORE, CONSISTENCY, MIN_REVISION, TIMEOUT, REDIRECT, IS_PREFIX,
+         SINCE.meaning("with `prefix`, only changes after this revision"),
+         CURSOR.meaning("with `prefix`, continue after the response or the change that had this cursor"),
+         EXCERPTS.meaning("with `prefix`, describe each write in a line, instead of sending values"),
+         SKIP_LEASED, GROUP],
+        read("the versions of a key or of all keys with a prefix, with the time of each"),
         READ,
         json::<history::HistoryReply<'_>>().fails(&[NO_HISTORY]),
         Box::pin(history::get(request)).await;

@@ -4,14 +4,15 @@ use bytes::Bytes;
 
 use crate::requests::{Kind, Outcome};
 use bellwether_base::error::{Error, Result};
+use bellwether_base::history::ChangeId;
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, Reply};
 
 use super::ops::{
     Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment, Incremented,
-    KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeQuery, RangeRead,
-    ReadError, Txn, TxnDone,
+    KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeHistory, RangeQuery,
+    RangeRead, ReadError, Txn, TxnDone,
 };
 use super::requests::{Tracked, start_of};
 use super::{ReadOptions, Session, WriteOptions, Written};
@@ -188,6 +189,29 @@ impl Session {
             tracked.read_authorized(Access::Read(&range), Some(after), |store| store.follow_after(after))
         });
         Ok(Changes { reader: tracked.finish_with(reader)?, range, session: self.clone() })
+    }
+
+    /// Starts a read of the changes of a range after the revision `since`, newest first.
+    #[doc(hidden)]
+    pub async fn range_history(
+        &self,
+        range: KeyRange,
+        since: Revision,
+        before: Option<ChangeId>,
+        options: ReadOptions,
+    ) -> Result<RangeHistory> {
+        let mut tracked = self.track("history", Kind::Read, Some(start_of(&range)));
+        let history = tracked.readable(options).await.and_then(|()| {
+            self.metrics().counts.ranges.inc();
+            tracked.read_authorized(Access::Read(&range), None, |store| {
+                Ok(store.range_history(range.clone(), since, before))
+            })
+        });
+        match history {
+            // Most of its time is still to come.
+            Ok(history) => Ok(history.holding(Box::new(tracked.until_dropped()))),
+            failed => tracked.finish_with(failed),
+        }
     }
 
     /// Reads the versions of one key, newest first.

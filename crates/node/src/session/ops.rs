@@ -16,6 +16,8 @@ pub use bellwether_store::{
     RaisedAlarm, RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds, Sort, SortBy, StoreStats,
     TxnDone, TxnReply,
 };
+#[doc(hidden)]
+pub use bellwether_store::{FoundChange, RangeHistory};
 
 #[derive(Clone, Debug)]
 pub struct Delete {

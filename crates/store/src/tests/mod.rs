@@ -15,6 +15,7 @@ mod marks;
 mod model;
 mod properties;
 mod queues;
+mod range_history;
 mod rebuild;
 mod snapshots;
 mod space;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::model::Model;
 use super::*;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 #[derive(Clone, Debug)]
 enum Event {
@@ -227,6 +228,7 @@ impl World {
             assert_eq!(marks::hash(marked), self.marked[&at], "at the mark {at}");
         }
         self.model.check(&self.fixture.store);
+        range_history::check_pages(&self.fixture.store);
         assert_eq!(self.fixture.store.applied(), self.twin.store.applied());
         let hashes = [&self.fixture, &self.twin].map(|fixture| fixture.store.state_hash().expect("hashes"));
         assert_eq!(hashes[0], hashes[1]);
@@ -251,8 +253,19 @@ fn replay(fixture: &mut Fixture, event: &Event) {
     }
 }
 
+fn seed() -> u64 {
+    let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("TEST_SEED must be a number"));
+    println!("reproduce: TEST_SEED={seed}");
+    seed
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 96,
+        rng_seed: RngSeed::Fixed(seed()),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_store_does_what_the_model_does(events in proptest::collection::vec(event(), 1..50)) {

@@ -1,5 +1,7 @@
 //! `GET /v1/history/{key}`: the versions of a key, newest first, with the time of each.
 
+use std::borrow::Cow;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -9,23 +11,32 @@ use crate::reply::lease::LeaseId;
 use crate::reply::rows::DEFAULT_ROWS;
 use crate::reply::value::{self, ShownValue};
 use crate::request::Request;
-use crate::request::params::BEFORE;
+use crate::request::params::{BEFORE, CURSOR, EXCERPTS, GROUP, IS_PREFIX, SINCE, SKIP_LEASED};
 use bellwether_base::types::Revision;
-use bellwether_node::session::ops::{HistoryQuery, KeyVersion};
+use bellwether_node::session::ops::{HistoryQuery, KeyValue, KeyVersion};
+
+#[derive(Serialize, JsonSchema)]
+pub struct HistoryReply<'a> {
+    #[serde(flatten)]
+    head: HistoryHead<'a>,
+    /// The versions, newest first.
+    versions: Vec<VersionRow<'a>>,
+}
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HistoryReply<'a> {
-    /// The key.
-    key: &'a str,
+pub(super) struct HistoryHead<'a> {
+    /// The key, or the prefix.
+    pub key: &'a str,
     /// The store's revision.
-    revision: Revision,
+    pub revision: Revision,
     /// Versions that were replaced before this revision may be missing. 0 if the history is complete.
-    oldest_revision: Revision,
-    /// True if there are older versions. Pass the last version's `revision` as `before` to get them.
-    more: bool,
-    /// The versions, newest first.
-    versions: Vec<VersionRow<'a>>,
+    pub oldest_revision: Revision,
+    /// True if there are older versions. For one key, pass the last version's `revision` as `before` to get them.
+    pub more: bool,
+    /// With `prefix` and `more`, the `cursor` for the next page. A page may be empty, or end inside a revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -54,9 +65,60 @@ pub struct VersionRow<'a> {
     /// The id of the key's lease, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
+    #[serde(flatten)]
+    change: ChangeFields<'a>,
+}
+
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ChangeFields<'a> {
+    /// With `prefix`, the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<Cow<'a, str>>,
+    /// `base64` if the key is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_encoding: Option<&'static str>,
+    /// With `prefix`, the position of this change in the history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+    /// With `prefix`, the value that was replaced or deleted, unless it is compacted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<PreviousValue<'a>>,
+    /// With `excerpts`, a description of the write for people, instead of both values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub excerpt: Option<String>,
+    /// With `group`, the rest of this revision, including keys with a lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<Omitted>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct PreviousValue<'a> {
+    /// The value: JSON, or a string if there is an `encoding`.
+    value: ShownValue<'a>,
+    /// `text` or `base64` if the value is not JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+}
+
+#[derive(Default, Serialize, JsonSchema)]
+pub(super) struct Omitted {
+    /// The number of changes.
+    pub changes: u64,
+    /// The number of deletions among them.
+    pub deletions: u64,
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
+    if request.query.flag(IS_PREFIX) {
+        return super::prefix_history::get(request).await;
+    }
+    if let Some(param) =
+        [SINCE, CURSOR, EXCERPTS, SKIP_LEASED, GROUP].iter().find(|it| request.query.has(**it))
+    {
+        return Err(ApiError::invalid(format!("the parameter {} needs prefix=true", param.name)));
+    }
+
     let (key, before) = (request.key()?, request.query.number(BEFORE));
     let query = HistoryQuery { before, limit: request.query.limit_or(DEFAULT_ROWS) };
     let _entered = request.long_reads().enter()?;
@@ -65,20 +127,29 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         return Err(ApiError::key_not_found(&key));
     }
 
-    let body = HistoryReply {
+    let head = HistoryHead {
         key: &key,
         revision: history.revision,
         oldest_revision: history.oldest,
         more: history.more,
-        versions: history.versions.iter().map(VersionRow::of).collect(),
+        cursor: None,
     };
-    Ok(request.reply(&body))
+    let versions =
+        history.versions.iter().map(|version| VersionRow::of(version, true, ChangeFields::default()));
+    Ok(request.reply(&HistoryReply { head, versions: versions.collect() }))
+}
+
+impl<'a> PreviousValue<'a> {
+    pub fn of(kv: &'a KeyValue) -> Self {
+        let (value, encoding) = value::show(&kv.value);
+        Self { value, encoding }
+    }
 }
 
 impl<'a> VersionRow<'a> {
-    fn of(version: &'a KeyVersion) -> Self {
+    pub(super) fn of(version: &'a KeyVersion, has_value: bool, change: ChangeFields<'a>) -> Self {
         let kv = version.kv.as_ref();
-        let (value, encoding) = kv.map(|kv| value::show(&kv.value)).unzip();
+        let (value, encoding) = kv.filter(|_| has_value).map(|kv| value::show(&kv.value)).unzip();
         Self {
             revision: version.revision,
             time: version.time_ms.map(reply::time),
@@ -88,6 +159,7 @@ impl<'a> VersionRow<'a> {
             create_revision: kv.map(|kv| kv.create_revision),
             version: kv.map(|kv| kv.version),
             lease: kv.and_then(LeaseId::of_key),
+            change,
         }
     }
 }

@@ -6,6 +6,7 @@ pub mod history;
 pub mod increment;
 pub mod many;
 pub mod one;
+mod prefix_history;
 pub mod revert;
 pub mod revision;
 mod ttl;

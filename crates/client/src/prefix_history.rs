@@ -1,0 +1,117 @@
+//! The recent changes of all keys with a prefix.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use crate::kv::VersionRow;
+use crate::options::DEFAULT_TIMEOUT;
+use crate::reply::{Cluster, found, parse, unexpected_reply};
+use crate::requests::Read;
+use crate::target::Target;
+use crate::value::Encoding;
+use crate::{Client, Error, Key, KeyVersion, Value, rows};
+
+/// Changes of several keys, the newest first.
+#[derive(Debug, Default)]
+pub struct PrefixHistory {
+    /// Changes before this revision may be missing. 0 if the history is complete.
+    pub oldest_revision: u64,
+    pub changes: Vec<KeyChange>,
+}
+
+#[derive(Debug)]
+pub struct KeyChange {
+    pub key: Key,
+    /// The position of the change in the history.
+    pub cursor: String,
+    pub version: KeyVersion,
+    /// The value that the change replaced, unless there was none or it is compacted.
+    pub previous: Option<Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PageBody<'a> {
+    revision: u64,
+    oldest_revision: u64,
+    cursor: Option<String>,
+    #[serde(borrow)]
+    versions: Vec<&'a RawValue>,
+}
+
+/// The fields beyond those of a [`VersionRow`]. serde cannot flatten a struct with a raw value.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ChangeRow<'a> {
+    key: String,
+    key_encoding: Option<Encoding>,
+    cursor: String,
+    #[serde(borrow)]
+    previous: Option<PreviousValue<'a>>,
+}
+
+#[derive(Deserialize)]
+struct PreviousValue<'a> {
+    #[serde(borrow)]
+    value: &'a RawValue,
+    encoding: Option<Encoding>,
+}
+
+impl PrefixHistory {
+    /// Reads `limit` changes before `cursor`, or fewer if the history has no more.
+    pub async fn read(
+        client: &Client,
+        prefix: &str,
+        limit: usize,
+        mut cursor: Option<String>,
+        skips_leased: bool,
+    ) -> Result<Self, Error> {
+        let path =
+            if prefix.is_empty() { Target::new("/v1/history/") } else { Target::of("/v1/history", prefix)? };
+        let first = client.with_consistency(path.with("prefix", true).with("skip_leased", skips_leased));
+        let mut history = Self::default();
+        // A later page may come from another node, which must have the history of the first.
+        let mut cluster = Cluster::default();
+        let mut revision = None;
+
+        loop {
+            let target = first.clone().with("limit", limit - history.changes.len());
+            let target = target.with_some("cursor", cursor).with_some("min_revision", revision);
+            let read = Read { headers: cluster.headers(), ..Read::new(target, DEFAULT_TIMEOUT) };
+            let response = found(client.read(read).await.map_err(explain_older_node)?)?;
+            cluster.learn(response.headers());
+
+            let page: PageBody = parse(&response)?;
+            for row in page.versions {
+                history.changes.push(read_change(row).map_err(|why| unexpected_reply(&response, why))?);
+            }
+            history.oldest_revision = history.oldest_revision.max(page.oldest_revision);
+            revision.get_or_insert(page.revision);
+            cursor = page.cursor;
+            if cursor.is_none() || history.changes.len() >= limit {
+                return Ok(history);
+            }
+        }
+    }
+}
+
+fn read_change(json: &RawValue) -> Result<KeyChange, String> {
+    let version: VersionRow = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
+    let row: ChangeRow = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
+    Ok(KeyChange {
+        key: rows::key(row.key, row.key_encoding)?,
+        cursor: row.cursor,
+        version: version.read()?,
+        previous: row.previous.map(|old| Value::from_fields(old.value, old.encoding)).transpose()?,
+    })
+}
+
+fn explain_older_node(error: Error) -> Error {
+    match error {
+        Error::Invalid { message, .. } if message.contains("unknown parameter") => Error::Invalid {
+            message: "the node's version is too old to list the changes of a prefix".to_owned(),
+            hint: Some("upgrade it, or name a newer node with --endpoint".to_owned()),
+        },
+        error => error,
+    }
+}

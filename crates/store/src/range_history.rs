@@ -1,0 +1,229 @@
+//! Reads the changes of a range of keys, newest first.
+//!
+//! The database has its rows in the order of their revisions, so reading it backwards would pass over the changes of
+//! all other keys. Instead, a *pass* visits the range's keys in the index, and keeps the newest of their versions.
+//! For example, with `a` at the revisions 2 and 900, and `b` at 5 and 7, a pass for two changes finds 900 and 7. If the
+//! reader wants more, another pass continues below 7, with a larger batch.
+//!
+//! A pass works in short steps, like a range query. The reader pins the compacted revision, so that all steps see the
+//! same history.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::RwLockReadGuard;
+
+use super::index::{History, Older};
+use super::pins::Pin;
+use super::range::Pace;
+use super::row::RowId;
+use super::scan::RowLocation;
+use super::state::{SharedStore, StoreState};
+use super::types::{KeyRange, KeyValue, ReadError};
+use bellwether_base::history::{ChangeId, is_leased};
+use bellwether_base::types::Revision;
+
+/// The keys and versions that are visited under one lock of the state: about 50 µs.
+const VISITS_PER_LOCK: usize = if cfg!(test) { 3 } else { 512 };
+/// The changes that the first pass finds: enough for a usual page.
+const FIRST_BATCH: usize = if cfg!(test) { 2 } else { 128 };
+/// The least that a later pass finds, which takes about a megabyte.
+const LATER_BATCH: usize = if cfg!(test) { 5 } else { 16_384 };
+/// In a large range, a later pass finds one change for this many keys. With a fixed batch, reading the deletion of
+/// all keys would take quadratic time.
+const KEYS_PER_CHANGE: usize = 8;
+
+/// A change whose rows have not been read yet.
+#[derive(Clone, Copy, Debug)]
+pub struct FoundChange {
+    version: Older,
+    /// The key's value before that revision, unless it had none or that is compacted.
+    previous: Option<RowId>,
+}
+
+impl FoundChange {
+    pub fn id(&self) -> ChangeId {
+        let RowId { revision, sub } = self.version.id();
+        ChangeId { revision, sub }
+    }
+
+    pub fn is_deletion(&self) -> bool {
+        !self.version.is_live()
+    }
+}
+
+/// A read in progress. It returns the versions that [`super::Store::key_history`] has for the keys of its range.
+pub struct RangeHistory {
+    shared: Arc<SharedStore>,
+    range: KeyRange,
+    /// Only changes after this revision are wanted.
+    since: Revision,
+    /// The next pass finds changes before this row. `None` if there are no more.
+    before: Option<RowId>,
+    /// The result of the last pass, less what was returned. It never has more than `batch` changes.
+    found: BTreeMap<RowId, FoundChange>,
+    batch: usize,
+    /// The state of the store when the read began.
+    revision: Revision,
+    compacted: Revision,
+    installs: u64,
+    _pin: Pin,
+    _guard: Option<Box<dyn Send + Sync>>,
+}
+
+/// The progress of a pass.
+struct Pass {
+    before: RowId,
+    /// The keys that are left, or `None` at the end.
+    left: Option<KeyRange>,
+    /// If a step has ended among the versions of a key: that key, and the revision below which they continue.
+    unfinished: Option<(Vec<u8>, Revision)>,
+    keys: usize,
+}
+
+impl RangeHistory {
+    pub(super) fn begin(
+        shared: &Arc<SharedStore>,
+        range: KeyRange,
+        since: Revision,
+        before: Option<ChangeId>,
+    ) -> Self {
+        let state = shared.state.read();
+        // The index may already have versions that readers must not see yet.
+        let end = ChangeId::first_of(state.visible + 1);
+        let ChangeId { revision, sub } = before.map_or(end, |before| before.min(end));
+        Self {
+            shared: shared.clone(),
+            range,
+            since,
+            before: Some(RowId { revision, sub }),
+            found: BTreeMap::new(),
+            batch: FIRST_BATCH,
+            revision: state.visible,
+            compacted: state.compacted,
+            installs: shared.installs.load(Ordering::Acquire),
+            _pin: Pin::new(shared, state.compacted),
+            _guard: None,
+        }
+    }
+
+    /// See [`super::RangeRead::holding`].
+    #[must_use]
+    pub fn holding(self, guard: Box<dyn Send + Sync>) -> Self {
+        Self { _guard: Some(guard), ..self }
+    }
+
+    /// The store's revision when the read began.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Of the changes before this revision, only the writes whose values were still current then are left.
+    pub fn oldest(&self) -> Revision {
+        self.compacted
+    }
+
+    /// Finds the next older change.
+    pub async fn next(&mut self, pace: &impl Pace) -> Result<Option<FoundChange>, ReadError> {
+        if let Some(before) = self.before.filter(|_| self.found.is_empty()) {
+            let mut pass = Pass { before, left: Some(self.range.clone()), unfinished: None, keys: 0 };
+            while let Some(range) = pass.left.take() {
+                pace.next_step().await;
+                self.step(&range, &mut pass)?;
+            }
+
+            self.before = self.oldest_of_full_batch();
+            self.batch = LATER_BATCH.max(pass.keys / KEYS_PER_CHANGE);
+        }
+        Ok(self.found.pop_last().map(|(_, change)| change))
+    }
+
+    fn step(&mut self, range: &KeyRange, pass: &mut Pass) -> Result<(), ReadError> {
+        let shared = self.shared.clone();
+        let state = self.lock(&shared)?;
+        let mut visits = 0;
+        for (key, history) in state.index.range(range) {
+            // A sweep may have removed the unfinished key meanwhile.
+            let resumed = pass.unfinished.take().filter(|(unfinished, _)| unfinished == key);
+            let mut below = resumed.map_or(pass.before.revision + 1, |(_, below)| below);
+            loop {
+                if visits == VISITS_PER_LOCK {
+                    pass.left = Some(range.starting_at(key));
+                    pass.unfinished = Some((key.to_vec(), below));
+                    return Ok(());
+                }
+                visits += 1;
+
+                // If a transaction has changed the key several times, this is its last change.
+                let version = history.newest_before(below).next();
+                let Some(version) = version.filter(|version| self.is_wanted(history, *version)) else {
+                    break;
+                };
+                below = version.id().revision;
+                if version.id() < pass.before {
+                    self.keep(history, version);
+                }
+            }
+            pass.keys += 1;
+        }
+        Ok(())
+    }
+
+    /// If a version is not wanted, then no older version of its key is.
+    fn is_wanted(&self, history: &History, version: Older) -> bool {
+        let id = version.id();
+        // The index has compacted versions until the sweep comes to them.
+        id.revision > self.since
+            && self.oldest_of_full_batch().is_none_or(|oldest| id > oldest)
+            && (id.revision >= self.compacted || history.find(Some(self.compacted)) == Some(id))
+    }
+
+    fn keep(&mut self, history: &History, version: Older) {
+        let revision = version.id().revision;
+        let previous = if revision > self.compacted { history.find(Some(revision - 1)) } else { None };
+        let known = self.found.insert(version.id(), FoundChange { version, previous });
+        debug_assert!(known.is_none(), "a pass visits each version once");
+
+        if self.found.len() > self.batch {
+            self.found.pop_first();
+        }
+    }
+
+    fn oldest_of_full_batch(&self) -> Option<RowId> {
+        self.found.first_key_value().map(|(id, _)| *id).filter(|_| self.found.len() == self.batch)
+    }
+
+    /// Reads the row of a change, and the value that it replaced. The row of a deletion has only the key.
+    pub fn read(&self, change: FoundChange) -> Result<(KeyValue, Option<KeyValue>), ReadError> {
+        let previous = change.previous.map(|id| self.row(id, false)).transpose()?;
+        Ok((self.row(change.version.id(), change.is_deletion())?, previous))
+    }
+
+    /// See [`is_leased`].
+    pub fn is_leased(&self, change: FoundChange) -> Result<bool, ReadError> {
+        let written = change.version.is_live().then(|| change.version.id());
+        Ok(is_leased(self.lease(change.previous)?, self.lease(written)?))
+    }
+
+    fn lease(&self, id: Option<RowId>) -> Result<Option<i64>, ReadError> {
+        id.map(|id| Ok(self.row(id, true)?.lease)).transpose()
+    }
+
+    fn row(&self, id: RowId, without_value: bool) -> Result<KeyValue, ReadError> {
+        let state = self.lock(&self.shared)?;
+        let location = RowLocation::at(&state, id);
+        let view = state.view.clone();
+        drop(state);
+        Ok(location.read(&view, without_value)?)
+    }
+
+    fn lock<'a>(&self, shared: &'a SharedStore) -> Result<RwLockReadGuard<'a, StoreState>, ReadError> {
+        let state = shared.state.read();
+        // The pin does not protect the rows from a snapshot of another member.
+        if self.installs != shared.installs.load(Ordering::Acquire) {
+            return Err(ReadError::Failed("a snapshot has replaced it during this request".to_owned()));
+        }
+        Ok(state)
+    }
+}
