@@ -153,3 +153,5 @@ if (recording) {
   learnRights();
 }
 route();
+// During an upgrade, the page may come from a version that lacks this element.
+document.getElementById("not-started")?.remove();

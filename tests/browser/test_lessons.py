@@ -38,12 +38,23 @@ def begin(page, lesson):
     row.get_by_role("button", name="Begin").click()
 
 
+def expect_nodes_in_view(page):
+    nodes = page.locator("#screen-lab .ring circle.body:visible")
+    assert nodes.count() >= 3
+    # Members come and go, so all are measured at one moment.
+    outside = (
+        "nodes => nodes.map((it) => it.getBoundingClientRect()).filter((it) => it.top < 0 || it.bottom > innerHeight)"
+    )
+    assert nodes.evaluate_all(outside) == []
+
+
 def play(page, lesson, count=None):
     """Plays the first steps of the open lesson, and answers their questions."""
     steps = page.locator(".steps > li")
     for place, step in enumerate(lesson["step"][:count]):
         expect(steps.nth(place)).to_contain_text(step["say"])
         expect(steps.nth(place)).to_contain_text(f"Step {place + 1} of {len(lesson['step'])}")
+        expect_nodes_in_view(page)
         if "do" in step:
             steps.nth(place).locator("button.primary").click()
         if {"verdict": "broken"} in step.get("expect", []):
@@ -54,10 +65,12 @@ def play(page, lesson, count=None):
             expect(steps.nth(place)).to_contain_text(f"Correct. {ask['because']}")
         expect(steps.nth(place).locator("button.primary")).to_have_count(0)
         assert not steps.nth(place).locator(".warning").all_text_contents()
+    expect_nodes_in_view(page)
 
 
 def test_all_lessons_are_taken_by_next_lesson_alone(page, cluster):
     assert len(LESSONS) == 13
+    page.set_viewport_size({"width": 1366, "height": 650})
     page.goto(f"{cluster.url}/#lab")
     begin(page, LESSONS["1-replication"])
     for number, lesson in enumerate(LESSONS.values(), 1):

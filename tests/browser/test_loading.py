@@ -23,3 +23,15 @@ def test_files_are_compressed_and_then_cached(page, plain, path):
 def test_a_file_is_not_cached_under_the_hash_of_another_version(page, plain):
     response = page.request.get(plain.url.rstrip("/") + "/ui/main.js?v=0123456789abcdef")
     assert (response.status, response.headers["cache-control"]) == (200, "no-cache")
+
+
+@pytest.mark.expects("status of 404")
+def test_a_console_that_cannot_start_says_what_to_do(page, plain):
+    advice = page.get_by_text("open the console at the address of one node")
+    page.route("**/keys/keys.js*", lambda route: route.fulfill(status=404))
+    page.goto(plain.url)
+    expect(advice).to_be_visible()
+
+    page.unroute("**/keys/keys.js*")
+    page.reload()
+    expect(advice).to_have_count(0)

@@ -1,10 +1,11 @@
-// The Keys screen: the list on the left, the open key on the right, and the controls for experts folded below it.
+// The Keys screen: the list on the left, and on the right the open key, the controls for experts and the recent changes.
 // The URL holds the screen's place (address.js), so reload, Back and Forward restore the folder and the key.
 
 import { el } from "../shared/dom.js";
 import { mayReadAll, readablePrefix } from "../shared/rights.js";
 import { addressOf, readAddress } from "./address.js";
 import { makeBrowser } from "./browse.js";
+import { makeChanges } from "./changes.js";
 import { makeEditor } from "./editor.js";
 import { folderOf } from "./names.js";
 import { makeDesk } from "./requests.js";
@@ -17,15 +18,13 @@ export function makeKeysScreen(section) {
   let place = { key: undefined, prefix: "", isFlat: false, search: "" };
   /** Whether the place was reached by typing a prefix or a search. */
   let wasTyped = false;
-  /** The member from which the list was read, and its revision. */
-  let looked = "";
-  let isBusy = false;
 
   const show = (wanted) => {
     // Opening a folder must not discard what the user has typed into the editor.
     const isOtherKey = wanted.key !== place.key;
     place = wanted;
     editor.setFolder(folderOf(place.prefix));
+    changes.show(place.prefix);
     return Promise.all([browser.show(place), isOtherKey && editor.show(place.key)]);
   };
 
@@ -53,6 +52,10 @@ export function makeKeysScreen(section) {
   const desk = makeDesk();
   const browser = makeBrowser(desk, go);
   const editor = makeEditor(desk, { open: (key) => go({ key }), changed: browser.load, leave: browser.focus });
+  const changes = makeChanges(desk, {
+    open: (key) => go({ key }).then(() => editor.element.scrollIntoView({ block: "nearest" })),
+    changed: browser.load,
+  });
   const newKey = async () => {
     if (place.key === null) {
       if (editor.isEdited() && !(await editor.confirmDiscard())) return;
@@ -66,24 +69,33 @@ export function makeKeysScreen(section) {
       "div",
       { class: "title-row" },
       el("h1", {}, "Keys"),
-      el("button", { type: "button", class: "to-write", onclick: newKey }, "New key"),
+      el(
+        "div",
+        { class: "buttons" },
+        el("button", { type: "button", onclick: changes.reveal }, "Recent changes"),
+        el("button", { type: "button", class: "to-write", onclick: newKey }, "New key"),
+      ),
     ),
     el(
       "div",
       { class: "columns keys-columns" },
       browser.element,
-      el("div", { class: "stack" }, editor.element, desk.element),
+      el("div", { class: "stack" }, editor.element, desk.element, changes.element),
     ),
   );
 
-  const refresh = async () => {
+  // Each part follows the store by itself, so that a slow list does not delay the open key. `looked` is the member
+  // and its revision at the last read. A read that resolves to false is repeated.
+  const parts = [browser.refresh, editor.follow, changes.refresh].map((read) => ({ read, looked: "", isBusy: false }));
+  const refreshPart = async (part) => {
     const node = desk.node();
     const now = `${node?.name} ${node?.says?.revision}`;
-    if (isBusy || section.hidden || document.hidden || !node?.says || now === looked) return;
-    isBusy = true;
-    looked = now;
-    await Promise.all([browser.refresh(), editor.follow()]).finally(() => (isBusy = false));
+    if (part.isBusy || section.hidden || document.hidden || !node?.says || now === part.looked) return;
+    part.isBusy = true;
+    part.looked = now;
+    if ((await part.read().finally(() => (part.isBusy = false))) === false) part.looked = null;
   };
+  const refresh = () => parts.forEach(refreshPart);
   setInterval(refresh, POLL_INTERVAL_MS);
 
   /** A user who may read only some keys begins where they are. */
@@ -94,7 +106,7 @@ export function makeKeysScreen(section) {
   };
   addEventListener("bellwether-rights", () => {
     // The new user may have other permissions.
-    looked = "";
+    for (const part of parts) part.looked = "";
     findReadable();
   });
 
@@ -108,13 +120,14 @@ export function makeKeysScreen(section) {
       if (staysAtEdit) history.replaceState(null, "", addressOf(place));
       const shown = staysAtEdit || show(wanted);
       findReadable();
-      await Promise.all([shown, refresh()]);
+      refresh();
+      await shown;
       if (place === wanted && place.key !== null) editor.reveal();
     },
     update() {
       desk.update();
       // The list is read as soon as a member has answered.
-      if (looked === "") refresh();
+      parts.filter(({ looked }) => looked === "").forEach(refreshPart);
     },
   };
 }

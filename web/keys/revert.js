@@ -14,8 +14,12 @@ export async function revertAll(prefix, desk, then) {
   const hint = "A revision, or a time such as 2 hours ago or 2026-01-31 14:30.";
   const fields = [{ name: "at", label: "Time or revision", value: "10 minutes ago", hint }];
   const answer = await askFirst({ title: `Revert ${visible(prefix)}`, button: "Preview", fields });
-  if (!answer) return;
-  const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at: withZone(answer.at) })}`);
+  if (answer) await revertTo(prefix, withZone(answer.at), desk, then);
+}
+
+/** `at` is a time or a revision. `headers` name the cluster from which the caller has that revision. */
+export async function revertTo(prefix, at, desk, then, headers = {}) {
+  const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at })}`, { headers });
   if (!found.ok) return tell(why(found), false);
   const { revision, earliestRevision, time } = found.json;
   const inexact =

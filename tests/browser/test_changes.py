@@ -1,0 +1,97 @@
+"""The recent changes of a folder lead to their keys, and to an undo."""
+
+import json
+
+import pytest
+from playwright.sync_api import expect
+from testkit import eventually
+
+HOSTILE = "<img src=x onerror=alert(1)>"
+
+
+def fill(cluster, prefix, count):
+    cluster.run(
+        "import", "-", "--into", prefix, "--format", "json", text=json.dumps({f"k{n}": n for n in range(count)})
+    )
+
+
+def entries_of(page, cluster, prefix):
+    page.goto(f"{cluster.url}/#keys?prefix={prefix}")
+    page.get_by_role("button", name="Recent changes").click()
+    return page.locator(".changes > ol > li")
+
+
+@pytest.mark.expects("status of 404")
+def test_two_changes_among_500_keys_are_found_and_undone(page, cluster):
+    fill(cluster, "found/", 500)
+    cluster.put(f"found/{HOSTILE}", {"port": 1, "same": 1})
+    entries = entries_of(page, cluster, "found/")
+    expect(entries.first).to_contain_text("created")
+
+    cluster.put(f"found/{HOSTILE}", {"port": HOSTILE, "same": 1})
+    cluster.run("del", "found/k77")
+    for number in range(30):
+        assert cluster.ask("PUT", "/key/found/alive?ttl=1h&forward=true", number)[0] == 200
+    cluster.run("del", "found/alive")
+    expect(entries.first).to_contain_text("found/k77 deleted")
+    expect(entries.nth(1)).to_contain_text(f'found/{HOSTILE} port 1 → "{HOSTILE}"')
+    page.get_by_label("with locks and registrations").check()
+    expect(entries.filter(has_text="found/alive")).to_have_count(20)
+    page.get_by_label("with locks and registrations").uncheck()
+
+    entries.first.get_by_role("button", name="found/k77").click()
+    expect(page.get_by_text("History of the deleted key")).to_be_in_viewport()
+    entries.nth(1).get_by_role("button", name="Revert to before this").click()
+    page.get_by_role("dialog").get_by_role("button", name="Revert 2 keys").click()
+    expect(entries.first).to_contain_text("found/k77 created: 77")
+    assert cluster.get(f"found/{HOSTILE}") == {"port": 1, "same": 1}
+
+
+def test_a_large_deletion_is_one_line_that_stays_open(page, cluster):
+    fill(cluster, "mass/", 10_000)
+    cluster.run("del", "--prefix", "mass/", "--yes")
+    entries = entries_of(page, cluster, "mass/")
+    entries.first.get_by_text("10,000 keys deleted").click()
+    expect(entries.first.locator("li")).to_have_count(103)
+
+    cluster.put("mass/new", 1)
+    expect(page.get_by_role("button", name="Show newer changes")).to_be_visible()
+    entries.first.get_by_role("button", name="Show more").click()
+    expect(entries.first.locator("li")).to_have_count(203)
+    page.get_by_role("button", name="Show newer changes").click()
+    expect(entries.first).to_contain_text("mass/new")
+
+
+def test_the_list_ends_where_the_history_is_compacted(page, cluster):
+    revisions = [cluster.put("ends/a", number) for number in range(30)]
+    cluster.run("compact", str(revisions[5]))
+    eventually(lambda: cluster.ask("GET", "/v1/history/ends/a")[1]["oldestRevision"] == revisions[5])
+    entries = entries_of(page, cluster, "ends/")
+    page.get_by_role("button", name="Show earlier changes").click()
+    expect(entries).to_have_count(25)
+    expect(page.get_by_role("button", name="Revert to before this")).to_have_count(24)
+    expect(page.locator(".changes")).to_contain_text(f"compacted at revision {revisions[5]}")
+
+
+@pytest.mark.expects("status of 400")
+def test_an_older_node_is_not_taken_for_an_empty_history(page, cluster):
+    page.route("**/v1/history/**", lambda route: route.continue_(url=f"{route.request.url}&newer"))
+    entries_of(page, cluster, "older/")
+    expect(page.locator(".changes")).to_contain_text("has an older version")
+    page.unroute("**/v1/history/**")
+    expect(page.locator(".changes")).not_to_contain_text("has an older version")
+
+
+def test_the_open_key_does_not_wait_for_the_list(page, cluster):
+    cluster.put("waits/a", 0)
+    page.goto(f"{cluster.url}/#keys/waits%2Fa")
+    held = []
+    page.route("**/v1/keys?*", lambda route: held.append(route))
+    failed = []
+    page.on("requestfailed", lambda request: "/v1/keys" in request.url and failed.append(request))
+    for value in range(1, 4):
+        cluster.put("waits/a", value)
+        expect(page.get_by_label("Value")).to_have_value(str(value))
+    assert held and not failed
+    for route in held:
+        route.continue_()

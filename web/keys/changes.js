@@ -1,0 +1,171 @@
+// The recent changes below the open prefix, newest first. It reads them once, and then only adds the newer ones.
+
+import { actionButton } from "../shared/action.js";
+import { el, reconcile, setText, visible } from "../shared/dom.js";
+import { sameCluster } from "../shared/http.js";
+import { mayReadAll } from "../shared/rights.js";
+import { makeEntry, readChanges } from "./change-entry.js";
+
+/** The revisions that are shown at first, and that each click adds. */
+const AT_ONCE = 20;
+/** A page is empty if it has only passed over keys with a lease. After this many pages, the user must ask for more. */
+const MAX_PAGES = 20;
+/** A request visits every key of the prefix, so an open tab keeps its member busy for at most a tenth of the time. */
+const REST_PER_MS = 9;
+
+/** `open(key)` shows a key, and `changed()` is called after a revert. */
+export function makeChanges(desk, { open, changed }) {
+  let prefix = null;
+  /** What is shown. Replacing it discards the responses that are still on their way. */
+  let view = null;
+
+  const title = el("h2", { tabindex: -1 });
+  const leased = el("input", { type: "checkbox", onchange: () => restart() });
+  const newer = actionButton("Show newer changes", () => restart(), "primary");
+  const list = el("ol");
+  const end = el("p", { class: "quiet" });
+  const more = actionButton("Show earlier changes", () => {
+    view.wanted = view.entries.length + AT_ONCE;
+    enqueue(readOlder);
+  });
+  const element = el(
+    "section",
+    { class: "panel changes", hidden: true },
+    el("div", { class: "title-row" }, title, el("label", { class: "check" }, leased, "with locks and registrations")),
+    newer,
+    list,
+    end,
+    more,
+  );
+
+  const restart = () => {
+    view = {
+      node: desk.node(),
+      prefix,
+      query: { group: true, skip_leased: !leased.checked },
+      headers: {},
+      /** The rows of each revision, and how many revisions the user wants to see. */
+      entries: [],
+      wanted: AT_ONCE,
+      /** The entries are complete up to this revision. Null before the first response. */
+      revision: null,
+      oldestRevision: 0,
+      /** The parameters for the older changes, or null if there are none. */
+      older: {},
+      isBehind: false,
+      problem: "",
+      work: Promise.resolve(),
+    };
+    list.replaceChildren();
+    draw();
+    return enqueue(readOlder);
+  };
+
+  /** The reads of a view run one after the other, because each continues where the entries end. */
+  const enqueue = (read) => {
+    const own = view;
+    own.work = own.work.then(async () => {
+      if (own !== view || element.hidden || !own.node.says) return;
+      own.problem = "";
+      await read(own).catch((error) => {
+        own.problem = `Cannot list the changes: ${error.message}`;
+        // The revisions belong to a cluster that was replaced.
+        if (error.status === 410) own.revision = null;
+      });
+      draw();
+    });
+    return own.work;
+  };
+
+  const readPage = async (own, query) => {
+    const reply = await readChanges(own, { ...own.query, ...query });
+    const { revision, oldestRevision, cursor, versions } = reply.json;
+    Object.assign(own, { oldestRevision, headers: sameCluster(reply) });
+    return { revision, older: cursor ? { cursor } : null, entries: byRevision(versions) };
+  };
+
+  const readOlder = async (own) => {
+    for (let pages = 0; pages < MAX_PAGES && own === view && own.older && own.entries.length < own.wanted; pages++) {
+      const page = await readPage(own, { ...own.older, limit: own.wanted - own.entries.length });
+      own.entries.push(...page.entries);
+      own.older = page.older;
+      own.revision ??= page.revision;
+      draw();
+    }
+  };
+
+  const readNewer = async (own) => {
+    const page = await readPage(own, { since: own.revision, limit: AT_ONCE });
+    // In a busy folder, new entries would push out the ones that the user is reading.
+    const isReading = own.wanted > AT_ONCE || list.querySelector("details[open]") !== null;
+    own.isBehind = isReading && (page.entries.length > 0 || page.older !== null);
+    if (own.isBehind) return;
+
+    own.revision = page.revision;
+    if (page.older) {
+      // The known entries would follow after a gap.
+      Object.assign(own, { entries: page.entries, older: page.older });
+      return readOlder(own);
+    }
+    own.entries.unshift(...page.entries);
+    if (own.entries.splice(own.wanted).length > 0) own.older = { before: own.entries.at(-1)[0].revision };
+  };
+
+  const draw = () => {
+    element.hidden = !mayReadAll(prefix);
+    setText(title, prefix === "" ? "Recent changes" : `Recent changes in ${visible(prefix)}`);
+    reconcile(
+      list,
+      view.entries,
+      (rows) => rows[0].revision,
+      (rows) => makeEntry(rows, view, { desk, open, changed: () => (restart(), changed()) }),
+      (entry) => entry.update(),
+    );
+    newer.hidden = !view.isBehind;
+    more.hidden = view.revision === null || view.older === null;
+    setText(end, view.problem || describeEnd(view));
+  };
+
+  addEventListener("bellwether-rights", () => view && restart());
+
+  return {
+    element,
+    reveal() {
+      element.scrollIntoView();
+      title.focus();
+    },
+    show(opened) {
+      if (opened === prefix) return;
+      prefix = opened;
+      restart();
+    },
+    /** Resolves to false if it should be called again although the store has not changed. */
+    async refresh() {
+      await view.work;
+      if (view.isBehind) return true;
+      const began = performance.now();
+      const isNew = view.node !== desk.node() || view.revision === null;
+      await (isNew ? restart() : enqueue(readNewer));
+      if (!isNew && !view.problem) await new Promise((done) => setTimeout(done, (performance.now() - began) * REST_PER_MS));
+      return !view.problem;
+    },
+  };
+}
+
+function byRevision(rows) {
+  const entries = [];
+  for (const row of rows) {
+    if (entries.at(-1)?.[0].revision !== row.revision) entries.push([]);
+    entries.at(-1).push(row);
+  }
+  return entries;
+}
+
+function describeEnd({ entries, revision, oldestRevision, older }) {
+  if (revision === null) return "Loading…";
+  if (oldestRevision > 0 && (!older || entries.at(-1)?.[0].revision <= oldestRevision)) {
+    return `The history is compacted at revision ${oldestRevision}. Before that, it has only the last write of each key that still existed, and a revert needs a backup.`;
+  }
+  if (older) return "";
+  return entries.length > 0 ? "This is the beginning of the history." : "No changes.";
+}
