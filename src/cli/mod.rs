@@ -88,7 +88,7 @@ enum Command {
     Incr(incr::Incr),
     /// Run a transaction: several operations at once, under conditions
     Txn(txn::Txn),
-    /// Show the versions of a key, and what each of them changed
+    /// Show the recent changes of a key, or of all keys with a prefix
     History(history::History),
     /// Restore a key, or all keys with a prefix, to an earlier state
     Revert(revert::Revert),

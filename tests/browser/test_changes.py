@@ -41,6 +41,7 @@ def test_two_changes_among_500_keys_are_found_and_undone(page, cluster):
 
     entries.first.get_by_role("button", name="found/k77").click()
     expect(page.get_by_text("History of the deleted key")).to_be_in_viewport()
+    expect(page.locator(".versions > li")).to_have_count(2)
     entries.nth(1).get_by_role("button", name="Revert to before this").click()
     page.get_by_role("dialog").get_by_role("button", name="Revert 2 keys").click()
     expect(entries.first).to_contain_text("found/k77 created: 77")
@@ -64,7 +65,7 @@ def test_a_large_deletion_is_one_line_that_stays_open(page, cluster):
 
 def test_the_list_ends_where_the_history_is_compacted(page, cluster):
     revisions = [cluster.put("ends/a", number) for number in range(30)]
-    cluster.run("compact", str(revisions[5]))
+    cluster.run("compact", "--at", str(revisions[5]), "--yes")
     eventually(lambda: cluster.ask("GET", "/v1/history/ends/a")[1]["oldestRevision"] == revisions[5])
     entries = entries_of(page, cluster, "ends/")
     page.get_by_role("button", name="Show earlier changes").click()
@@ -95,3 +96,19 @@ def test_the_open_key_does_not_wait_for_the_list(page, cluster):
     assert held and not failed
     for route in held:
         route.continue_()
+
+
+def test_a_key_at_the_top_is_reverted_without_those_that_begin_like_it(page, plain):
+    for key, value in [("top", 1), ("top", 2), ("topics/a", 1)]:
+        plain.put(key, value)
+    entries_of(page, plain, "")
+    undo = page.get_by_role("button", name="Revert only top to before this").first
+    undo.hover()
+    place = undo.bounding_box()
+    plain.put("top2", 1)
+    expect(page.get_by_role("button", name="Show newer changes")).to_be_visible()
+    assert undo.bounding_box() == place
+
+    undo.click()
+    page.get_by_role("dialog").get_by_role("button", name="Revert 1 key").click()
+    eventually(lambda: [plain.get(key) for key in ("top", "top2", "topics/a")] == [1, 1, 1])

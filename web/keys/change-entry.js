@@ -4,7 +4,7 @@ import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
 import { el, moment, number, plural, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
-import { mayWriteAll } from "../shared/rights.js";
+import { mayWrite, mayWriteAll } from "../shared/rights.js";
 import { fitsInPath, keyInPath } from "./requests.js";
 import { revertTo } from "./revert.js";
 
@@ -29,12 +29,13 @@ export function makeEntry(rows, view, { desk, open, changed }) {
   const { revision, time } = rows[0];
   // The page never reverts the whole store, so there it offers the folders of these keys.
   const named = rows.filter((row) => !row.keyEncoding);
-  const prefixes = view.prefix ? [view.prefix] : [...new Set(named.map((row) => topFolder(row.key)))];
-  const reverts = prefixes.filter(mayWriteAll).map((prefix) =>
-    actionButton(`Revert ${view.prefix ? "" : `${visible(prefix)} `}to before this`, () =>
-      revertTo(prefix, revision - 1, desk, changed, view.headers),
-    ),
-  );
+  const names = view.prefix ? [view.prefix] : [...new Set(named.map((row) => topFolderOrKey(row.key)))];
+  const reverts = names.flatMap((name) => {
+    const keys = view.prefix || name.endsWith("/") ? { prefix: name } : { key: name };
+    if (!(keys.key ? mayWrite(name) : mayWriteAll(name))) return [];
+    const label = view.prefix ? "Revert to before this" : `Revert only ${visible(name)} to before this`;
+    return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, view.headers));
+  });
 
   const lines = el("ul", {}, makeLines(rows, open));
   const entry = el(
@@ -53,18 +54,19 @@ export function makeEntry(rows, view, { desk, open, changed }) {
   return entry;
 }
 
-function topFolder(key) {
+function topFolderOrKey(key) {
   return key.match(/^\/*[^/]*\/?/)[0];
 }
 
 function makeLines(rows, open) {
-  return rows.map(({ key, keyEncoding, deleted, version, excerpt }) =>
+  return rows.map(({ key, keyEncoding, deleted, version, excerpt, lease }) =>
     el(
       "li",
       {},
       keyEncoding ? `${key} (base64)` : actionButton(visible(key), () => open(key), "changed-key"),
       " ",
       deleted ? el("b", {}, "deleted") : visible(`${version === 1 ? "created: " : ""}${excerpt}`),
+      lease && el("i", {}, " (expires with its lease)"),
     ),
   );
 }

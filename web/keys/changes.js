@@ -10,8 +10,9 @@ import { makeEntry, readChanges } from "./change-entry.js";
 const AT_ONCE = 20;
 /** A page is empty if it has only passed over keys with a lease. After this many pages, the user must ask for more. */
 const MAX_PAGES = 20;
-/** A request visits every key of the prefix, so an open tab keeps its member busy for at most a tenth of the time. */
+/** A request visits every key of the prefix, so a slow one is followed by a rest. A stalled member is slow, too. */
 const REST_PER_MS = 9;
+const MAX_REST_MS = 4000;
 
 /** `open(key)` shows a key, and `changed()` is called after a revert. */
 export function makeChanges(desk, { open, changed }) {
@@ -31,8 +32,8 @@ export function makeChanges(desk, { open, changed }) {
   const element = el(
     "section",
     { class: "panel changes", hidden: true },
-    el("div", { class: "title-row" }, title, el("label", { class: "check" }, leased, "with locks and registrations")),
-    newer,
+    title,
+    el("div", { class: "title-row" }, el("label", { class: "check" }, leased, "with locks and registrations"), newer),
     list,
     end,
     more,
@@ -94,11 +95,12 @@ export function makeChanges(desk, { open, changed }) {
     }
   };
 
+  /** New entries would push out the ones that the user is reading, or put another undo under the pointer. */
+  const isInUse = () => view.wanted > AT_ONCE || list.querySelector("details[open], .version-head button:hover") !== null;
+
   const readNewer = async (own) => {
     const page = await readPage(own, { since: own.revision, limit: AT_ONCE });
-    // In a busy folder, new entries would push out the ones that the user is reading.
-    const isReading = own.wanted > AT_ONCE || list.querySelector("details[open]") !== null;
-    own.isBehind = isReading && (page.entries.length > 0 || page.older !== null);
+    own.isBehind = isInUse() && (page.entries.length > 0 || page.older !== null);
     if (own.isBehind) return;
 
     own.revision = page.revision;
@@ -121,7 +123,7 @@ export function makeChanges(desk, { open, changed }) {
       (rows) => makeEntry(rows, view, { desk, open, changed: () => (restart(), changed()) }),
       (entry) => entry.update(),
     );
-    newer.hidden = !view.isBehind;
+    newer.classList.toggle("unneeded", !view.isBehind);
     more.hidden = view.revision === null || view.older === null;
     setText(end, view.problem || describeEnd(view));
   };
@@ -142,12 +144,13 @@ export function makeChanges(desk, { open, changed }) {
     /** Resolves to false if it should be called again although the store has not changed. */
     async refresh() {
       await view.work;
-      if (view.isBehind) return true;
+      if (view.isBehind && isInUse()) return false;
       const began = performance.now();
       const isNew = view.node !== desk.node() || view.revision === null;
       await (isNew ? restart() : enqueue(readNewer));
-      if (!isNew && !view.problem) await new Promise((done) => setTimeout(done, (performance.now() - began) * REST_PER_MS));
-      return !view.problem;
+      const restMs = isNew ? 0 : Math.min(MAX_REST_MS, (performance.now() - began) * REST_PER_MS);
+      await new Promise((resolve) => setTimeout(resolve, restMs));
+      return !view.problem && !view.isBehind;
     },
   };
 }

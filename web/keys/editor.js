@@ -85,6 +85,10 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   const focus = () => (key === null ? name : field).focus();
   const reveal = () => matchMedia(ONE_COLUMN).matches && element.scrollIntoView();
+  const revealHistory = () => {
+    history.element.open = true;
+    element.scrollIntoView();
+  };
   /** Keeps the focus in the editor when the control that had it has disappeared. */
   const keepFocus = () => {
     if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
@@ -308,7 +312,7 @@ export function makeEditor(desk, { open, changed, leave }) {
       button: "Discard",
       danger: true,
     });
-  return { element, show, setFolder, follow, focus, reveal, isEdited, confirmDiscard };
+  return { element, show, setFolder, follow, focus, reveal, revealHistory, isEdited, confirmDiscard };
 }
 
 /** A write without a definite refusal may still take effect. */

@@ -24,17 +24,18 @@ export function makeHistory(desk, putBack) {
   let oldest = null;
 
   element.addEventListener("toggle", () => {
-    if (element.open && oldest === null) load();
+    if (element.open && newest !== null && oldest === null) load();
   });
 
   const load = async () => {
     const shown = newest;
+    const before = oldest;
     // One more than is shown, to compare the last one with.
     const query = new URLSearchParams({ limit: AT_ONCE + 1, consistency: "stale", min_revision: newest.revision ?? 0 });
     if (oldest !== null) query.set("before", oldest);
     const reply = await ask(desk.node(), `/v1/history/${keyInPath(newest.key)}?${query}`);
-    // Another key was opened, or this one has changed.
-    if (shown !== newest) return;
+    // Another key was opened, this one has changed, or another request has brought these versions.
+    if (shown !== newest || before !== oldest) return;
     // A key that never existed has no history.
     element.hidden = reply.status === 404;
     if (!reply.ok) return setText(end, why(reply));

@@ -53,7 +53,7 @@ export function makeKeysScreen(section) {
   const browser = makeBrowser(desk, go);
   const editor = makeEditor(desk, { open: (key) => go({ key }), changed: browser.load, leave: browser.focus });
   const changes = makeChanges(desk, {
-    open: (key) => go({ key }).then(() => editor.element.scrollIntoView({ block: "nearest" })),
+    open: (key) => go({ key }).then(editor.revealHistory),
     changed: browser.load,
   });
   const newKey = async () => {

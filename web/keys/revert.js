@@ -14,11 +14,11 @@ export async function revertAll(prefix, desk, then) {
   const hint = "A revision, or a time such as 2 hours ago or 2026-01-31 14:30.";
   const fields = [{ name: "at", label: "Time or revision", value: "10 minutes ago", hint }];
   const answer = await askFirst({ title: `Revert ${visible(prefix)}`, button: "Preview", fields });
-  if (answer) await revertTo(prefix, withZone(answer.at), desk, then);
+  if (answer) await revertTo({ prefix }, withZone(answer.at), desk, then);
 }
 
-/** `at` is a time or a revision. `headers` name the cluster from which the caller has that revision. */
-export async function revertTo(prefix, at, desk, then, headers = {}) {
+/** `keys` is {prefix} or {key}, and `at` a time or a revision. `headers` name the cluster of that revision. */
+export async function revertTo(keys, at, desk, then, headers = {}) {
   const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at })}`, { headers });
   if (!found.ok) return tell(why(found), false);
   const { revision, earliestRevision, time } = found.json;
@@ -27,7 +27,7 @@ export async function revertTo(prefix, at, desk, then, headers = {}) {
       ? `Recorded times are not exact, so it may include changes from just after your time. Revision ${earliestRevision} includes none.`
       : "";
 
-  const plan = await walk(desk, "GET", { prefix, revision }, sameCluster(found));
+  const plan = await walk(desk, "GET", { ...keys, revision }, sameCluster(found));
   if (plan.refusal) return tell(`The preview failed: ${why(plan.refusal)}`, false);
   const places = plan.places > 0 ? `Left as they are: ${plural(plan.places, "key")} of locks or elections. ` : "";
   if (plan.writes === 0) return report(`Nothing to revert to revision ${revision}. ${places}${inexact}`, plan);
@@ -48,7 +48,7 @@ export async function revertTo(prefix, at, desk, then, headers = {}) {
   if (!sure) return;
 
   // Every attempt has the same `since`. With a new one, it would overwrite what others have done since the preview.
-  const parameters = { prefix, revision, since: plan.since, ...desk.writeOptions() };
+  const parameters = { ...keys, revision, since: plan.since, ...desk.writeOptions() };
   for (;;) {
     const done = await walk(desk, "POST", parameters, sameCluster(found));
     then();

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use bellwether_base::env::Workers;
 use bellwether_base::history::{ChangeId, is_leased};
 use bellwether_base::problem::{Problem, cannot};
+use bellwether_client::LeaseId;
 use bellwether_client::internal::{KeyChange, PrefixHistory};
 use bellwether_store::Change;
 use bytes::Bytes;
@@ -21,6 +22,10 @@ struct Seen {
     id: ChangeId,
     /// `None` for a deletion.
     lease: Option<i64>,
+}
+
+fn lease_of(change: &Change) -> Option<i64> {
+    if let Change::Put(kv) = change { Some(kv.lease) } else { None }
 }
 
 /// The first pass.
@@ -40,9 +45,8 @@ impl Selection {
         if self.current.values().next().is_some_and(|seen| seen.id.revision != id.revision) {
             self.end_revision();
         }
-        let lease = if let Change::Put(kv) = change { Some(kv.lease) } else { None };
         // The key may share its buffer with the value.
-        self.current.insert(Bytes::copy_from_slice(change.key()), Seen { id, lease });
+        self.current.insert(Bytes::copy_from_slice(change.key()), Seen { id, lease: lease_of(change) });
     }
 
     fn end_revision(&mut self) {
@@ -95,6 +99,7 @@ impl Backup {
                 changes.push(KeyChange {
                     key: change.key().clone().into(),
                     cursor: id.to_string(),
+                    lease: lease_of(&change).and_then(LeaseId::new),
                     version: version_of(change, time_ms),
                     previous: old.and_then(|old| replaced.remove(&old)?),
                 });

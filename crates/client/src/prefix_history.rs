@@ -1,5 +1,7 @@
 //! The recent changes of all keys with a prefix.
 
+use bytes::Bytes;
+use http::Response;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -9,7 +11,7 @@ use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::Read;
 use crate::target::Target;
 use crate::value::Encoding;
-use crate::{Client, Error, Key, KeyVersion, Value, rows};
+use crate::{Client, Error, Key, KeyVersion, LeaseId, Value, rows};
 
 /// Changes of several keys, the newest first.
 #[derive(Debug, Default)]
@@ -25,6 +27,7 @@ pub struct KeyChange {
     /// The position of the change in the history.
     pub cursor: String,
     pub version: KeyVersion,
+    pub lease: Option<LeaseId>,
     /// The value that the change replaced, unless there was none or it is compacted.
     pub previous: Option<Value>,
 }
@@ -46,6 +49,7 @@ struct ChangeRow<'a> {
     key: String,
     key_encoding: Option<Encoding>,
     cursor: String,
+    lease: Option<LeaseId>,
     #[serde(borrow)]
     previous: Option<PreviousValue<'a>>,
 }
@@ -77,8 +81,7 @@ impl PrefixHistory {
         loop {
             let target = first.clone().with("limit", limit - history.changes.len());
             let target = target.with_some("cursor", cursor).with_some("min_revision", revision);
-            let read = Read { headers: cluster.headers(), ..Read::new(target, DEFAULT_TIMEOUT) };
-            let response = found(client.read(read).await.map_err(explain_older_node)?)?;
+            let response = ask_a_newer_node(client, &target, &cluster).await?;
             cluster.learn(response.headers());
 
             let page: PageBody = parse(&response)?;
@@ -101,17 +104,32 @@ fn read_change(json: &RawValue) -> Result<KeyChange, String> {
     Ok(KeyChange {
         key: rows::key(row.key, row.key_encoding)?,
         cursor: row.cursor,
+        lease: row.lease,
         version: version.read()?,
         previous: row.previous.map(|old| Value::from_fields(old.value, old.encoding)).transpose()?,
     })
 }
 
-fn explain_older_node(error: Error) -> Error {
-    match error {
-        Error::Invalid { message, .. } if message.contains("unknown parameter") => Error::Invalid {
-            message: "the node's version is too old to list the changes of a prefix".to_owned(),
-            hint: Some("upgrade it, or name a newer node with --endpoint".to_owned()),
-        },
-        error => error,
+/// During an upgrade, some nodes refuse the parameter `prefix`.
+async fn ask_a_newer_node(
+    client: &Client,
+    target: &Target,
+    cluster: &Cluster,
+) -> Result<Response<Bytes>, Error> {
+    let read = || Read { headers: cluster.headers(), ..Read::new(target.clone(), DEFAULT_TIMEOUT) };
+    match client.read(read()).await {
+        Err(Error::Invalid { message, .. }) if message.contains("unknown parameter") => {}
+        response => return found(response?),
     }
+
+    for endpoint in client.responsive_first() {
+        match client.of([endpoint])?.read(read()).await {
+            Err(error) if error.is_temporary() || matches!(error, Error::Invalid { .. }) => {}
+            response => return found(response?),
+        }
+    }
+    Err(Error::Invalid {
+        message: "the nodes that responded are too old to list the changes of a prefix".to_owned(),
+        hint: Some("upgrade them, or name a newer node with --endpoint".to_owned()),
+    })
 }

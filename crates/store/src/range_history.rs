@@ -26,6 +26,9 @@ use bellwether_base::types::Revision;
 
 /// The keys and versions that are visited under one lock of the state: about 50 µs.
 const VISITS_PER_LOCK: usize = if cfg!(test) { 3 } else { 512 };
+/// The most that one step returns and reads, as in a range query: about 200 µs.
+const STEP_CHANGES: usize = 64;
+const STEP_BYTES: usize = 128 * 1024;
 /// The changes that the first pass finds: enough for a usual page.
 const FIRST_BATCH: usize = if cfg!(test) { 2 } else { 128 };
 /// The least that a later pass finds, which takes about a megabyte.
@@ -64,6 +67,9 @@ pub struct RangeHistory {
     /// The result of the last pass, less what was returned. It never has more than `batch` changes.
     found: BTreeMap<RowId, FoundChange>,
     batch: usize,
+    /// The work since the last pause.
+    step_changes: usize,
+    step_bytes: usize,
     /// The state of the store when the read began.
     revision: Revision,
     compacted: Revision,
@@ -100,6 +106,8 @@ impl RangeHistory {
             before: Some(RowId { revision, sub }),
             found: BTreeMap::new(),
             batch: FIRST_BATCH,
+            step_changes: 0,
+            step_bytes: 0,
             revision: state.visible,
             compacted: state.compacted,
             installs: shared.installs.load(Ordering::Acquire),
@@ -126,11 +134,18 @@ impl RangeHistory {
 
     /// Finds the next older change.
     pub async fn next(&mut self, pace: &impl Pace) -> Result<Option<FoundChange>, ReadError> {
+        self.step_changes += 1;
+        if self.step_changes > STEP_CHANGES || self.step_bytes > STEP_BYTES {
+            self.step_changes = 0;
+            self.step_bytes = 0;
+            pace.next_step().await;
+        }
+
         if let Some(before) = self.before.filter(|_| self.found.is_empty()) {
             let mut pass = Pass { before, left: Some(self.range.clone()), unfinished: None, keys: 0 };
             while let Some(range) = pass.left.take() {
                 pace.next_step().await;
-                self.step(&range, &mut pass)?;
+                self.search_index(&range, &mut pass)?;
             }
 
             self.before = self.oldest_of_full_batch();
@@ -139,7 +154,7 @@ impl RangeHistory {
         Ok(self.found.pop_last().map(|(_, change)| change))
     }
 
-    fn step(&mut self, range: &KeyRange, pass: &mut Pass) -> Result<(), ReadError> {
+    fn search_index(&mut self, range: &KeyRange, pass: &mut Pass) -> Result<(), ReadError> {
         let shared = self.shared.clone();
         let state = self.lock(&shared)?;
         let mut visits = 0;
@@ -195,27 +210,32 @@ impl RangeHistory {
     }
 
     /// Reads the row of a change, and the value that it replaced. The row of a deletion has only the key.
-    pub fn read(&self, change: FoundChange) -> Result<(KeyValue, Option<KeyValue>), ReadError> {
+    pub fn read(&mut self, change: FoundChange) -> Result<(KeyValue, Option<KeyValue>), ReadError> {
         let previous = change.previous.map(|id| self.row(id, false)).transpose()?;
         Ok((self.row(change.version.id(), change.is_deletion())?, previous))
     }
 
     /// See [`is_leased`].
-    pub fn is_leased(&self, change: FoundChange) -> Result<bool, ReadError> {
+    pub fn is_leased(&mut self, change: FoundChange) -> Result<bool, ReadError> {
         let written = change.version.is_live().then(|| change.version.id());
         Ok(is_leased(self.lease(change.previous)?, self.lease(written)?))
     }
 
-    fn lease(&self, id: Option<RowId>) -> Result<Option<i64>, ReadError> {
+    fn lease(&mut self, id: Option<RowId>) -> Result<Option<i64>, ReadError> {
         id.map(|id| Ok(self.row(id, true)?.lease)).transpose()
     }
 
-    fn row(&self, id: RowId, without_value: bool) -> Result<KeyValue, ReadError> {
+    fn row(&mut self, id: RowId, without_value: bool) -> Result<KeyValue, ReadError> {
         let state = self.lock(&self.shared)?;
         let location = RowLocation::at(&state, id);
         let view = state.view.clone();
         drop(state);
-        Ok(location.read(&view, without_value)?)
+
+        // The database reads the pages of a value even if only the lease is wanted.
+        let (row, unused_bytes) =
+            if without_value { location.without_value(&view)? } else { (location.read(&view, false)?, 0) };
+        self.step_bytes += row.key.len() + row.value.len() + unused_bytes;
+        Ok(row)
     }
 
     fn lock<'a>(&self, shared: &'a SharedStore) -> Result<RwLockReadGuard<'a, StoreState>, ReadError> {

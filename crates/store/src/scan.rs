@@ -75,7 +75,7 @@ impl RowLocation {
     }
 
     /// The row with an empty value, and the length of its value.
-    fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
+    pub fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
         match self {
             RowLocation::InTail(mut kv) => {
                 let value = std::mem::take(&mut kv.value);

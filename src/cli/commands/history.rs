@@ -34,7 +34,7 @@ pub struct History {
     #[arg(add = complete::keys())]
     key: String,
 
-    /// List the changes of all keys that begin with KEY, including deleted keys
+    /// List the changes of all keys that begin with KEY, including deleted keys. '' stands for every key
     #[arg(long)]
     prefix: bool,
 
@@ -42,7 +42,7 @@ pub struct History {
     #[arg(long, requires = "prefix")]
     skip_leased: bool,
 
-    /// The number of versions, the newest first
+    /// The number of versions, the newest first, up to 1000
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
 

@@ -20,6 +20,7 @@ use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
+use crate::cli::ui::value::{CORRECT_IT, looks_like_json};
 use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::text::strip_bom;
 
@@ -137,8 +138,12 @@ fn with_value(list: &'static str, name: &str, text: &str) -> Result<Part, String
 fn json_value(key: &str, text: &str) -> Result<Value, Failure> {
     Value::json(text).map_err(|error| {
         let example = format!("{key}=\"text\"");
+        let advice = match looks_like_json(text) {
+            true => CORRECT_IT.to_owned(),
+            false => format!("a string needs quotes: {}", shell::word(&example)),
+        };
         Failure::usage(format!("the value of {key:?} is {error}"))
-            .hint(format!("a string needs quotes: {}. For an application that reads plain text through etcd's API, add --raw", shell::word(&example)))
+            .hint(format!("{advice}. For an application that reads plain text through etcd's API, add --raw"))
     })
 }
 

@@ -21,6 +21,9 @@ use serde_json::Value as Json;
 use crate::cli::Failure;
 use crate::cli::ui::suggestions;
 
+/// A longer cell does not widen its column, because that would make every line wrap.
+const MAX_COLUMN_CHARS: usize = 100;
+
 /// The form of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -160,9 +163,10 @@ fn stop_on_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
 /// A table with aligned columns. The last line has a line end, too.
 pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let lines: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let widest =
-        |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
-    let widths: [usize; N] = std::array::from_fn(widest);
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        let cells = lines.iter().map(|line| line[column].chars().count());
+        cells.filter(|chars| *chars <= MAX_COLUMN_CHARS).max().unwrap_or_default()
+    });
 
     let mut text = String::new();
     for line in &lines {

@@ -103,7 +103,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ),
     (
         "put",
-        "write `bellwether put KEY VALUE`, with quotes around a value with spaces. --ttl and --if-absent are flags",
+        "write `bellwether put KEY VALUE`, with single quotes around JSON or a value with spaces. --ttl and --if-absent are flags",
     ),
     ("lease grant", "write `bellwether lease grant --ttl 60s`"),
     ("compact", "write `bellwether compact --at 7`"),

@@ -35,17 +35,23 @@ impl KindArgs {
     }
 }
 
+/// The advice for text that [`looks_like_json`]. Stored as a string, a broken object would be useless to its readers.
+pub const CORRECT_IT: &str =
+    r#"correct the JSON, and put it in single quotes so that the shell leaves it alone: '{"x":1}'"#;
+
+pub fn looks_like_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
 /// A bare word is the usual mistake: other stores take plain text, and shells remove the quotes that JSON needs.
 fn not_json(text: &str, why: &str) -> Failure {
     /// A hint does not repeat longer values.
     const SHOWN_BYTES: usize = 40;
     let failure = Failure::usage(format!("the value is not valid JSON: {why}"));
-    // Stored as a string, a broken object would be useless to its readers.
-    if text.trim_start().starts_with(['{', '[']) {
-        return failure.hint(
-            "correct the JSON, and put it in single quotes so that the shell keeps its double quotes: '{\"x\":1}'. \
-             If it is not meant to be JSON, add --string, or --raw for plain text",
-        );
+    if looks_like_json(text) {
+        return failure.hint(format!(
+            "{CORRECT_IT}. If it is not meant to be JSON, add --string, or --raw for plain text"
+        ));
     }
 
     let as_string = if text.len() > SHOWN_BYTES || text.contains(['\'', '\n']) {

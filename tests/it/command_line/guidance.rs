@@ -148,4 +148,5 @@ fn a_broken_object_is_to_be_corrected_rather_than_stored_as_a_string() {
         let printed = output_text(&bellwether(&["put", "a", value]));
         assert!(printed.contains(&format!("hint: {advice}")), "{printed}");
     }
+    assert!(output_text(&bellwether(&["txn", "--put", "a={x:1}"])).contains("hint: correct the JSON"));
 }

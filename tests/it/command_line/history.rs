@@ -74,8 +74,9 @@ async fn a_backup_has_the_same_changes_as_its_node() {
         assert_eq!(listed, changes(&user, &format!("{flags} --from b.db")).await, "{flags}");
     }
     assert_eq!(changes(&user, "d").await[1]["previous"], json!({"value": null}));
+    user.terminal("bellwether history --prefix d").until("1 (was null) (expires with its lease)").await;
 
-    user.run_ok("bellwether compact 8").await;
+    user.run_ok("bellwether compact --at 8 --yes").await;
     assert_eq!(revisions(&changes(&user, "c/2").await), [9, 7]);
     assert!(user.run_ok("bellwether history --prefix c/").await.stderr.contains("compacted at revision 8"));
 }

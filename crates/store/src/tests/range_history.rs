@@ -1,6 +1,7 @@
 //! Tests of the history of a range. `properties` calls [`check_pages`] after each event of its random histories.
 
 use std::cmp::Reverse;
+use std::sync::atomic::AtomicUsize;
 
 use futures::FutureExt;
 
@@ -94,4 +95,27 @@ async fn a_snapshot_ends_a_read() {
     let mut history = fixture.store.range_history(KeyRange::default(), 0, None);
     snapshots::copy(&other.store, &fixture.store).await;
     assert!(history.next(&Unpaced).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn looking_at_the_leases_of_large_values_takes_many_steps() {
+    struct Counted(AtomicUsize);
+    impl Pace for Counted {
+        async fn next_step(&self) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    let mut steps = Vec::new();
+    for value_bytes in [1, 200_000] {
+        let mut fixture = Fixture::new();
+        fixture.apply(vec![put("a", vec![0; value_bytes]); 10]);
+        let pace = Counted(AtomicUsize::new(0));
+        let mut history = fixture.store.range_history(KeyRange::default(), 0, None);
+        while let Some(change) = history.next(&pace).await.expect("readable") {
+            assert_eq!(history.is_leased(change), Ok(false));
+        }
+        steps.push(pace.0.into_inner());
+    }
+    assert_eq!(steps[1], steps[0] + 10);
 }

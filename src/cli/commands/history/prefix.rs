@@ -1,5 +1,8 @@
 //! Prints the result of `bellwether history --prefix`.
 
+use std::io::{self, IsTerminal};
+
+use bellwether_base::history::changed_fields;
 use bellwether_client::internal::{KeyChange, PrefixHistory};
 
 use super::{change, item, json_fields, time_cell};
@@ -23,8 +26,7 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
     let oldest = history.oldest_revision;
     if oldest > 0 && older.first().is_none_or(|next| next.version.revision < oldest) {
         output::note(format_args!(
-            "The history is compacted at revision {oldest}. Before that, it has only the last write of each key that \
-             still existed."
+            "The history is compacted at revision {oldest}, so deletions and replaced values before that may be missing."
         ));
     }
     match shown.last().zip(older.first()) {
@@ -37,25 +39,38 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
         Some((last, _)) => {
             output::note(format_args!("For older changes, add --before {}", last.version.revision))
         }
+        None if shown.is_empty() => output::note("No change was found below this prefix."),
         None if oldest == 0 => output::note("This is the beginning of the history."),
         None => {}
     }
     Ok(())
 }
 
-fn line(KeyChange { key, version, previous, .. }: &KeyChange) -> [String; 4] {
-    let key = output::cell(&key.to_string()).into_owned();
-    [version.revision.to_string(), time_cell(version), key, change(version, previous.as_ref())]
+fn line(KeyChange { key, version, previous, lease, .. }: &KeyChange) -> [String; 4] {
+    let mut what = change(version, previous.as_ref());
+    // Unlike in the history of one key, a person cannot find the old value in the next line.
+    if let Some(new) = version.value.as_ref().filter(|_| io::stdout().is_terminal()) {
+        match previous {
+            Some(old) if old != new && changed_fields(old.as_bytes(), new.as_bytes()).is_none() => {
+                let [old, new] = output::value_excerpts(old, new);
+                what = format!("{new} (was {old})");
+            }
+            None if version.version == 1 => what += " (new)",
+            _ => {}
+        }
+        if lease.is_some() {
+            what += " (expires with its lease)";
+        }
+    }
+    [version.revision.to_string(), time_cell(version), output::cell(&key.to_string()).into_owned(), what]
 }
 
-fn as_json(KeyChange { key, cursor, version, previous }: &KeyChange) -> String {
-    let previous =
-        previous.as_ref().map(|old| format!(",\"previous\":{{{}}}", output::one_line(&old.to_fields())));
-    let cursor = serde_json::Value::from(cursor.as_str());
-    format!(
-        "{{{},{}{},\"cursor\":{cursor}}}",
-        key.to_fields(),
-        json_fields(version),
-        previous.unwrap_or_default()
-    )
+fn as_json(KeyChange { key, cursor, version, lease, previous }: &KeyChange) -> String {
+    let mut fields = vec![key.to_fields(), json_fields(version)];
+    fields.extend(lease.map(|lease| format!("\"lease\":\"{lease}\"")));
+    fields.extend(
+        previous.as_ref().map(|old| format!("\"previous\":{{{}}}", output::one_line(&old.to_fields()))),
+    );
+    fields.push(format!("\"cursor\":{}", serde_json::Value::from(cursor.as_str())));
+    format!("{{{}}}", fields.join(","))
 }

@@ -15,10 +15,10 @@ use bellwether_base::error::Error;
 use bellwether_base::history::{ChangeId, changed_fields};
 use bellwether_node::session::ops::{FoundChange, KeyValue, KeyVersion, RangeHistory, ReadError};
 
-/// The changes in one step, which takes some hundred microseconds.
-const STEP_CHANGES: usize = 64;
 /// A page ends after this many changes, even if all were skipped. More could take longer than a second.
 const MAX_EXAMINED: usize = 100_000;
+/// The usual size of a row's other fields.
+const ROW_BYTES: usize = 100;
 /// With `group`, the rows of one revision: enough to recognise a transaction.
 const GROUP_ROWS: usize = 3;
 
@@ -32,6 +32,8 @@ struct Listing<'a> {
     /// The last change that was listed, counted or skipped, and the number of those.
     last: Option<ChangeId>,
     examined: usize,
+    /// The bytes that the page has gained since it last reserved memory.
+    unreserved_bytes: usize,
 }
 
 pub async fn get(request: &Request<'_>) -> ApiResult {
@@ -44,7 +46,15 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 
     let history = request.session.range_history(range, since, before, request.read_options()).await?;
     let _entered = request.long_reads().enter()?;
-    let mut listing = Listing { request, history, page: request.page(), next: None, last: None, examined: 0 };
+    let mut listing = Listing {
+        request,
+        history,
+        page: request.page(),
+        next: None,
+        last: None,
+        examined: 0,
+        unreserved_bytes: 0,
+    };
     listing.fill().await?;
 
     let head = HistoryHead {
@@ -86,16 +96,13 @@ impl Listing<'_> {
     }
 
     async fn advance(&mut self) -> Result<(), ApiError> {
-        if self.examined.is_multiple_of(STEP_CHANGES) {
-            self.page.next_step(self.request.long_reads()).await?;
-        }
         self.examined += 1;
         self.last = self.next.map(|change| change.id());
         self.next = self.history.next(self.request.long_reads()).await.map_err(unreadable)?;
         Ok(())
     }
 
-    fn skips(&self, change: FoundChange) -> Result<bool, Error> {
+    fn skips(&mut self, change: FoundChange) -> Result<bool, Error> {
         Ok(self.request.query.flag(SKIP_LEASED) && self.history.is_leased(change).map_err(unreadable)?)
     }
 
@@ -138,8 +145,10 @@ impl Listing<'_> {
         };
         self.page.write(&VersionRow::of(&version, has_values, fields), bytes);
 
-        // A whole step of such rows would be long work.
-        if bytes > LONG_BYTES / STEP_CHANGES {
+        // Only a long page takes one of the few permits, so that a long search does not keep lists waiting.
+        self.unreserved_bytes += bytes + ROW_BYTES;
+        if self.unreserved_bytes > LONG_BYTES {
+            self.unreserved_bytes = 0;
             self.page.next_step(self.request.long_reads()).await?;
         }
         Ok(())

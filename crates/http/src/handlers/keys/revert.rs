@@ -1,14 +1,13 @@
 //! `/v1/revert`: `GET` shows a part of the difference between a prefix and its earlier state, and `POST` writes
 //! that part. The node's session has the rules, so the command line and the page only loop over the parts.
 
-use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
-use crate::request::params::{ALL, PREFIX, REVISION, SINCE};
+use crate::request::params::{ALL, KEY, PREFIX, REVISION, SINCE};
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LongReadQueue;
@@ -78,7 +77,9 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
             ApiError::invalid("the parameter since is missing").with_hint("GET /v1/revert returns it")
         );
     }
-    if request.query.text(PREFIX).unwrap_or_default().is_empty() != request.query.flag(ALL) {
+    if request.query.text(KEY).or(request.query.text(PREFIX)).unwrap_or_default().is_empty()
+        != request.query.flag(ALL)
+    {
         let hint = "name them with prefix; all=true alone reverts all keys";
         return Err(ApiError::invalid("which keys?").with_hint(hint));
     }
@@ -97,8 +98,7 @@ async fn parse_query(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
         || ApiError::invalid("the parameter revision is missing").with_hint("GET /v1/revision finds it");
     let target = request.query.number(REVISION).ok_or_else(missing)?;
 
-    let prefix = request.query.text(PREFIX).unwrap_or_default();
-    let mut range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
+    let mut range = range::of(&request.query)?;
     if let Some(first) = request.cursor_in(&range).await? {
         range = range.starting_at(&first);
     }
