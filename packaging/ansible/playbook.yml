@@ -17,6 +17,17 @@
       ansible.builtin.include_role: {name: bellwether, tasks_from: restart.yml}
       when: bellwether_needs_restart and not ansible_check_mode
 
+- name: Secure the cluster
+  hosts: bellwether:&bellwether_reached
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Require logins  # noqa: run-once[task]
+      ansible.builtin.import_role: {name: bellwether, tasks_from: auth.yml}
+      environment: "{{ bellwether_client }}"
+      run_once: true
+
 - name: Back up continuously
   hosts: bellwether_backup:&bellwether_reached
   become: true
@@ -25,7 +36,7 @@
     - name: Set up the backup
       ansible.builtin.import_role: {name: bellwether, tasks_from: backup.yml}
 
-- name: Report the hosts that were left out
+- name: Report what is left to do
   hosts: bellwether:bellwether_backup
   gather_facts: false
   tasks:
@@ -33,4 +44,10 @@
       ansible.builtin.assert:
         that: inventory_hostname in bellwether_hosts
         fail_msg: This host was not reached, or its inspection failed at the beginning of the run. It is unchanged.
+        quiet: true
+
+    - name: Require a certificate that lasts
+      ansible.builtin.assert:
+        that: ('expiring ' ~ inventory_hostname ~ '.crt') not in bellwether_made.stdout_lines
+        fail_msg: This node's certificate expires within 14 days. Put a new one, or ca.key, beside ca.crt, and run again.
         quiet: true

@@ -11,6 +11,7 @@ class Operator:
     def __init__(self, site, package="released.deb"):
         self.site, self.admin = site, site["admin"]
         self.nodes, self.variables = list(NODES), {"bellwether_package": f"/files/{package}"}
+        self.hosts = {}
         for host in [*NODES, "backup"]:
             assert site[host].is_running()
         self.admin.run("export ANSIBLE_PIPELINING=true; dpkg-deb --extract /files/current.deb unpacked")
@@ -19,7 +20,7 @@ class Operator:
         """Returns the number of changes on each host."""
         self.variables |= {f"bellwether_{name}": value for name, value in variables.items()}
         inventory = {
-            "bellwether": {"hosts": {node: {} for node in self.nodes}},
+            "bellwether": {"hosts": {node: self.hosts.get(node, {}) for node in self.nodes}},
             "bellwether_backup": {"hosts": {"backup": {}}},
             "all": {"vars": self.variables},
         }

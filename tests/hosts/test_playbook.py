@@ -4,17 +4,21 @@ from pathlib import Path
 
 import pytest
 from guides import NODES, Reader
+from machines import ADDRESSES
 from playbook import Operator
 from test_life import restore
 from writer import Writer
 
 ROLE = Path("packaging/ansible/roles/bellwether")
+SHORTEN_CERTIFICATE = (
+    "openssl x509 -req -in node-1.csr -extfile node-1.ext -days 9 -CA ca.crt -CAkey ca.key -out node-1.crt"
+)
 
 
 def interrupt_the_first_run(operator):
     site = operator.site
     assert all(operator.play("--check").values())
-    operator.play("--limit node-1,node-2", fails_with="a new one needs every node")
+    operator.play("--limit node-1,node-2", fails_with="a new one needs every host")
     operator.admin.run("test ! -e secrets")
 
     # The other nodes start, and wait for this one.
@@ -51,9 +55,7 @@ def upgrade(operator):
 
 def renew_with_one_node_down(operator):
     operator.site["node-3"].crash()
-    operator.admin.run(
-        "openssl x509 -req -in node-1.csr -extfile node-1.ext -days 9 -CA ca.crt -CAkey ca.key -out node-1.crt"
-    )
+    operator.admin.run(SHORTEN_CERTIFICATE)
     before, settings = operator.processes(), operator.variables["bellwether_settings"]
     operator.play(fails_with="are no majority", settings={})
     operator.play(fails_with="This host was not reached", settings=settings)
@@ -73,7 +75,9 @@ def refill_an_emptied_host(operator):
 def move_to_another_machine(operator):
     operator.admin.run("cd; mv secrets kept")
     operator.play(fails_with="secret is missing")
-    operator.admin.run("test ! -e secrets; mkdir secrets; cp kept/{ca.*,*.password} secrets; echo x > secrets/secret")
+    operator.admin.run(
+        "test ! -e secrets; mkdir secrets; cp kept/{ca.*,*.password} secrets; openssl rand -hex 16 > secrets/secret"
+    )
     operator.play(fails_with="has another secret")
     operator.admin.run("rm -r secrets; mv kept secrets; cd secrets")
 
@@ -101,7 +105,41 @@ def test_the_playbook_through_the_life_of_a_cluster(site):
 
     for node in operator.nodes:
         site[node].run("sudo systemctl stop bellwether; sudo mv /var/lib/bellwether/{data,old}")
-    operator.play(fails_with="none that was reached has data")
+    operator.play(fails_with="no host that was reached has data")
+
+    # On reinstalled nodes, either of these still tells of the cluster.
+    for node in operator.nodes:
+        site[node].run("sudo rm -r /etc/bellwether")
+    operator.admin.run("mv cluster.env kept.env")
+    operator.play(fails_with="no host that was reached has data")
+    operator.admin.run("mv kept.env cluster.env")
+    site["backup"].run("sudo systemctl stop bellwether-backup; sudo mv /var/lib/bellwether-backup{,.old}")
+    operator.play(fails_with="no host that was reached has data")
+
+
+@pytest.mark.parametrize("site", ["trixie"], indirect=True)
+def test_the_playbook_after_changes_by_hand(site):
+    operator = Operator(site, "current.deb")
+    operator.play()
+    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
+    writer = Writer(operator.admin)
+
+    # The writer keeps using the former addresses.
+    operator.admin.run("bellwether auth disable; sed -i 's/$/, DNS:kv.example.org/' node-1.ext")
+    operator.hosts = {node: {"ansible_host": ADDRESSES[node]} for node in NODES}
+    operator.play()
+    writer.check()
+    assert operator.admin.run("bellwether auth status") == "enabled"
+    assert "kv.example.org" in site["node-1"].run("openssl x509 -in /etc/bellwether/node.crt -noout -text")
+
+    site["node-2"].run("sudo dpkg --install /files/released.deb")
+    operator.admin.run("echo rotated-by-hand | bellwether user passwd backup")
+    operator.play(fails_with="The user backup cannot log in")
+    operator.admin.run("bellwether user list --user backup --password-file <(echo rotated-by-hand)")
+    site["node-2"].run("cmp /usr/bin/bellwether <(ssh admin cat /usr/bin/bellwether)")
+
+    operator.admin.run(f"echo rotated-by-hand > backup.password; {SHORTEN_CERTIFICATE}; rm ca.key")
+    operator.play(fails_with="expires within 14 days")
 
 
 def test_the_guide_leads_to_a_first_write(site):

@@ -3,6 +3,33 @@
   vars: {bellwether_action: install, bellwether_with_settings: false}
   when: bellwether_needs_package and not ansible_check_mode
 
+# A password that an operator has changed stays, both in the cluster and on this host.
+- name: Create the user of the backup
+  ansible.builtin.shell:
+    cmd: |
+      IFS= read -r root; IFS= read -r backup
+      as() { bellwether "${@:2}" --user $1 --password-file <(echo "${!1}"); }
+      as backup user list >/dev/null 2>&1 && exit
+      echo changed
+      [ {{ ansible_check_mode }} = False ] || exit 0
+      as root user add backup <<<"$backup" || [[ $(as backup user list 2>&1) = *"permission denied"* ]] || exit
+      as root user grant-role backup root
+    stdin: "{{ bellwether_root_password }}\n{{ lookup('file', bellwether_dir ~ '/backup.password') }}"
+    executable: /bin/bash
+  environment: "{{ bellwether_client }}"
+  register: bellwether_login
+  check_mode: false
+  changed_when: bellwether_login.stdout != ''
+  failed_when: false
+  no_log: true
+
+- name: Require that user
+  ansible.builtin.fail:
+    msg: >-
+      The user backup cannot log in. If you have changed its password or root's, put the new one into
+      {{ bellwether_dir }}/backup.password or root.password. {{ bellwether_login.stderr }}
+  when: bellwether_login.rc != 0
+
 - name: Install the password of the backup
   ansible.builtin.copy:
     src: "{{ bellwether_dir }}/backup.password"
@@ -10,39 +37,9 @@
     group: bellwether-backup
     mode: "0640"
   diff: false
-  when: not (ansible_check_mode and 'create backup.password' in bellwether_made.stdout_lines)
 
 - name: Write the settings of the backup
   ansible.builtin.template: {src: backup.env.j2, dest: /etc/bellwether/backup.env, mode: "0644"}
-
-- name: Try the login of the backup
-  ansible.builtin.command: bellwether user list --user backup --password-file /etc/bellwether/backup.password
-  environment: "{{ bellwether_client }}"
-  register: bellwether_login
-  check_mode: false
-  changed_when: bellwether_login.rc != 0
-  failed_when: false
-
-- name: Create the user of the backup
-  ansible.builtin.shell:
-    cmd: |
-      read -r password
-      as_root() { bellwether "$@" --user root --password-file <(echo "$password"); }
-      as_root user add backup <backup.password || as_root user passwd backup <backup.password || exit
-      as_root user grant-role backup root
-    stdin: "{{ bellwether_root_password }}"
-    chdir: /etc/bellwether
-    executable: /bin/bash
-  environment: "{{ bellwether_client }}"
-  register: bellwether_user
-  changed_when: true
-  failed_when: false
-  no_log: true
-  when: bellwether_login is changed and not ansible_check_mode
-
-- name: Require that user
-  ansible.builtin.fail: {msg: "{{ bellwether_user.stderr }}"}
-  when: bellwether_user.rc | default(0) != 0
 
 - name: Ask whether the backup has worked with these files
   ansible.builtin.command: sha256sum --check --status /etc/bellwether/ansible.backup
@@ -65,6 +62,7 @@
     bellwether put backup-probe $probe --user backup --password-file /etc/bellwether/backup.password || exit
     until [ "$(bellwether get backup-probe --from /var/lib/bellwether-backup 2>/dev/null)" = $probe ]; do
         if [ $SECONDS -gt {{ bellwether_wait_seconds | int }} ]; then
+            bellwether get backup-probe --from /var/lib/bellwether-backup >&2
             journalctl --unit bellwether-backup --output cat --lines 10 >&2
             exit 1
         fi

@@ -11,7 +11,7 @@
 - name: Inspect every host, also beyond --limit
   ansible.builtin.script: inspect {{ (bellwether_urls[item] | default('0')).split(':') | last }}
   delegate_to: "{{ item }}"
-  loop: "{{ (bellwether_nodes + groups['bellwether_backup'] | default([])) | unique }}"
+  loop: "{{ bellwether_inventory }}"
   register: bellwether_inspection
   ignore_unreachable: true
   # Otherwise an unreachable host still ends a play with any_errors_fatal.
@@ -30,29 +30,31 @@
 - name: Refuse a cluster that this playbook did not set up
   ansible.builtin.assert:
     that: >-
-      host.is_managed or not (host.has_data or host.runs or host.listens or host.backs_up or host.joins)
+      host.is_managed or not (host.has_data or host.runs or host.listens or host.backs_up or host.had_cluster)
       or host.secret_sum in bellwether_states | selectattr('is_managed') | map(attribute='secret_sum')
     fail_msg: >-
       {{ item }} has a node, data or a backup that this playbook did not set up, or its port is taken. Nothing was
-      changed. Continue to manage that cluster by hand, or take the host out of the inventory.
+      changed. Continue to manage that cluster by hand, or take the host out of the inventory. If it is a reinstalled
+      host of this cluster that has kept its disk, copy {{ bellwether_dir }}/secret to its /etc/bellwether/secret.
     quiet: true
   vars: {host: "{{ bellwether_hosts[item] }}"}
   loop: "{{ bellwether_hosts | list }}"
 
-- name: Bootstrap only with every node
+- name: Bootstrap only with every host
   ansible.builtin.assert:
     that: bellwether_exists or missing | length == 0
     fail_msg: >-
-      No cluster was found, and a new one needs every node. These are outside --limit, or their inspection failed above:
+      No cluster was found, and a new one needs every host. These are outside --limit, or their inspection failed above:
       {{ missing | join(', ') }}. Nothing was changed.
     quiet: true
   vars:
-    missing: "{{ bellwether_nodes | difference(ansible_play_hosts | intersect(bellwether_hosts | list)) }}"
+    missing: "{{ bellwether_nodes | difference(ansible_play_hosts) | union(bellwether_inventory | difference(bellwether_hosts | list)) }}"
 
 - name: Refuse to replace a cluster whose data is gone
   ansible.builtin.assert:
     that: not bellwether_exists or bellwether_states | selectattr('has_data') | list | length > 0
     fail_msg: >-
-      These hosts had a cluster, but none that was reached has data. Nothing was changed. Mount the disks, or follow
-      "Restore a backup" in the guide Recovery. To start afresh, follow "Uninstall" in the guide Deployment.
+      These hosts or {{ bellwether_dir }} belong to a cluster, but no host that was reached has data. Nothing was changed.
+      Mount the disks, or follow "Restore a backup" in the guide Recovery. A new cluster needs its own directory in
+      bellwether_secrets, and hosts that are new or have been through "Uninstall" in the guide Deployment.
     quiet: true

@@ -1,7 +1,12 @@
-# Only a user sees all members. They are asked at the addresses from before this run, which it may be changing.
+# Only a user sees all members, and `status` alone would go on without a login. They are asked at the addresses from
+# before this run, which it may be changing.
 - name: Ask the members whether they are ready
-  ansible.builtin.command:
-    cmd: bellwether status --output json --user root --password-file -
+  ansible.builtin.shell:
+    cmd: |
+      IFS= read -r password
+      as_root() { bellwether "$@" --user root --password-file <(echo "$password"); }
+      as_root user list >/dev/null && as_root status --output json
+    executable: /bin/bash
     stdin: "{{ bellwether_root_password }}"
   environment: "{{ bellwether_client | combine({'BELLWETHER_ENDPOINT': urls | join(',')}) }}"
   vars:
@@ -15,9 +20,10 @@
   ansible.builtin.assert:
     that: ready | length > voters | length / 2
     fail_msg: >-
-      {{ inventory_hostname }} was not restarted, because the ready voters without it are no majority:
-      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first. If you accept an outage,
-      or if a node is broken, stop its service: the playbook then updates and starts it. {{ bellwether_status.stderr }}
+      {{ inventory_hostname }} was not restarted, because {% if voters %}the ready voters without it are no majority:
+      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first.{% else %}the cluster could
+      not be asked with {{ bellwether_dir }}/root.password: {{ bellwether_status.stderr }}.{% endif %} If you accept an
+      outage, or if a node is broken, stop its service: the playbook then updates and starts it.
     quiet: true
   vars:
     members: "{{ bellwether_status.stdout | default('[]', true) | from_json | selectattr('nodeId', 'defined') | selectattr('nodeId') | list }}"

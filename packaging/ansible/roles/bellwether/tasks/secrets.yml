@@ -13,11 +13,13 @@
     argv: "{{ ['bash', role_path ~ '/files/make-secrets', bellwether_dir, ansible_check_mode | string, is_new | string] + pairs }}"
   vars:
     is_new: "{{ bellwether_states | selectattr('secret_sum') | list | length == 0 }}"
-    nodes: "{{ bellwether_nodes | intersect(ansible_play_hosts) }}"
-    pairs: "{{ nodes | zip(nodes | map('extract', bellwether_addresses)) | map('join', '=') | list }}"
+    nodes: "{{ bellwether_nodes | select('in', ansible_play_hosts) | select('in', bellwether_hosts) | list }}"
+    # Until its restart, a node is reached at its former address.
+    former: "{{ nodes | map('extract', bellwether_hosts, 'url') | map('regex_replace', '^.*//[/[]?|]?:[0-9]+$', '') | list }}"
+    pairs: "{{ nodes | zip(nodes | map('extract', bellwether_addresses) | zip(former) | map('join', ',')) | map('join', '=') | list }}"
   register: bellwether_made
   check_mode: false
-  changed_when: bellwether_made.stdout != ''
+  changed_when: bellwether_made.stdout is search('create ')
 
 - name: Refuse the secret of another cluster
   ansible.builtin.assert:
@@ -26,9 +28,6 @@
     quiet: true
   loop: "{{ bellwether_hosts | list }}"
   when: bellwether_hosts[item].secret_sum != ''
-
-- name: Write the variables for the command line
-  ansible.builtin.template: {src: cluster.env.j2, dest: "{{ bellwether_dir }}/cluster.env", mode: "0600"}
 
 - name: Leave the script that the guides use
   ansible.builtin.copy: {src: issue-cert, dest: "{{ bellwether_dir }}/issue-cert", mode: "0600"}
