@@ -173,7 +173,9 @@ async fn expiries_that_wait_for_room_keep_no_lock_from_ending() {
     let Some(SmallDiskCluster { disks, cluster }) = started else { return };
     // Each TTL makes a lease. The allowance has room for about 500 of these keys.
     let writes = (0..1024).map(|n| Request::put(format!("/key/s/{n:01900}?ttl=20s&forward=true"), "1"));
-    futures::stream::iter(writes)
+    // These take what is left, until not even the key of a lock would fit.
+    let short = (0..200).map(|n| Request::put(format!("/key/t/{n}?ttl=20s&forward=true"), "1"));
+    futures::stream::iter(writes.chain(short))
         .for_each_concurrent(32, async |put| drop(cluster.ask_until(0, put, 200).await))
         .await;
     cluster.post(0, "/v1/locks/dead?ttl=23s", "").await.expect(200);

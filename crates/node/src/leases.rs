@@ -185,9 +185,10 @@ impl Leases {
         for (id, deadline_ms) in leases.iter_mut().filter(|(_, deadline_ms)| *deadline_ms <= until_ms) {
             match self.writes.deletion_room.reserve_for_expiry(*id).await {
                 Ok(reservation) => reservations.push(reservation),
-                Err(error) => {
+                Err(_) => {
                     *deadline_ms = u64::MAX;
-                    outcome = outcome.and(Err(format!("lease {id:016x}: {error}")));
+                    let why = "the disk is nearly full; free some space, or run `bellwether compact`";
+                    outcome = outcome.and(Err(format!("lease {id:016x}: {why}")));
                 }
             }
         }

@@ -19,7 +19,7 @@ use futures::FutureExt;
 use bellwether_base::env::Disk;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::free_space;
-use bellwether_store::{Deletion, Store};
+use bellwether_store::{Deletion, Store, queue_of};
 
 /// The growth of the tombstones below the floor: some ten thousand locks.
 const ALLOWANCE_BYTES: u64 = 1 << 20;
@@ -27,6 +27,8 @@ const ALLOWANCE_BYTES: u64 = 1 << 20;
 const ALLOWANCE_AT_BOOT_BYTES: u64 = ALLOWANCE_BYTES / 8;
 /// Expiries leave this much of the allowance, so that a backlog of them keeps no client from releasing its lock.
 const KEPT_FOR_CLIENTS_BYTES: u64 = ALLOWANCE_AT_BOOT_BYTES / 2;
+/// The keys of a lease among which a lock is looked for. A session has few.
+const SESSION_KEYS: usize = 16;
 
 pub struct DeletionRoom {
     disk: Arc<dyn Disk>,
@@ -114,7 +116,15 @@ impl DeletionRoom {
     }
 
     pub async fn reserve_for_expiry(&self, lease: i64) -> Result<Option<Reservation>> {
-        self.reserve_sparing(&[Deletion::Lease(lease)], KEPT_FOR_CLIENTS_BYTES).await
+        if self.is_ample() {
+            return Ok(None);
+        }
+
+        // Clients wait for the lock of a dead holder, so its end may take half of their share.
+        let keys = self.store.lease_keys(lease, None, SESSION_KEYS);
+        let has_lock = keys.iter().any(|key| queue_of(key, lease).is_some());
+        let spared = if has_lock { KEPT_FOR_CLIENTS_BYTES / 2 } else { KEPT_FOR_CLIENTS_BYTES };
+        self.reserve_sparing(&[Deletion::Lease(lease)], spared).await
     }
 
     async fn reserve_sparing(&self, deletions: &[Deletion], spared: u64) -> Result<Option<Reservation>> {
