@@ -132,6 +132,11 @@ def test_the_playbook_after_changes_by_hand(site):
     assert operator.admin.run("bellwether auth status") == "enabled"
     assert "kv.example.org" in site["node-1"].run("openssl x509 -in /etc/bellwether/node.crt -noout -text")
 
+    # This host was reinstalled, but has kept its disk.
+    site["node-3"].run("sudo systemctl stop bellwether; sudo rm /etc/bellwether/* /usr/bin/bellwether")
+    operator.play(fails_with="create an empty /etc/bellwether/ansible.state")
+    site["node-3"].run("sudo touch /etc/bellwether/ansible.state")
+
     site["node-2"].run("sudo dpkg --install /files/released.deb")
     operator.admin.run("echo rotated-by-hand | bellwether user passwd backup")
     operator.play(fails_with="The user backup cannot log in")

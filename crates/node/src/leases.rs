@@ -187,7 +187,7 @@ impl Leases {
                 Ok(reservation) => reservations.push(reservation),
                 Err(_) => {
                     *deadline_ms = u64::MAX;
-                    let why = "the disk is nearly full; free some space, or run `bellwether compact`";
+                    let why = "disk full; free some space, or delete the history with `bellwether compact`";
                     outcome = outcome.and(Err(format!("lease {id:016x}: {why}")));
                 }
             }

@@ -34,8 +34,8 @@
       or host.secret_sum in bellwether_states | selectattr('is_managed') | map(attribute='secret_sum')
     fail_msg: >-
       {{ item }} has a node, data or a backup that this playbook did not set up, or its port is taken. Nothing was
-      changed. Continue to manage that cluster by hand, or take the host out of the inventory. If it is a reinstalled
-      host of this cluster that has kept its disk, copy {{ bellwether_dir }}/secret to its /etc/bellwether/secret.
+      changed. Continue to manage that cluster by hand, or take the host out of the inventory. If it belongs to this
+      playbook's cluster, and you have reinstalled or restored it, create an empty /etc/bellwether/ansible.state there.
     quiet: true
   vars: {host: "{{ bellwether_hosts[item] }}"}
   loop: "{{ bellwether_hosts | list }}"

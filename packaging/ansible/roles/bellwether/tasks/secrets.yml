@@ -12,7 +12,7 @@
   ansible.builtin.command:
     argv: "{{ ['bash', role_path ~ '/files/make-secrets', bellwether_dir, ansible_check_mode | string, is_new | string] + pairs }}"
   vars:
-    is_new: "{{ bellwether_states | selectattr('secret_sum') | list | length == 0 }}"
+    is_new: "{{ not bellwether_exists and bellwether_states | selectattr('secret_sum') | list | length == 0 }}"
     nodes: "{{ bellwether_nodes | select('in', ansible_play_hosts) | select('in', bellwether_hosts) | list }}"
     # Until its restart, a node is reached at its former address.
     former: "{{ nodes | map('extract', bellwether_hosts, 'url') | map('regex_replace', '^.*//[/[]?|]?:[0-9]+$', '') | list }}"
