@@ -12,7 +12,7 @@ SERIOUS = ["serious", "critical"]
 
 # What the Tab key must reach.
 REACHABLE = """() => [...document.querySelectorAll("a[href], button, input, select, textarea, summary, [tabindex='0']")]
-    .filter(one => one.checkVisibility() && !one.disabled && !one.matches(".skip")).length"""
+    .filter(one => one.checkVisibility({ visibilityProperty: true }) && !one.disabled && !one.matches(".skip")).length"""
 # Moves on, and tells whether the place can be seen.
 FOCUSED = """() => {
     const one = document.activeElement;
