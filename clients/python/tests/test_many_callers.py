@@ -106,21 +106,23 @@ def test_locks_and_watches_do_not_wait_behind_ordinary_calls(cluster, client):
     run(main())
 
 
-def test_a_lock_survives_many_new_watches_in_a_busy_event_loop(cluster):
-    """If each new connection took one turn of the loop, the watches would delay a renewal beyond the TTL."""
+def test_new_watches_form_no_queue_for_connections(cluster):
+    """Ordinary calls begin one connection in each turn of the event loop. A renewal must not wait for 200 turns."""
 
     async def main():
-        async with bellwether.AsyncClient(timeout=600) as own, own.lock("a", ttl=3) as lock:
+        async with bellwether.AsyncClient(timeout=600) as own:
             watches = [await own.watch("c/") for _ in range(200)]
+            before = len(os.listdir("/dev/fd"))
             changes = asyncio.gather(*map(anext, watches))
-            for _ in range(160):
-                time.sleep(0.025)  # noqa: ASYNC251  The application blocks the loop.
+            for _ in range(30):
                 await asyncio.sleep(0)
-            assert not lock.is_lost
-            await lock.put("c/a", 1)
-            await changes
+            opened = len(os.listdir("/dev/fd")) - before
 
-    run(main())
+            await own.put("c/a", 1)
+            await changes
+            return opened
+
+    assert run(main()) > 100
 
 
 def test_a_write_that_never_got_its_turn_has_failed(cluster, client):
