@@ -21,10 +21,16 @@ def interrupt_the_first_run(operator):
     operator.play("--limit node-1,node-2", fails_with="a new one needs every host")
     operator.admin.run("test ! -e secrets")
 
-    # The other nodes start, and wait for this one.
+    # A check that fails on one host stops all.
     site["node-3"].run("sudo touch /var/lib/bellwether")
-    operator.play(fails_with="This node is not ready", wait_seconds=3)
-    site["node-3"].run("sudo systemctl stop bellwether; sudo rm /var/lib/bellwether")
+    operator.play(fails_with="Not a directory", wait_seconds=3)
+    assert not any(operator.processes().values())
+
+    # The other nodes start, and wait for this one, which finds a port taken.
+    site["node-3"].run("sudo rm /var/lib/bellwether")
+    operator.hosts = {"node-3": {"bellwether_settings": {"listen_metrics_urls": "http://0.0.0.0:22"}}}
+    operator.play(fails_with="This node is not ready")
+    operator.hosts = {}
     operator.play(wait_seconds=60)
     operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
 

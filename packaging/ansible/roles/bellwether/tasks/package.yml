@@ -24,10 +24,17 @@
     - name: Use the package and the settings to {{ bellwether_action }}
       ansible.builtin.script: {cmd: "package {{ bellwether_action }}", chdir: "{{ bellwether_stage.path }}"}
       changed_when: bellwether_action == 'install'
-  always:
+      register: bellwether_use
+      # In a block with `always`, ansible-core 2.14 would let the other hosts go on after a failure.
+      failed_when: false
+
     - name: Remove the temporary directory
       ansible.builtin.file: {path: "{{ bellwether_stage.path }}", state: absent}
       changed_when: false
+
+- name: Require success
+  ansible.builtin.fail: {msg: "{{ bellwether_use.stdout | default(bellwether_use) }}{{ bellwether_use.stderr | default('') }}"}
+  when: bellwether_use.rc | default(1) != 0
 
 - name: Note what is installed
   when: bellwether_action == 'install'
