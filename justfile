@@ -39,7 +39,7 @@ sim-bugs seeds="20":
 
 # One kind of fault on real processes with clients, with new seeds for this time. tests/it/campaigns.rs has all faults.
 campaign fault="when_nodes_are_killed" seconds="1800":
-    TEST_CAMPAIGN_SECONDS={{seconds}} cargo test --release --test it {{fault}} -- --ignored --nocapture
+    TEST_SEED=${TEST_SEED:-$(date +%s)} TEST_CAMPAIGN_SECONDS={{seconds}} cargo test --release --test it {{fault}} -- --ignored --nocapture
 
 # The median pause of writes when the node with the highest id returns under highest-id.
 takeovers rounds="15":

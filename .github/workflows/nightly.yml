@@ -24,7 +24,7 @@ jobs:
         # The steps of a job share their builds.
         include:
           - {name: source, steps: warnings documentation licences protobuf semver}
-          - {name: simulation, steps: simulation}
+          - {name: simulation, steps: simulation seeds}
           - {name: processes, steps: volumes long tours queue traffic}
           - {name: grader, steps: grader laptop}
           - {name: load, steps: benches sizing overload soak health}

@@ -116,7 +116,7 @@ fn a_test_sees_none_of_the_caller_s_settings() {
     for (name, _) in SETTINGS {
         assert!(!env.lines().any(|line| line.starts_with(&format!("{name}="))), "{env}");
     }
-    assert!(env.contains("TEST_SEED=7 8\n"), "{env}");
+    assert!(env.contains("TEST_SEED=7 8\n") && env.contains("PROPTEST_RNG_SEED=7 8\n"), "{env}");
     assert_eq!(script.read("home"), ".curlrc");
 }
 

@@ -454,8 +454,7 @@ mod tests {
 
     #[test]
     fn an_export_comes_back_unless_it_warns() {
-        let seed = std::env::var("TEST_SEED")
-            .map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
+        let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
         println!("TEST_SEED={seed}");
         let config = Config {
             cases: 500,

@@ -16,7 +16,6 @@ pub mod repository;
 mod up;
 mod watch;
 
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
@@ -61,10 +60,9 @@ pub fn env_number(name: &str, default: u64) -> u64 {
     }
 }
 
-/// The seed of random choices: `TEST_SEED`, or a different one for each run.
+/// The seed of random choices. `.ci/full` varies it.
 pub fn seed() -> u64 {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
-    env_number("TEST_SEED", clock.as_secs())
+    env_number("TEST_SEED", 1)
 }
 
 /// The id of a member or of the cluster, from a node's status.
