@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -12,6 +13,8 @@ from contextlib import suppress
 
 import bellwether
 import pytest
+from bellwether._asyncio_http import Connections
+from bellwether._http import Request
 from bellwether._sharing import MAX_RUNNING
 from support import leader_of
 from test_processes import in_child
@@ -123,6 +126,28 @@ def test_new_watches_form_no_queue_for_connections(cluster):
             return opened
 
     assert run(main()) > 100
+
+
+def test_a_new_lease_gets_its_connection_before_a_burst_of_calls():
+    async def main():
+        arrived = asyncio.Queue()
+
+        async def listen(reader, writer):
+            await arrived.put(await reader.readline())
+            await reader.read()
+            writer.close()
+
+        async with await asyncio.start_server(listen, "127.0.0.1") as server:
+            node = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            connections = Connections(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+            requests = [Request(node, "GET", f"/{it}", 600, b"", {}, queue=it) for it in ["ordinary"] * 99 + ["grants"]]
+            sent = asyncio.gather(*map(connections.send, requests), return_exceptions=True)
+            lines = [await arrived.get() for _ in requests]
+            await connections.close()
+            await sent
+        return lines.index(b"GET /grants HTTP/1.1\r\n")
+
+    assert run(main()) < 50
 
 
 def test_a_write_that_never_got_its_turn_has_failed(cluster, client):

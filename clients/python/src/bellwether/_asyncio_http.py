@@ -40,15 +40,15 @@ class Connections:
         self._open: set[_Connection] = set()
         # Each node's connections, the most recently used one last. A dict is a stack that any item can leave.
         self._idle: dict[str, dict[_Connection, None]] = {}
-        # The requests that have found no idle connection to their node, the oldest first.
-        self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
+        # The requests that have found no idle connection to their node, by node and queue, the oldest first.
+        self._waiting: dict[tuple[str, str], deque[asyncio.Future[None]]] = {}
         self._lookups: dict[str, asyncio.Task[list[Address]]] = {}
         self._handshakes: dict[asyncio.Task[Any], socket.socket] = {}
         self._is_closed = False
 
     async def send(self, request: Request) -> Response:
-        if request.is_queued and (request.node in self._waiting or not self._idle.get(request.node)):
-            await self._wait_for_turn(request.node, request.timeout * WAITING_SHARE)
+        if request.queue and ((request.node, request.queue) in self._waiting or not self._idle.get(request.node)):
+            await self._wait_for_turn(request.node, request.queue, request.timeout * WAITING_SHARE)
 
         try:
             connection = self._take_idle(request.node) or await self._connect_in_time(request)
@@ -77,17 +77,17 @@ class Connections:
         # The transports close their sockets in the next turn of the loop.
         await asyncio.sleep(0)
 
-    async def _wait_for_turn(self, node: str, limit: float) -> None:
-        """Lets one connection begin in each turn of the loop, so this never waits for the network.
+    async def _wait_for_turn(self, node: str, queue: str, limit: float) -> None:
+        """Lets a queue begin one connection in each turn of the loop, so this never waits for the network.
 
         A TLS handshake takes ten times the CPU time of a request. If a burst of calls began one each, they would stall
         the loop, although the first few connections could have served them all.
         """
         loop = asyncio.get_running_loop()
-        if node not in self._waiting:
-            self._waiting[node] = deque()
-            loop.call_soon(self._admit, node)
-        self._waiting[node].append(turn := loop.create_future())
+        if (node, queue) not in self._waiting:
+            self._waiting[node, queue] = deque()
+            loop.call_soon(self._admit, node, queue)
+        self._waiting[node, queue].append(turn := loop.create_future())
         timer = loop.call_later(limit, _grant, turn)
         try:
             await turn
@@ -96,16 +96,16 @@ class Connections:
         if self._is_closed:
             raise ClosedError("the client is closed")
 
-    def _admit(self, node: str) -> None:
-        waiting = self._waiting[node]
+    def _admit(self, node: str, queue: str) -> None:
+        waiting = self._waiting[node, queue]
         for _ in range(min(len(waiting), len(self._idle.get(node, ())) + 1)):
             _grant(waiting.popleft())
 
         if waiting:
             # The admitted requests run before this, and take their connections.
-            asyncio.get_running_loop().call_soon(self._admit, node)
+            asyncio.get_running_loop().call_soon(self._admit, node, queue)
         else:
-            del self._waiting[node]
+            del self._waiting[node, queue]
 
     def _take_idle(self, node: str) -> "_Connection | None":
         idle = self._idle.setdefault(node, {})

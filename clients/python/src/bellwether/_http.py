@@ -38,8 +38,8 @@ class Request:
     headers: Mapping[str, str]
     is_patient: bool = False
     """A slow TLS handshake gets the whole timeout. Otherwise it suggests a frozen node, whose kernel still connects."""
-    is_queued: bool = False
-    """It may wait for another request's connection, which a renewal or a watch must not."""
+    queue: str | None = None
+    """It may wait for a connection behind the requests of this queue. A renewal or a watch has none."""
 
     @property
     def handshake_timeout(self) -> float:

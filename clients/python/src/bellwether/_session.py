@@ -272,9 +272,9 @@ class Session:
                 token, is_fresh = (yield from self._get_token(node, self._login, max(limit, STATUS_SECONDS))), True
             if token:
                 headers["Authorization"] = f"Bearer {token}"
-            timeout, is_queued = call.wait + limit + GRACE_SECONDS, call.queue is not None
+            timeout = call.wait + limit + GRACE_SECONDS
             response: Response = yield Request(
-                node, call.method, target, timeout, call.body, headers, is_patient, is_queued
+                node, call.method, target, timeout, call.body, headers, is_patient, call.queue
             )
             if response.status != 401 or not self._login or is_fresh:
                 break
