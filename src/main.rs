@@ -46,7 +46,10 @@ fn executed_path() -> Option<PathBuf> {
     use std::os::unix::ffi::OsStrExt;
 
     // A bare name would be looked up in the PATH.
-    std::path::absolute(std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())).ok()
+    let path =
+        std::path::absolute(std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes())).ok()?;
+    // After `ld-linux.so PROGRAM`, the loader's own arguments are gone.
+    (!path.file_name()?.as_bytes().starts_with(b"ld-")).then_some(path)
 }
 
 #[cfg(not(target_os = "linux"))]

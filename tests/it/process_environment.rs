@@ -176,3 +176,40 @@ async fn a_node_takes_no_transparent_huge_pages() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(0))).expect("it runs");
     assert!(status.contains("THP_enabled:\t0"), "{status}");
 }
+
+/// Under a small memory limit, a node executes itself again. Its mount namespace only pretends that limit.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_little_memory_starts_through_a_link_or_the_loader() {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let (script, link) = (dir.path().join("start"), dir.path().join("linked"));
+    symlink(env!("CARGO_BIN_EXE_bellwether"), &link).expect("linked");
+    let maps = fs::read_to_string("/proc/self/maps").expect("readable");
+    let loader = maps.split_whitespace().find(|word| word.contains("/ld-")).unwrap_or_default();
+    let limit = "mount -t tmpfs none /sys/fs/cgroup && echo 200000000 >/sys/fs/cgroup/memory.max";
+
+    for loader in ["", loader] {
+        let inside = format!(r#"{limit} && exec {loader} "{}" "$@""#, link.display());
+        let unshare = "PATH=/usr/bin:/bin exec unshare --mount --map-root-user";
+        fs::write(&script, format!("#!/bin/sh\n{unshare} sh -c '{inside}' sh \"$@\"\n")).expect("written");
+        fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("changed");
+        let namespace =
+            Command::new("unshare").args(["--mount", "--map-root-user", "sh", "-c", limit]).output();
+        if !namespace.is_ok_and(|output| output.status.success()) {
+            return crate::support::skip("this user cannot create a mount namespace");
+        }
+
+        let cluster = Cluster::new(1, &[]);
+        cluster.start_version(0, &script).await;
+        cluster.wait_leader().await;
+        if loader.is_empty() {
+            let read =
+                |file| fs::read_to_string(format!("/proc/{}/{file}", cluster.pid(0))).expect("readable");
+            assert!(read("environ").contains("MIMALLOC_PURGE_DELAY=0"));
+            assert_eq!(read("comm"), "linked\n");
+        }
+    }
+}
