@@ -16,7 +16,6 @@ pub mod repository;
 mod up;
 mod watch;
 
-
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
