@@ -52,11 +52,11 @@ pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
 
     let same_bytes = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     let start = same_bytes.saturating_sub(EXCERPT_CHARS / 4);
+    // A backslash before a quote would look like a part of the value.
+    let escape = |letter: char| letter.escape_debug().skip(usize::from(matches!(letter, '"' | '\'')));
     [one, other].map(|bytes| {
         let letters: Box<dyn Iterator<Item = char>> = match std::str::from_utf8(bytes) {
-            Ok(text) => {
-                Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(char::escape_debug))
-            }
+            Ok(text) => Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(escape)),
             Err(_) => Box::new(bytes[start..].escape_ascii().map(char::from)),
         };
         // An escape has up to six letters for each byte.
@@ -105,6 +105,13 @@ pub fn part_end(key: &[u8], prefix: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn excerpts_of_long_strings_keep_their_quotes() {
+        let [old, new] = ["10", "1"].map(|size| format!(r#""{}?pool={size}""#, "x".repeat(100)));
+        let [old, new] = excerpts(old.as_bytes(), new.as_bytes());
+        assert!(old.ends_with(r#"x?pool=10""#) && new.ends_with(r#"x?pool=1""#), "{old} → {new}");
+    }
 
     #[test]
     fn keys_are_grouped_as_files_in_directories() {
