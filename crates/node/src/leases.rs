@@ -187,7 +187,8 @@ impl Leases {
                 Ok(reservation) => reservations.push(reservation),
                 Err(_) => {
                     *deadline_ms = u64::MAX;
-                    let why = "disk full; free some space, or delete the history with `bellwether compact`";
+                    let why = "disk full; free some space, delete the history with `bellwether compact`, or delete \
+                        a large lease's keys with `bellwether del --prefix PREFIX --compact`";
                     outcome = outcome.and(Err(format!("lease {id:016x}: {why}")));
                 }
             }
