@@ -43,6 +43,7 @@ def test_two_changes_among_500_keys_are_found_and_undone(page, cluster):
     expect(page.get_by_text("History of the deleted key")).to_be_in_viewport()
     expect(page.locator(".versions > li")).to_have_count(2)
     entries.nth(1).get_by_role("button", name="Revert to before this").click()
+    expect(page.get_by_role("dialog")).to_contain_text("includes any registrations")
     page.get_by_role("dialog").get_by_role("button", name="Revert 2 keys").click()
     expect(entries.first).to_contain_text("found/k77 created: 77")
     assert cluster.get(f"found/{HOSTILE}") == {"port": 1, "same": 1}

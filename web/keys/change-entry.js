@@ -10,6 +10,8 @@ import { revertTo } from "./revert.js";
 
 /** The keys of a large revision that each click adds. */
 const AT_ONCE = 100;
+const LEASED_TOO =
+  "This includes any registrations and other keys with a lease, which the recent changes leave out. To undo only one key, cancel, and click its name.";
 
 /** Resolves to the response for a view of changes.js, or throws an error with its `status`. */
 export async function readChanges({ node, prefix, headers, revision }, parameters) {
@@ -34,7 +36,8 @@ export function makeEntry(rows, view, { desk, open, changed }) {
     const keys = view.prefix || name.endsWith("/") ? { prefix: name } : { key: name };
     if (!(keys.key ? mayWrite(name) : mayWriteAll(name))) return [];
     const label = view.prefix ? "Revert to before this" : `Revert only ${visible(name)} to before this`;
-    return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, view.headers));
+    const warning = view.query.skip_leased && !keys.key ? LEASED_TOO : "";
+    return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, { headers: view.headers, warning }));
   });
 
   const lines = el("ul", {}, makeLines(rows, open));

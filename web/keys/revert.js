@@ -17,8 +17,11 @@ export async function revertAll(prefix, desk, then) {
   if (answer) await revertTo({ prefix }, withZone(answer.at), desk, then);
 }
 
-/** `keys` is {prefix} or {key}, and `at` a time or a revision. `headers` name the cluster of that revision. */
-export async function revertTo(keys, at, desk, then, headers = {}) {
+/**
+ * `keys` is {prefix} or {key}, and `at` a time or a revision. `headers` name the cluster of that revision, and the
+ * preview shows the `warning`.
+ */
+export async function revertTo(keys, at, desk, then, { headers = {}, warning = "" } = {}) {
   const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at })}`, { headers });
   if (!found.ok) return tell(why(found), false);
   const { revision, earliestRevision, time } = found.json;
@@ -37,6 +40,7 @@ export async function revertTo(keys, at, desk, then, headers = {}) {
     text: [
       time && `That revision was written at ${new Date(time).toLocaleString("en-GB")}.`,
       inexact,
+      warning,
       places,
       plan.transactions > 1 &&
         `This is too much for one transaction, and takes ${plan.transactions}. Readers see the states in between. If it stops halfway, only the first keys are reverted.`,
