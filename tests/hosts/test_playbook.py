@@ -53,8 +53,13 @@ def change_settings(operator):
 
 def upgrade(operator):
     before = operator.processes()
+    operator.hosts = {"node-1": {"bellwether_package": "/files/current.deb"}}
+    operator.play()
+    assert operator.restarted_since(before) == ["node-1"]
+
+    before, operator.hosts = operator.processes(), {}
     operator.play(package="/files/current.deb")
-    assert operator.restarted_since(before) == NODES
+    assert operator.restarted_since(before) == NODES[1:]
     for host in [*NODES, "backup"]:
         operator.site[host].run("cmp /usr/bin/bellwether <(ssh admin cat /usr/bin/bellwether)")
 
@@ -130,10 +135,18 @@ def test_the_playbook_after_changes_by_hand(site):
     operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
     writer = Writer(operator.admin)
 
-    # The writer keeps using the former addresses.
-    operator.admin.run("bellwether auth disable; sed -i 's/$/, DNS:kv.example.org/' node-1.ext")
+    operator.nodes[0], operator.hosts = "db-1", {"db-1": {"ansible_host": "node-1"}}
+    operator.play(fails_with="This host has the data of node-1")
+    operator.nodes[0] = "node-1"
+    operator.admin.run("sed -i 's/$/, kv.example.org/' node-1.ext")
+    operator.play(fails_with="each name must begin with DNS:")
+
+    # The writer keeps using the former addresses. A learner that is down does not count for the quorum.
+    operator.admin.run("bellwether member add --learner https://node-1:4999")
+    operator.admin.run("bellwether auth disable; sed -i 's/ kv/ DNS:kv/' node-1.ext")
     operator.hosts = {node: {"ansible_host": ADDRESSES[node]} for node in NODES}
     operator.play()
+    operator.admin.run("bellwether member remove node-1-4999")
     writer.check()
     assert operator.admin.run("bellwether auth status") == "enabled"
     assert "kv.example.org" in site["node-1"].run("openssl x509 -in /etc/bellwether/node.crt -noout -text")
@@ -176,6 +189,8 @@ def test_the_archive_with_certificates_of_a_company(site):
     operator.play()
     operator.changes_nothing()
     operator.admin.run("cd secrets; test ! -e ca.key")
+    # The key of a former CA cannot sign, and must not cost the company's files.
+    operator.admin.run("openssl genrsa -out ca.key; if sh issue-cert node-1; then exit 1; fi; rm ca.key")
     Reader(site).follow("security: Renew certificates")
     for node in NODES:
         operator.admin.run(

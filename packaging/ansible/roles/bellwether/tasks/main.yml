@@ -6,6 +6,27 @@
   ansible.builtin.meta: end_host
   when: inventory_hostname not in bellwether_hosts
 
+- name: Read this host's package
+  ansible.builtin.stat: {path: "{{ bellwether_package_file }}", follow: true, checksum_algorithm: sha256}
+  register: bellwether_package_stat
+  delegate_to: localhost
+  vars: {ansible_become: false}
+
+- name: Require a package
+  ansible.builtin.assert:
+    that: bellwether_package_stat.stat.checksum is defined and bellwether_package is search('[.](deb|tar[.]gz)$')
+    fail_msg: "bellwether_package must name a .deb or .tar.gz file on this machine, not: {{ bellwether_package_file }}"
+    quiet: true
+
+- name: Refuse to rename a member
+  ansible.builtin.assert:
+    that: not bellwether_host.has_data or bellwether_host.node_id in ['', inventory_hostname]
+    fail_msg: >-
+      This host has the data of {{ bellwether_host.node_id }}, and a member keeps its name. Call it so in the inventory,
+      and put its address into ansible_host. Nothing was changed.
+    quiet: true
+  when: bellwether_is_node
+
 - name: Prepare the secrets on this machine
   ansible.builtin.import_tasks: secrets.yml
   delegate_to: localhost

@@ -5,7 +5,7 @@
     cmd: |
       IFS= read -r password
       as_root() { bellwether "$@" --user root --password-file <(echo "$password"); }
-      as_root user list >/dev/null && as_root status --output json
+      as_root user list >/dev/null && as_root member list --output jsonl && as_root status --output jsonl
     executable: /bin/bash
     stdin: "{{ bellwether_root_password }}"
   environment: "{{ bellwether_client | combine({'BELLWETHER_ENDPOINT': urls | join(',')}) }}"
@@ -26,10 +26,10 @@
       outage, or if a node is broken, stop its service: the playbook then updates and starts it.
     quiet: true
   vars:
-    members: "{{ bellwether_status.stdout | default('[]', true) | from_json | selectattr('nodeId', 'defined') | selectattr('nodeId') | list }}"
-    voting: "{{ members | rejectattr('role', 'eq', 'learner') | list }}"
-    voters: "{{ voting | map(attribute='nodeId') | unique | list }}"
-    ready: "{{ voting | selectattr('ready') | map(attribute='nodeId') | unique | reject('eq', inventory_hostname) | list }}"
+    rows: "{{ bellwether_status.stdout_lines | map('from_json') | list }}"
+    voters: "{{ rows | selectattr('voter', 'defined') | selectattr('voter') | map(attribute='nodeId') | list }}"
+    all_ready: "{{ rows | selectattr('ready', 'defined') | selectattr('ready') | map(attribute='nodeId') | list }}"
+    ready: "{{ voters | select('in', all_ready) | reject('eq', inventory_hostname) | list }}"
 
 - name: Stop and update the node
   ansible.builtin.include_tasks: package.yml

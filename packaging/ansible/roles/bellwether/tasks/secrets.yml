@@ -1,13 +1,3 @@
-- name: Read the package
-  ansible.builtin.stat: {path: "{{ bellwether_package_file }}", follow: true, checksum_algorithm: sha256}
-  register: bellwether_package_stat
-
-- name: Require a package
-  ansible.builtin.assert:
-    that: bellwether_package_stat.stat.checksum is defined and bellwether_package is search('[.](deb|tar[.]gz)$')
-    fail_msg: "bellwether_package must name a .deb or .tar.gz file on this machine, not: {{ bellwether_package_file }}"
-    quiet: true
-
 - name: Create the secrets of a new cluster, and renew certificates
   ansible.builtin.command:
     argv: "{{ ['bash', role_path ~ '/files/make-secrets', bellwether_dir, ansible_check_mode | string, is_new | string] + pairs }}"
