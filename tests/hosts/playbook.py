@@ -29,7 +29,7 @@ class Operator:
         assert self.output.endswith("failed" if fails_with else "succeeded"), self.output
         assert not fails_with or fails_with in self.output, self.output
 
-        for secret in self.admin.run("cat ~/secrets/{secret,*.password,*.key} 2>/dev/null || true").splitlines():
+        for secret in self.admin.run("cat ~/.secrets/{secret,*.password,*.key} 2>/dev/null || true").splitlines():
             assert secret not in self.output
         return {host: int(count) for host, count in re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=(\d+)", self.output)}
 

@@ -19,7 +19,7 @@ def interrupt_the_first_run(operator):
     site = operator.site
     assert all(operator.play("--check").values())
     operator.play("--limit node-1,node-2", fails_with="a new one needs every host")
-    operator.admin.run("test ! -e secrets")
+    operator.admin.run("test ! -e .secrets")
 
     # A check that fails on one host stops all.
     site["node-3"].run("sudo touch /var/lib/bellwether")
@@ -32,7 +32,7 @@ def interrupt_the_first_run(operator):
     operator.play(fails_with="This node is not ready")
     operator.hosts = {}
     operator.play(wait_seconds=60)
-    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
+    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd .secrets; . ./cluster.env")
 
 
 def change_settings(operator):
@@ -84,13 +84,13 @@ def refill_an_emptied_host(operator):
 
 
 def move_to_another_machine(operator):
-    operator.admin.run("cd; mv secrets kept")
+    operator.admin.run("cd; mv .secrets kept")
     operator.play(fails_with="secret is missing")
     operator.admin.run(
-        "test ! -e secrets; mkdir secrets; cp kept/{ca.*,*.password} secrets; openssl rand -hex 16 > secrets/secret"
+        "test ! -e .secrets; mkdir .secrets; cp kept/{ca.*,*.password} .secrets; openssl rand -hex 16 > .secrets/secret"
     )
     operator.play(fails_with="has another secret")
-    operator.admin.run("rm -r secrets; mv kept secrets; cd secrets")
+    operator.admin.run("rm -r .secrets; mv kept .secrets; cd .secrets")
 
 
 def test_the_playbook_through_the_life_of_a_cluster(site):
@@ -132,7 +132,7 @@ def test_the_playbook_through_the_life_of_a_cluster(site):
 def test_the_playbook_after_changes_by_hand(site):
     operator = Operator(site, "current.deb")
     operator.play()
-    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd secrets; . ./cluster.env")
+    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd .secrets; . ./cluster.env")
     writer = Writer(operator.admin)
 
     operator.nodes[0], operator.hosts = "db-1", {"db-1": {"ansible_host": "node-1"}}
@@ -174,21 +174,26 @@ def test_the_guide_leads_to_a_first_write(site):
     assert site["admin"].run("cat ~/inventory.yml") == Path("packaging/ansible/inventory.yml").read_text().strip()
     site["admin"].run("if bellwether get greeting --user root:guess; then exit 1; fi")
 
+    # If the inventory is a directory, Ansible parses what the playbook has left there.
+    site["admin"].run('mkdir ~/production; cp -r ~/inventory.yml "$PWD" ~/production')
+    hosts = site["admin"].run("ansible all --list-hosts -i ~/production")
+    assert sorted(hosts.split()[2:]) == ["backup", *NODES]
+
 
 @pytest.mark.parametrize("site", ["trixie"], indirect=True)
 def test_the_archive_with_certificates_of_a_company(site):
     [archive] = site["admin"].run("cd /files; ls *.tar.gz; cd").split()
     operator = Operator(site, archive)
     operator.admin.run(
-        f"mkdir secrets; bash ~/unpacked/usr/share/bellwether/ansible/roles/bellwether/files/make-secrets company False True {' '.join(f'{node}={node}' for node in NODES)}"
+        f"mkdir .secrets; bash ~/unpacked/usr/share/bellwether/ansible/roles/bellwether/files/make-secrets company False True {' '.join(f'{node}={node}' for node in NODES)}"
     )
-    operator.admin.run("cp company/ca.crt company/node-?.{crt,key} secrets; cp company/node-1.crt secrets/node-2.crt")
+    operator.admin.run("cp company/ca.crt company/node-?.{crt,key} .secrets; cp company/node-1.crt .secrets/node-2.crt")
     operator.play(fails_with="node-2.crt is not a valid certificate")
 
-    operator.admin.run("cp company/node-2.crt secrets")
+    operator.admin.run("cp company/node-2.crt .secrets")
     operator.play()
     operator.changes_nothing()
-    operator.admin.run("cd secrets; test ! -e ca.key")
+    operator.admin.run("cd .secrets; test ! -e ca.key")
     # The key of a former CA cannot sign, and must not cost the company's files.
     operator.admin.run("openssl genrsa -out ca.key; if sh issue-cert node-1; then exit 1; fi; rm ca.key")
     Reader(site).follow("security: Renew certificates")

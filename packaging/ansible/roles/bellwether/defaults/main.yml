@@ -1,7 +1,8 @@
 # The Debian package or the archive of a release. A relative path begins at the inventory.
 bellwether_package: ""
 # The directory on this machine with the cluster's secret, CA and passwords. A relative path begins at the inventory.
-bellwether_secrets: secrets
+# Keep the dot: in a directory of inventories, Ansible would read the passwords as names of hosts, and print them.
+bellwether_secrets: .secrets
 # More lines for node.toml, such as {history_age_ms: 7d}.
 bellwether_settings: {}
 # The time between full backups, and how many are kept.

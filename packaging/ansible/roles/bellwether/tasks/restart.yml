@@ -21,9 +21,10 @@
     that: ready | length > voters | length / 2
     fail_msg: >-
       {{ inventory_hostname }} was not restarted, because {% if voters %}the ready voters without it are no majority:
-      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first.{% else %}the cluster could
-      not be asked with {{ bellwether_dir }}/root.password: {{ bellwether_status.stderr }}.{% endif %} If you accept an
-      outage, or if a node is broken, stop its service: the playbook then updates and starts it.
+      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first, or use
+      `bellwether member remove` for one that is gone for good.{% else %}the cluster could not be asked with
+      {{ bellwether_dir }}/root.password: {{ bellwether_status.stderr }}.{% endif %} If you accept an outage, or if a
+      node is broken, stop its service: the playbook then updates and starts it.
     quiet: true
   vars:
     rows: "{{ bellwether_status.stdout_lines | map('from_json') | list }}"
