@@ -171,7 +171,8 @@ async fn a_denied_write_counts_as_a_write_and_a_hint_has_the_flags_of_the_comman
     cluster.wait_leader().await;
     let url = cluster.url(0);
     let missing = output_text(&bellwether(&["history", "folder/", "--endpoint", &url]));
-    assert!(missing.contains(&format!("`bellwether ls --endpoint {url} -- folder/`")), "{missing}");
+    let hint = format!("`bellwether history --prefix --endpoint {url} -- folder/`");
+    assert!(missing.contains(&hint), "{missing}");
 
     for (path, body) in [
         ("user/add", json!({"name": "root", "password": "root"})),
