@@ -10,7 +10,7 @@
   ansible.builtin.command: {cmd: bellwether auth enable, stdin: "{{ bellwether_root_password }}"}
   changed_when: true
   no_log: true
-  when: bellwether_auth is changed
+  when: bellwether_auth.stdout == 'disabled'
 
 - name: Write the variables for the command line
   ansible.builtin.template: {src: cluster.env.j2, dest: "{{ bellwether_dir }}/cluster.env", mode: "0600"}
