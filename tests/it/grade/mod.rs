@@ -9,6 +9,7 @@ mod starter;
 mod tasks;
 mod variants;
 
+use std::cell::Cell;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -22,13 +23,18 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_bellwether");
 /// The node's timeout in seconds. Its heartbeats then survive a busy machine.
 const TIMEOUT: &str = "1.5";
 
+thread_local! {
+    /// Counts the repetitions of a grading, so that each has its own seed.
+    static RUN: Cell<u64> = const { Cell::new(0) };
+}
+
 fn grader(dir: &Path, flags: &[&str], command: &[&str]) -> Command {
     grader_with(TIMEOUT, dir, flags, command)
 }
 
 fn grader_with(timeout: &str, dir: &Path, flags: &[&str], command: &[&str]) -> Command {
-    let mut grader = Command::new(PROGRAM);
-    grader.args(["lab", "grade", "--timeout", &format!("{timeout}s"), "--seed", &seed().to_string()]);
+    let (mut grader, seed) = (Command::new(PROGRAM), seed() + RUN.get());
+    grader.args(["lab", "grade", "--timeout", &format!("{timeout}s"), "--seed", &seed.to_string()]);
     grader.args(flags).arg("--").args(command).current_dir(dir).env("TIMEOUT_SECONDS", timeout);
     grader
 }

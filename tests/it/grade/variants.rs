@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{changed, grader_with};
+use super::{RUN, changed, grader_with};
 use crate::support::repository::read;
 
 const EXAMPLE: &str = "examples/raft/node.py";
@@ -80,14 +80,15 @@ pub type Job<'a> = (String, Box<dyn Fn() -> Result<(), String> + Sync + 'a>);
 
 /// Runs each job so often, several at a time, because a grading mostly waits. Returns the failures of each.
 pub fn run_all(jobs: &[Job<'_>], runs: usize, at_once: usize) -> BTreeMap<String, Vec<String>> {
-    let queue = Mutex::new((0..runs).flat_map(|_| jobs));
+    let queue = Mutex::new((0..runs as u64).flat_map(|run| jobs.iter().map(move |job| (run, job))));
     let failures =
         Mutex::new(jobs.iter().map(|(name, _)| (name.clone(), Vec::new())).collect::<BTreeMap<_, _>>());
     let next = || queue.lock().expect("no job has panicked").next();
     std::thread::scope(|scope| {
         for _ in 0..at_once {
             scope.spawn(|| {
-                while let Some((name, job)) = next() {
+                while let Some((run, (name, job))) = next() {
+                    RUN.set(run);
                     let failure = job().err();
                     failures
                         .lock()
