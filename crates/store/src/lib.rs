@@ -151,7 +151,7 @@ use bellwether_base::env::{Disk, Workers};
 use bellwether_base::history::ChangeId;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::Pending;
-use bellwether_base::proto::log::{Command, CommandBatch, Txn, Unauthorized, command::Op};
+use bellwether_base::proto::log::{Command, CommandBatch, Txn, command::Op};
 use bellwether_base::types::{LogId, LogIndex, Revision};
 use database::Database;
 use state::{SharedStore, StoreState};
@@ -429,27 +429,6 @@ impl Store {
 
     pub fn users(&self) -> Users {
         self.inner.shared.state.read().applied.users.clone()
-    }
-
-    /// Whether the caller has the permission, by the current users and roles.
-    pub fn authorize_access(&self, principal: Principal<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
-        if self.auth_enabled() {
-            self.inner.shared.state.read().applied.users.authorize(principal, access)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Whether the command's caller has the permission for it, by the current users, roles and
-    /// leases.
-    pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
-        if self.auth_enabled() { self.inner.shared.state.read().authorize(command) } else { Ok(()) }
-    }
-
-    /// Explains a denial by [`Store::authorize`].
-    #[doc(hidden)]
-    pub fn missing_permission(&self, command: &Command) -> Option<String> {
-        self.inner.shared.state.read().missing_permission(command)
     }
 
     /// The lease clock in milliseconds, as of the last applied entry.

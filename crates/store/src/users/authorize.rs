@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::Store;
 use crate::state::StoreState;
 use crate::types::KeyRange;
 use bellwether_base::proto::log::command::Op;
@@ -126,6 +127,29 @@ impl UserPermissions {
 }
 
 type MissingPermission = String;
+
+impl Store {
+    /// Whether the caller has the permission, by the current users and roles.
+    pub fn authorize_access(&self, principal: Principal<'_>, access: Access<'_>) -> Result<(), Unauthorized> {
+        if self.auth_enabled() {
+            self.inner.shared.state.read().applied.users.authorize(principal, access)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether the command's caller has the permission for it, by the current users, roles and
+    /// leases.
+    pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
+        if self.auth_enabled() { self.inner.shared.state.read().authorize(command) } else { Ok(()) }
+    }
+
+    /// Explains a denial by [`Store::authorize`].
+    #[doc(hidden)]
+    pub fn missing_permission(&self, command: &Command) -> Option<String> {
+        self.inner.shared.state.read().missing_permission(command)
+    }
+}
 
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
