@@ -39,7 +39,6 @@ pub(super) struct Flusher {
 
 pub(super) struct Provisional {
     crc: u32,
-    bytes: u64,
     committed: Option<LogId>,
 }
 
@@ -122,7 +121,6 @@ impl Flusher {
             // No later frame will overwrite the provisional one, and the next segment is chained to
             // it. So the provisional frame must be durable before the next segment begins.
             self.active.file.sync()?;
-            self.active.tail += provisional.bytes;
             self.active.previous_crc = provisional.crc;
             self.written.committed = provisional.committed;
         }
@@ -153,7 +151,7 @@ impl Flusher {
         file.write_at(tail, &frame)?;
         // This starts the writeback of the page. Otherwise the next direct write would have to wait for that.
         file.forget_cached(tail, frame.len() as u64);
-        self.provisional = Some(Provisional { crc, bytes: frame.len() as u64, committed });
+        self.provisional = Some(Provisional { crc, committed });
         Ok(())
     }
 

@@ -86,6 +86,24 @@ fn a_torn_last_frame_is_cut_and_leaves_no_remains() {
     }
 }
 
+#[test]
+fn a_torn_frame_may_end_exactly_with_its_segment() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let headers =
+            format::checkpoint_frame_bytes() + format::FRAME_HEADER_BYTES + format::ENTRY_HEADER_BYTES;
+        let room = (SEGMENT_BYTES - CHECKPOINT_AT) as usize - headers;
+        append(&open(&disk).expect("open"), entries(1, 0..1, room)).await.expect("append");
+        flip(&disk, 1, SEGMENT_BYTES - 1);
+
+        assert_eq!(open(&disk).expect("a torn end is not corruption").last_id(), None);
+        assert_eq!(
+            disk.contents(&segment::segment_path(1)).expect("the segment").len() as u64,
+            SEGMENT_BYTES
+        );
+    });
+}
+
 /// A crash does not change the length of the file. So a shorter file has lost frames that were acknowledged.
 #[test]
 fn a_last_segment_that_ends_inside_a_frame_is_refused() {
@@ -153,7 +171,7 @@ fn a_missing_segment_is_refused() {
     simulate(async {
         let probe = FakeDisk::new();
         let last = written(&probe).await.last().expect("frames").0;
-        for missing in 1..last {
+        for missing in 1..=last {
             let disk = FakeDisk::new();
             written(&disk).await;
             disk.remove(&segment::segment_path(missing)).expect("remove");
@@ -209,6 +227,10 @@ fn an_entry_offset_survives_truncation_but_not_an_overwrite() {
 
         disk.open(&path, false).and_then(|file| file.write_at(0, &older)).expect("overwritten");
         assert!(entry_offset.check().is_err());
+        disk.open(&path, false).and_then(|file| file.set_len(0)).expect("emptied");
+        assert!(entry_offset.check().is_err());
+        disk.fail_next_read(&path).expect("armed");
+        entry_offset.check().expect("a read that fails proves nothing");
     });
 }
 
@@ -219,15 +241,60 @@ fn a_log_contradicts_only_what_it_knows_to_be_wrong() {
         let log = open(&disk).expect("open");
         append(&log, [entries(1, 0..3, 10), entries(2, 3..8, 10)].concat()).await.expect("append");
         log.save_committed(Some(id(2, 5))).expect("saved");
-        log.save_vote(vote(2)).await.expect("vote");
+        log.purge(id(1, 1)).await.expect("purge");
+        log.flush().await.expect("flush");
 
         let found = CheckedLog::read(&disk).expect("intact");
-        // Entries after the committed one may still be replaced.
-        for possible in [id(1, 2), id(2, 5), id(2, 7), id(3, 7), id(2, 100)] {
+        assert_eq!((found.last_purged(), found.last_id()), (Some(id(1, 1)), Some(id(2, 7))));
+        // Entries after the committed one may still be replaced, and those before the purged one are unknown.
+        for possible in [id(0, 0), id(1, 1), id(1, 2), id(2, 5), id(2, 7), id(3, 7), id(2, 100)] {
             assert!(!found.contradicts(possible), "{possible}");
         }
-        for impossible in [id(2, 2), id(3, 5), id(1, 100)] {
+        for impossible in [id(2, 1), id(2, 2), id(3, 5), id(1, 100)] {
             assert!(found.contradicts(impossible), "{impossible}");
         }
     });
+}
+
+#[test]
+fn a_log_with_a_vote_or_an_entry_is_not_blank() {
+    for (has_vote, has_entry) in [(false, false), (true, false), (false, true)] {
+        simulate(async {
+            let disk = FakeDisk::new();
+            let log = open(&disk).expect("open");
+            if has_vote {
+                log.save_vote(vote(1)).await.expect("vote");
+            }
+            append(&log, entries(1, 0..has_entry.into(), 8)).await.expect("append");
+            assert_eq!(CheckedLog::read(&disk).expect("intact").is_blank(), !has_vote && !has_entry);
+        });
+    }
+}
+
+#[test]
+fn a_segment_from_another_place_is_refused() {
+    simulate(async {
+        let [disk, twin] = [FakeDisk::new(), FakeDisk::new()];
+        written(&disk).await;
+        written(&twin).await;
+        let [second, third] = [2, 3].map(segment::segment_path);
+        for (bytes, why) in
+            [(twin.contents(&second), "does not follow"), (disk.contents(&third), "it is segment 3")]
+        {
+            disk.open(&second, false)
+                .and_then(|file| file.write_at(0, &bytes.expect("a segment")))
+                .expect("replaced");
+            assert!(refused(&disk).to_string().contains(why), "{why}");
+        }
+    });
+}
+
+#[test]
+fn an_entry_that_is_read_back_must_have_the_wanted_id() {
+    let mut record = Vec::new();
+    format::put_entry(&mut record, id(2, 5), EntryKind::Batch, b"payload");
+    assert_eq!(
+        [id(2, 5), id(1, 5), id(2, 6)].map(|id| format::entry_is_intact(&record, id)),
+        [true, false, false]
+    );
 }

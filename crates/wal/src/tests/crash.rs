@@ -318,6 +318,7 @@ fn a_failed_sync_acknowledges_nothing_and_is_final() {
         assert!(log.purge(id(1, 0)).await.is_err());
         let error = log.flush().await.expect_err("final").to_string();
         assert!(error.contains("failed to sync"), "{error}");
+        assert_eq!(log.failure().map(|failure| failure.to_string()), Some(error));
         assert_eq!(log.durable_id(), Some(id(1, 2)));
         assert_eq!(disk.stats().syncs, syncs, "nothing is tried again");
     });

@@ -4,6 +4,9 @@ mod corruption;
 mod crash;
 mod fuzz;
 mod model;
+mod queries;
+mod records;
+mod salvage;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,6 +92,29 @@ fn entries_are_readable_at_once_and_durable_when_the_callback_says_so() {
         log.flush().await.expect("flush");
         assert!(*flushed.lock());
         assert_eq!(log.durable_id(), Some(id(1, 2)));
+    });
+}
+
+#[test]
+fn no_entry_is_durable_while_several_frames_wait() {
+    simulate(async {
+        let log = open(&FakeDisk::new()).expect("open");
+        let fills_a_frame = Entry { payload: vec![0; 8 << 20].into(), ..entry(id(1, 0), 0) };
+        log.append(vec![fills_a_frame], Box::new(drop)).expect("append");
+        log.append(entries(1, 1..2, 8), Box::new(drop)).expect("append");
+        assert_eq!((log.0.state.lock().unwritten_frame(1), log.durable_id()), (Some(1), None));
+        log.flush().await.expect("flush");
+        assert_eq!(log.durable_id(), Some(id(1, 1)));
+    });
+}
+
+#[test]
+fn a_truncation_after_the_end_invents_no_entry() {
+    simulate(async {
+        let log = open(&FakeDisk::new()).expect("open");
+        log.purge(id(1, 5)).await.expect("purge");
+        log.truncate_after(Some(id(1, 9))).await.expect("truncate");
+        assert_eq!(log.last_id(), Some(id(1, 5)));
     });
 }
 
@@ -208,6 +234,7 @@ fn appends_change_no_file_size_and_purge_gives_segments_back() {
         log.flush().await.expect("flush");
         assert!(segments(&disk).len() <= 2, "{:?}", segments(&disk));
         assert!(log.disk_bytes() <= 3 * SEGMENT_BYTES);
+        assert_eq!(segment::Listing::read(&disk).expect("listed").marks.len(), 1);
         let state = (log.vote(), log.committed(), log.last_purged(), log.last_id(), everything(&log));
         drop(log);
         let log = open(&disk).expect("open");
@@ -259,6 +286,28 @@ fn a_committed_mark_alone_costs_no_sync_and_survives_the_process() {
         append(&log, entries(1, 5..6, 8)).await.expect("append");
         assert_eq!(everything(&open(&disk).expect("open")), entries(1, 0..6, 8));
     });
+}
+
+#[test]
+fn a_committed_mark_alone_is_left_out_if_its_segment_has_no_room() {
+    let mut marks = Vec::new();
+    for bytes in (1800..1856).step_by(format::FRAME_ALIGN) {
+        simulate(async {
+            let disk = FakeDisk::new();
+            let log = open(&disk).expect("open");
+            append(&log, entries(1, 0..1, bytes)).await.expect("append");
+            log.save_committed(Some(id(1, 0))).expect("committed");
+            linger(&log).await;
+
+            assert_eq!(
+                disk.contents(&segment::segment_path(1)).expect("a segment").len() as u64,
+                SEGMENT_BYTES
+            );
+            marks.push(open(&disk).expect("open").committed());
+        });
+    }
+    marks.dedup();
+    assert_eq!(marks, [Some(id(1, 0)), None]);
 }
 
 #[test]
