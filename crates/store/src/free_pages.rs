@@ -17,6 +17,7 @@ use super::pages::{PAGE_BYTES, Pages, REGION_PAGES, Visit, number};
 
 /// The first byte of the key of a region's record.
 const REGION: u8 = 3;
+const MAX_REGIONS: u64 = 1 << 20;
 
 /// The numbers of the pages that were free at the last commit, in order.
 pub(super) fn find(file: &dyn File) -> io::Result<Vec<Range<u64>>> {
@@ -47,9 +48,7 @@ fn read(file: &dyn File) -> io::Result<Allocator> {
     let mut allocator = Allocator::default();
     pages.walk(tree, &mut |found| match found {
         Visit::Item { key: [REGION, region @ ..], value } => {
-            // Page 0 has the header, and belongs to no region.
-            let first_page = 1 + number(region, 0, 4) as u64 * REGION_PAGES;
-            add_region(value, first_page, &mut allocator).ok_or_else(unreadable)
+            add_region(value, number(region, 0, 4) as u64, &mut allocator).ok_or_else(unreadable)
         }
         Visit::Item { .. } => Ok(()),
         Visit::Lost { .. } => Err(unreadable()),
@@ -73,9 +72,15 @@ fn part(record: &[u8], list: usize, count: usize, index: usize) -> Option<&[u8]>
 }
 
 /// Adds the free blocks of one region. Returns `None` if its record does not have the expected layout.
-fn add_region(record: &[u8], first_page: u64, allocator: &mut Allocator) -> Option<()> {
+fn add_region(record: &[u8], region: u64, allocator: &mut Allocator) -> Option<()> {
     let orders = usize::from(*record.first()?) + 1;
     let region_pages = u32_at(record, 4)?;
+    if region >= MAX_REGIONS || orders > REGION_PAGES.ilog2() as usize + 1 {
+        return None;
+    }
+
+    // Page 0 has the header, and belongs to no region.
+    let first_page = 1 + region * REGION_PAGES;
     allocator.end = allocator.end.max(first_page + region_pages as u64);
     for order in 0..orders {
         // A bitmap is a tree, of which only the last level has a bit for each block.

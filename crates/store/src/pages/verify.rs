@@ -32,6 +32,7 @@ struct Unverified {
 
 struct Walk<'a> {
     file: &'a dyn File,
+    file_bytes: u64,
     trees: Vec<Tree>,
 }
 
@@ -39,7 +40,7 @@ struct Walk<'a> {
 pub fn verify_all(file: &dyn File) -> io::Result<()> {
     let mut header = [0; HEADER_BYTES];
     file.read_at(0, &mut header)?;
-    let mut walk = Walk { file, trees: Vec::new() };
+    let mut walk = Walk { file, file_bytes: file.len()?, trees: Vec::new() };
 
     let catalogs = walk.leaves_of(&catalogs_in(current_slot(&header)?))?;
     let mut tables = Vec::new();
@@ -147,6 +148,10 @@ impl Walk<'_> {
     /// Reads from the first of these pages to the last one.
     fn read(&self, pages: &[Unverified], buffer: &mut Vec<u8>) -> io::Result<()> {
         let last = pages.last().expect("at least one page");
+        // A link can claim a page of terabytes.
+        if last.bytes.end > self.file_bytes {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
         buffer.resize(within(&last.bytes, pages).end, 0);
         self.file.read_at(pages[0].bytes.start, buffer).or_else(|_| {
             // The bytes that cannot be read may belong to a free page.
