@@ -25,6 +25,7 @@ jobs:
         include:
           - {name: source, steps: warnings documentation licences protobuf semver}
           - {name: simulation, steps: simulation seeds}
+          - {name: fuzz, steps: fuzz}
           - {name: processes, steps: volumes long tours queue traffic}
           - {name: grader, steps: grader laptop}
           - {name: load, steps: benches sizing overload soak health}

@@ -12,6 +12,8 @@ pub mod changes;
 mod choice;
 pub mod coverage;
 mod folder;
+#[cfg(test)]
+mod fuzz;
 mod keys;
 #[cfg(test)]
 mod power_cuts;

@@ -17,6 +17,8 @@
 mod docker;
 pub mod dumps;
 mod env;
+#[cfg(test)]
+mod fuzz;
 pub mod json;
 mod kinds;
 mod losses;

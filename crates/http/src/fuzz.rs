@@ -136,7 +136,7 @@ fn http_requests_of_random_pieces_are_answered() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
     let app = runtime.block_on(async { Api::of(&leading_node().await) });
-    explore("http_requests_of_random_pieces", 128, |input| {
+    explore(128, |input| {
         let Some(request) = request(input) else { return };
         let description = format!("{request:?}");
         runtime.block_on(async {
@@ -161,7 +161,7 @@ const LONG_PIECES: usize = 64;
 
 #[test]
 fn queries_of_random_pieces_are_parsed_or_refused() {
-    explore("queries_of_random_pieces", LONG_PIECES, |input| {
+    explore(LONG_PIECES, |input| {
         let text = text_of(QUERIES, input);
         for spec in HTTP {
             drop(Query::parse(Some(&text), spec.query));
@@ -213,7 +213,7 @@ const TIMES: &[&str] = &[
 fn times_of_random_pieces_are_read_back_or_refused() {
     let now = "2026-01-31T23:00:00Z".parse().expect("a time");
     let zone = chrono::FixedOffset::east_opt(-86_399);
-    explore("times_of_random_pieces", LONG_PIECES, |input| {
+    explore(LONG_PIECES, |input| {
         // A whole string is seldom valid, but its short parts often are.
         for pieces in (1..=4).flat_map(|count| input.windows(count)).chain([input]) {
             let text = text_of(TIMES, pieces);
@@ -233,7 +233,7 @@ fn times_of_random_pieces_are_read_back_or_refused() {
 fn conditions_of_random_pieces_are_read_or_refused() {
     let pieces =
         [VALUES, &["18446744073709551615", "18446744073709551616", "\"7\"", "-gzip", "\\", "é"]].concat();
-    explore("conditions_of_random_pieces", LONG_PIECES, |input| {
+    explore(LONG_PIECES, |input| {
         for pieces_of_line in (1..=3).flat_map(|count| input.windows(count)).chain([input]) {
             let text = text_of(&pieces, pieces_of_line);
             let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) else { continue };

@@ -4,6 +4,8 @@
 //! Each page's checksum is in its parent page. So an intact page is proven to be part of the last commit, and a
 //! corrupt one is located by the keys on either side of it.
 
+#[cfg(test)]
+mod tests;
 mod verify;
 
 use std::io;
@@ -54,6 +56,7 @@ pub enum Visit<'a> {
 
 pub struct Pages<'a> {
     file: &'a dyn File,
+    file_bytes: u64,
     /// The tree that has the roots of the others, by their names.
     catalog: Tree,
     /// The tree that has the roots of redb's own trees.
@@ -120,6 +123,7 @@ impl<'a> Pages<'a> {
         let slot = &mut header[slot_range(header[9])].to_vec();
         let mut pages = Self {
             file,
+            file_bytes: file.len()?,
             catalog: Tree::default(),
             system_catalog: Tree::default(),
             budget_bytes: BIT_SEARCH_BUDGET_BYTES,
@@ -180,6 +184,9 @@ impl<'a> Pages<'a> {
     /// A page that cannot be read is empty, and so counts as corrupt.
     fn read(&self, link: Link) -> Vec<u8> {
         let Range { start, end } = link.bytes();
+        if end > self.file_bytes {
+            return Vec::new();
+        }
         let mut bytes = vec![0; (end - start) as usize];
         let read = self.file.read_at(start, &mut bytes);
         if read.is_ok() { bytes } else { Vec::new() }

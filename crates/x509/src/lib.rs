@@ -14,6 +14,8 @@ mod fault;
 mod preflight;
 mod rules;
 mod signature;
+#[cfg(test)]
+mod tests;
 mod verifier;
 
 use std::sync::Arc;

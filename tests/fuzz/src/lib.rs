@@ -1,72 +1,66 @@
 //! Random input for functions that read bytes from a network or a disk.
 //!
-//! A target is a function that panics if it finds an error. In the tests, each target gets a few hundred inputs.
-//! `just fuzz TARGET` continues for minutes. An input that reveals an error becomes a regression test of the
-//! target.
+//! A target is a test in a module named `fuzz`, which passes a function to [`explore`] or [`explore_from`]. That
+//! function panics if it finds an error. `cargo test` gives it a few hundred seeded inputs. `tests/fuzz/run` builds the
+//! same test with coverage, and lets libFuzzer choose the inputs.
 
-use std::cell::Cell;
-use std::time::Duration;
+use std::path::PathBuf;
 
 use proptest::collection::vec;
-use proptest::prelude::any;
-use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
-use tokio::time::Instant;
+use proptest::prelude::{Strategy, any};
+use proptest::test_runner::{Config, TestRunner};
 
 /// The number of inputs in a normal test.
 const CASES: u32 = 300;
-/// The number of inputs between checks of the clock.
-const BATCH: u32 = 1_000;
 /// The bytes of the script for one change of [`mutate`].
 const STEP_BYTES: usize = 6;
 /// The bytes that one change copies or erases: a small frame.
 const BLOCK_BYTES: usize = 64;
+/// More changes would leave little of a small sample.
+const MAX_STEPS: usize = 4;
 
-/// Runs a target with a few hundred random inputs of at most `max_bytes`, or for `TEST_FUZZ_SECONDS`. If
-/// `TEST_FUZZ_INPUT` is set, the target gets only this input.
-pub fn explore(target: &str, max_bytes: usize, run: impl Fn(&[u8])) {
-    if let Ok(input) = std::env::var("TEST_FUZZ_INPUT") {
-        return run(&from_hex(&input));
+/// Runs a target with random inputs of at most `max_bytes`.
+pub fn explore(max_bytes: usize, target: impl Fn(&[u8])) {
+    let inputs = vec(any::<u8>(), 0..max_bytes);
+    run(&[vec![0; max_bytes]], inputs, |input| target(&input[..input.len().min(max_bytes)]));
+}
+
+/// Runs a target with these valid inputs, and with changed copies of them.
+pub fn explore_from(samples: &[Vec<u8>], target: impl Fn(&[u8])) {
+    let changes = (0..samples.len(), vec(any::<u8>(), STEP_BYTES..=MAX_STEPS * STEP_BYTES));
+    let inputs = changes.prop_map(|(sample, script)| {
+        let mut input = samples[sample].clone();
+        mutate(&mut input, &script);
+        input
+    });
+    run(samples, inputs, target);
+}
+
+fn run(samples: &[Vec<u8>], inputs: impl Strategy<Value = Vec<u8>>, target: impl Fn(&[u8])) {
+    if let Some(path) = std::env::var_os("TEST_FUZZ_INPUT").map(PathBuf::from) {
+        return target(&std::fs::read(&path).unwrap_or_else(|why| panic!("{}: {why}", path.display())));
     }
-    let seed = number("TEST_SEED").unwrap_or(1);
-    let seconds = number("TEST_FUZZ_SECONDS");
-    let until = Instant::now() + Duration::from_secs(seconds.unwrap_or_default());
-    let cases = if seconds.is_some() { BATCH } else { CASES };
-    let inputs = Cell::new(0u64);
-    for batch in 0.. {
-        let found = runner(seed, batch, cases).run(&vec(any::<u8>(), 0..max_bytes), |input| {
-            inputs.set(inputs.get() + 1);
-            run(&input);
-            Ok::<(), TestCaseError>(())
-        });
-        if let Err(TestError::Fail(why, input)) = found {
-            let input: String = input.iter().map(|byte| format!("{byte:02x}")).collect();
-            panic!("{why}\nreproduce: TEST_FUZZ_INPUT={input} cargo test --workspace --lib {target}");
+    #[cfg(fuzzing)]
+    if let Some(corpus) = std::env::var_os("TEST_FUZZ_CORPUS").map(PathBuf::from) {
+        for (number, sample) in samples.iter().enumerate() {
+            std::fs::write(corpus.join(format!("sample-{number}")), sample).expect("the corpus is writable");
         }
-        if Instant::now() >= until {
-            println!("{target}: {} inputs of seed {seed}, nothing found", inputs.get());
-            return;
-        }
+        let target = std::panic::AssertUnwindSafe(&target);
+        // libFuzzer limits the inputs, and bolero would cut them to 4 KiB.
+        bolero::check!().with_max_len(usize::MAX).for_each(|input: &[u8]| (*target)(input));
     }
-}
 
-/// Each batch has its own runner, because a runner ends after its cases.
-fn runner(seed: u64, batch: u64, cases: u32) -> TestRunner {
-    let mut bytes = [0; 32];
-    bytes[..8].copy_from_slice(&seed.to_le_bytes());
-    bytes[8..16].copy_from_slice(&batch.to_le_bytes());
-    let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &bytes);
-    TestRunner::new_with_rng(Config { cases, failure_persistence: None, ..Config::default() }, rng)
-}
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name)
-        .ok()
-        .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text:?} is no number")))
-}
-
-fn from_hex(text: &str) -> Vec<u8> {
-    let digit = |digit: &u8| (*digit as char).to_digit(16).expect("hexadecimal digits") as u8;
-    text.as_bytes().chunks(2).map(|pair| digit(&pair[0]) << 4 | digit(&pair[1])).collect()
+    samples.iter().for_each(|sample| target(sample));
+    // Cargo's runner gives proptest its seed.
+    let mut runner = TestRunner::new(Config { cases: CASES, failure_persistence: None, ..Config::default() });
+    let outcome = runner.run(&inputs, |input| {
+        target(&input);
+        Ok(())
+    });
+    if let Err(finding) = outcome {
+        let seed = std::env::var("PROPTEST_RNG_SEED").unwrap_or_default();
+        panic!("{finding}\nreproduce: TEST_SEED={seed} cargo test --workspace --lib fuzz::");
+    }
 }
 
 /// Corrupts `image`. The script decides which bits, bytes and blocks change, and where the image is cut.
@@ -108,11 +102,13 @@ pub fn text_of(pieces: &[&str], script: &[u8]) -> String {
 }
 
 #[test]
-fn a_finding_comes_with_the_line_that_reproduces_it() {
-    let found =
-        std::panic::catch_unwind(|| explore("none", 64, |input| assert!(!input.contains(&7), "a seven")));
-    let why = found.expect_err("some input has a seven");
-    let why = why.downcast_ref::<String>().expect("a message");
-    // The input is reduced to the shortest one.
-    assert!(why.contains("TEST_FUZZ_INPUT=07 cargo test"), "{why}");
+#[should_panic(expected = "input: [\n    7,\n]")]
+fn a_finding_is_reduced_to_the_shortest_input() {
+    explore(64, |input| assert!(!input.contains(&7), "a seven"));
+}
+
+#[test]
+#[should_panic(expected = "reproduce: TEST_SEED=")]
+fn samples_are_changed() {
+    explore_from(&[b"sample".to_vec()], |input| assert_eq!(input, b"sample"));
 }

@@ -6,7 +6,7 @@ use super::server::{request_from_pb, vote_request_from_pb};
 use crate::types::{decode_membership, decode_membership_bytes, entry_to_pb, log_id_to_pb, vote_to_pb};
 use bellwether_base::proto::log as log_pb;
 use bellwether_base::proto::peer as pb;
-use bellwether_fuzz::{explore, mutate};
+use bellwether_fuzz::explore_from;
 
 /// Decodes the bytes as each message that a peer may send, and converts it for the engine.
 fn decode(bytes: &[u8]) {
@@ -95,18 +95,6 @@ fn valid_messages() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn peer_messages_of_random_bytes_are_decoded_or_refused() {
-    explore("peer_messages_of_random_bytes", 1024, decode);
-}
-
-#[test]
 fn corrupt_peer_messages_are_decoded_or_refused() {
-    let messages = valid_messages();
-    messages.iter().for_each(|message| decode(message));
-    explore("corrupt_peer_messages", 64, |input| {
-        let [which, script @ ..] = input else { return };
-        let mut message = messages[usize::from(*which) % messages.len()].clone();
-        mutate(&mut message, script);
-        decode(&message);
-    });
+    explore_from(&valid_messages(), decode);
 }

@@ -467,7 +467,6 @@ mod tests {
     use std::time::Duration;
 
     use bellwether_bolt::{Items, Leaves, SmallBucket};
-    use bellwether_fuzz::{explore, mutate};
 
     use super::*;
     use crate::backup::{KEYS, put_revision};
@@ -548,15 +547,14 @@ mod tests {
         }
     }
 
-    /// Without a hash, corruption may stay unnoticed, but it must never cause a panic.
-    #[test]
-    fn a_corrupt_backup_without_a_hash_is_restored_or_refused() {
-        let changes: Vec<Item> = (2..40).map(|revision| change("a", revision, 1)).collect();
-        let original = backup(&changes, 60);
-        explore("a_corrupt_backup_without", 64, |script| {
-            let mut file = original.clone();
-            mutate(&mut file, script);
-            let _ = restore(&file, 1000);
-        });
+    mod fuzz {
+        use super::*;
+
+        /// Without a hash, corruption may stay unnoticed, but it must never cause a panic.
+        #[test]
+        fn a_corrupt_backup_without_a_hash_is_restored_or_refused() {
+            let changes: Vec<Item> = (2..40).map(|revision| change("a", revision, 1)).collect();
+            bellwether_fuzz::explore_from(&[backup(&changes, 60)], |file| drop(restore(file, 1000)));
+        }
     }
 }

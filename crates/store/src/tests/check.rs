@@ -13,7 +13,7 @@ const PAGE_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 320;
 
 /// The database of a store whose keys were overwritten and compacted, with leases and values larger than a page.
-async fn aged(keys: u32) -> Vec<u8> {
+pub(crate) async fn aged(keys: u32) -> Vec<u8> {
     let (mut fixture, mut rng) = (Fixture::new(), SmallRng::seed_from_u64(1));
     for round in 1..=12 {
         let earlier = fixture.store.revision();

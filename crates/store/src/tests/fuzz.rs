@@ -23,12 +23,7 @@ fn reseal(bytes: &mut [u8]) {
     }
 }
 
-fn explore_snapshots(
-    target: &str,
-    max_bytes: usize,
-    resealed: bool,
-    image: impl Fn(&[u8], &[u8]) -> Vec<u8>,
-) {
+fn explore_snapshots(max_bytes: usize, resealed: bool, image: impl Fn(&[u8], &[u8]) -> Vec<u8>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(async {
         let mut fixture = Fixture::new();
@@ -42,12 +37,14 @@ fn explore_snapshots(
         fixture.flush_all().await;
         let (original, receiver) = (dump(&fixture.store), Fixture::new());
         offer(&receiver.store, &original).expect("what was sent is taken");
-        explore(target, max_bytes, |input| {
+        explore(max_bytes, |input| {
             let sent = image(&original, input);
             // zstd ignores some bits, so different bytes can stand for the same rows. Only the
             // checksums notice such a change. The content of the rows and of the header is also
             // protected by the hash in the footer.
             let taken = offer(&receiver.store, &sent).ok().map(|taken| taken.applied);
+            // Until then, the fake disk keeps each file that a crash could bring back.
+            receiver.disk.sync_dir("").expect("synced");
             let same = if resealed { taken == Some(fixture.store.durable()) } else { sent == original };
             assert!(taken.is_none() || same, "a corrupt snapshot was accepted");
         });
@@ -56,7 +53,7 @@ fn explore_snapshots(
 
 #[test]
 fn a_corrupt_snapshot_is_refused() {
-    explore_snapshots("a_corrupt_snapshot", 64, false, |original, script| {
+    explore_snapshots(64, false, |original, script| {
         let mut bytes = original.to_vec();
         mutate(&mut bytes, script);
         bytes
@@ -67,7 +64,7 @@ fn a_corrupt_snapshot_is_refused() {
 /// in the footer.
 #[test]
 fn a_corrupt_snapshot_with_valid_checksums_is_refused() {
-    explore_snapshots("a_corrupt_snapshot_with_valid", 64, true, |original, script| {
+    explore_snapshots(64, true, |original, script| {
         let mut bytes = original.to_vec();
         mutate(&mut bytes, script);
         reseal(&mut bytes);
@@ -77,9 +74,7 @@ fn a_corrupt_snapshot_with_valid_checksums_is_refused() {
 
 #[test]
 fn a_snapshot_of_random_bytes_is_refused() {
-    explore_snapshots("a_snapshot_of_random_bytes", 4096, false, |original, input| {
-        [&original[..MAGIC_BYTES], input].concat()
-    });
+    explore_snapshots(4096, false, |original, input| [&original[..MAGIC_BYTES], input].concat());
 }
 
 /// With valid checksums, a corrupt checkpoint may be accepted, but it must never cause a panic.
@@ -91,11 +86,14 @@ fn a_corrupt_checkpoint_is_read_or_refused() {
         let original = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
         let (disk, view) = (fixture.disk.boot(), fixture.store.inner.shared.state.read().view.clone());
         let file = disk.open(CHECKPOINT_FILE, false).expect("opens");
-        explore("a_corrupt_checkpoint", 64, |script| {
+        explore(64, |script| {
             let mut bytes = original.clone();
             mutate(&mut bytes, script);
             reseal(&mut bytes);
-            file.set_len(0).and_then(|()| file.write_at(0, &bytes)).expect("writes");
+            file.set_len(0)
+                .and_then(|()| file.write_at(0, &bytes))
+                .and_then(|()| file.sync())
+                .expect("writes");
             let state = StoreState::open(view.clone(), checkpoint::read(&disk), &Workers::Threads)
                 .expect("the database is intact");
             assert_eq!(state.applied, fixture.store.durable());

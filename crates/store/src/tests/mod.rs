@@ -1,7 +1,7 @@
 //! Tests of the whole store: against a model, across crashes, and through snapshots.
 
 mod backups;
-mod check;
+pub(crate) mod check;
 mod checkpoints;
 mod compaction;
 mod compression;

@@ -92,12 +92,12 @@ fn check_prefix(sample: &Sample, which: usize, corrupt: &[u8], found: &[Entry]) 
 
 #[test]
 fn recovery_of_corruption_refuses_it_or_loses_only_a_torn_end() {
-    explore("recovery_of_corruption", 64, recover_corrupt);
+    explore(64, recover_corrupt);
 }
 
 #[test]
 fn recovery_of_random_bytes_never_panics() {
-    explore("recovery_of_random_bytes", 4096, |input| {
+    explore(4096, |input| {
         simulate(async { drop(open(&disk_with(&[(1, input.to_vec())]))) });
     });
 }

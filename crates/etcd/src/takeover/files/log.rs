@@ -205,7 +205,7 @@ pub fn entries_after(
         }
         SNAPSHOT => {
             let Snapshot { index, .. } = decode(record.data)?;
-            if index > last { Err(lacks_entries(index + 1)) } else { Ok(()) }
+            if index > last { Err(lacks_entries(index.saturating_add(1))) } else { Ok(()) }
         }
         _ => Ok(()),
     })?;
@@ -513,5 +513,52 @@ mod tests {
         disk.remove(SECOND).expect("removed");
         let why = EtcdLog::read(&disk, 4).expect_err("no log").to_string();
         assert!(why.contains("--wal-dir"), "{why}");
+    }
+
+    mod fuzz {
+        use super::*;
+
+        /// Ends a part of an input. A length before the part would make each insertion invalid.
+        const SEPARATOR: u8 = 0xfe;
+
+        fn sample() -> Vec<u8> {
+            let record = |kind: i64, data: Vec<u8>| [vec![kind as u8], data].concat();
+            let entry = |term, index| {
+                record(ENTRY, LogEntry { kind: 0, term, index, data: "data".into() }.encode_to_vec())
+            };
+            let mut parts = vec![vec![2], record(SNAPSHOT, Snapshot { index: 2, term: 2 }.encode_to_vec())];
+            parts.extend([entry(2, 3), record(CHECKSUM, Vec::new()), entry(2, 4), entry(2, 5), entry(3, 5)]);
+            parts.extend([record(STATE, State { committed: 4 }.encode_to_vec()), entry(3, 6)]);
+            parts.join(&SEPARATOR)
+        }
+
+        /// An input has the last entry of the database, and a script that corrupts the last file. Then come the kind
+        /// and the data of each record, which gets a valid checksum.
+        #[test]
+        fn a_corrupt_log_of_etcd_is_read_without_gaps_or_refused() {
+            let with_corruption = [&[2, 0, 40, 0, 0, 0, 1], &sample()[1..]].concat();
+            bellwether_fuzz::explore_from(&[sample(), with_corruption], |input| {
+                let mut parts = input.split(|byte| *byte == SEPARATOR).filter_map(<[u8]>::split_first);
+                let Some((applied, script)) = parts.next() else { return };
+                let (disk, mut log, applied) = (FakeDisk::new(), Writer::default(), u64::from(*applied));
+                let mut path = FIRST;
+                log.begin();
+                for (kind, data) in parts {
+                    if i64::from(*kind) == CHECKSUM && path == FIRST {
+                        log.end(&disk, FIRST);
+                        path = SECOND;
+                    }
+                    log.add(i64::from(*kind), data.to_vec());
+                }
+                bellwether_fuzz::mutate(&mut log.bytes, script);
+                log.end(&disk, path);
+
+                drop(last_entry(&disk, applied));
+                let ahead = EtcdLog::read(&disk, applied).map(|log| log.ahead);
+                for entries in [ahead, entries_after(&disk, applied, |_| true)].into_iter().flatten() {
+                    assert!(entries.iter().zip(applied + 1..).all(|(entry, index)| entry.index == index));
+                }
+            });
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests the server over real sockets, with a small application.
 
+mod fuzz;
 mod probes;
 mod stopping;
 
