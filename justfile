@@ -45,10 +45,13 @@ campaign fault="when_nodes_are_killed" seconds="1800":
 takeovers rounds="15":
     TEST_TAKEOVERS={{rounds}} cargo test --release --test it takes_over_without -- --nocapture
 
-# Random input for one target, for some minutes. `just fuzz` alone lists the targets.
+# Guided random input for one parser, or for all. `just fuzz --list` names them.
 fuzz target="" seconds="300":
-    @if [ -z "{{target}}" ]; then grep -rhoE 'explore[a-z_]*\("[a-z_]+"' src crates | cut -d'"' -f2 | sort; else \
-        TEST_FUZZ_SECONDS={{seconds}} cargo test --release --workspace --lib {{target}} -- --nocapture; fi
+    TEST_FUZZ_SECONDS={{seconds}} tests/fuzz/run {{target}}
+
+# Plants wrong lines in your diff, and reports those that no test notices. Needs `cargo install cargo-mutants`.
+mutants base="main":
+    bash -c 'cargo mutants --workspace --in-diff <(git diff --merge-base {{base}})'
 
 # The steps of the course chapter, and failures, in containers.
 containers:
