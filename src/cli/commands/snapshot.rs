@@ -34,8 +34,9 @@ const COMPRESSED: &str = "zst";
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention
 /// that.
-const AUTH_OFF_IN_ETCD: &str = "note: etcd restores this backup with authentication off and without passwords, so keep \
-    clients away from it until you have set them and run `etcdctl auth enable`. `bellwether snapshot restore` keeps both";
+const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the users and their passwords. Only etcd \
+    restores this backup with authentication off and without passwords: if you use its tools, keep clients away until \
+    you have set them and run `etcdctl auth enable`";
 
 #[derive(Debug, clap::Args)]
 pub struct Snapshot {
@@ -64,8 +65,8 @@ enum SnapshotAction {
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("schedule").multiple(true)))]
 struct Save {
-    /// The file to write; `-` is standard output. A file that ends with .zst is compressed. With --every or
-    /// --follow, a directory
+    /// The file to write; `-` is standard output. A file that ends with .zst is compressed, and must be unpacked
+    /// for etcd's tools. With --every or --follow, a directory
     file: PathBuf,
 
     /// Save a backup at this interval, such as 1h, until Ctrl-C [default with --follow: 1h]

@@ -192,7 +192,7 @@ impl From<Error> for Failure {
 fn hint_for(fault: Option<ConnectFault>) -> &'static str {
     match fault {
         None | Some(ConnectFault::Refused) => {
-            "start a cluster with `bellwether up`, or name its nodes with --endpoint"
+            "check that these nodes are running, or name others with --endpoint; `bellwether up` starts a local cluster"
         }
         Some(ConnectFault::Expired) => "renew the node's certificate, unless this machine's clock is wrong",
         Some(ConnectFault::NotValidYet) => {

@@ -15,7 +15,7 @@ pub fn describe(LogFormat { in_use, newest, rollback_possible, .. }: LogFormat) 
         true => format!(
             "a rollback is possible to every version that reads it. `bellwether upgrade finish` adopts format {newest}, and ends that"
         ),
-        false => "no rollback is possible to a version with an older format".to_owned(),
+        false => "you can roll back to every version that reads it, but no rollback is possible to a version with an older format".to_owned(),
     };
     let oldest = oldest_reader(in_use)
         .map(|version| format!(". The oldest version that reads format {in_use} is {version}"));
