@@ -67,6 +67,10 @@ pub struct Compare {
     #[arg(long, value_name = "PATH")]
     out: Option<PathBuf>,
 
+    /// The command with which a reader of the page can repeat this run
+    #[arg(long, value_name = "TEXT", default_value = "bench/compare")]
+    command: String,
+
     /// Run few and short rounds, to see that everything works
     #[arg(long)]
     quick: bool,
@@ -147,6 +151,12 @@ impl Compare {
         let version = String::from_utf8(said.stdout)?.trim().to_owned();
         let cluster = self.systems()[0].cluster(&self.dir.join("disk"))?;
         let disk = Disk::measure(cluster, self.volumes).await.context("measuring the disk")?;
-        Ok(RunInfo { version, quick: self.quick, machine: Machine::here(), disk })
+        Ok(RunInfo {
+            command: self.command.clone(),
+            version,
+            quick: self.quick,
+            machine: Machine::here(),
+            disk,
+        })
     }
 }

@@ -33,6 +33,7 @@ pub trait Page: Serialize {
 /// The version, the machine and the disk of a run.
 #[derive(Debug, Serialize)]
 pub struct RunInfo {
+    pub command: String,
     /// The output of `bellwether --version`, which has the commit.
     pub version: String,
     pub quick: bool,
@@ -40,20 +41,14 @@ pub struct RunInfo {
     pub disk: Disk,
 }
 
-/// The beginning of a page, which `bench/compare` writes with this option.
-pub fn head(title: &str, option: &str, about: &str, circumstances: &RunInfo) -> String {
-    let RunInfo { version, quick, machine, disk } = circumstances;
-    let script = format!("bench/compare{option}{}", if disk.is_volume { "" } else { " --plain-disk" });
-    let (command, note) = match quick {
-        true => (
-            format!("{script} --quick"),
-            "**A quick run: it shows that everything works, not how fast it is.**\n\n",
-        ),
-        false => (script.clone(), ""),
-    };
+/// The beginning of a page.
+pub fn head(title: &str, about: &str, circumstances: &RunInfo) -> String {
+    let RunInfo { command, version, quick, machine, disk } = circumstances;
+    let note =
+        if *quick { "**A quick run: it shows that everything works, not how fast it is.**\n\n" } else { "" };
     let Machine { cores, memory_gib, kernel } = machine;
     format!(
-        "# {title}\n\n<!-- Written by {script}; don't edit. -->\n\n{about}\n\n{note}```console\n$ {command}\n```\n\n\
+        "# {title}\n\n<!-- Written by bench/compare; don't edit. -->\n\n{about}\n\n{note}```console\n$ {command}\n```\n\n\
         Measured with the release build of `{version}`, on {cores} cores, {memory_gib} GiB of memory, Linux {kernel}. \
         {disk}"
     )

@@ -194,24 +194,25 @@ async fn take_turns(sides: &mut [Side<'_>], row: &Row, plan: &Plan, more_flags: 
 /// Bytes do not depend on the speed of the machine, so all systems are measured at once.
 async fn measure_sessions(sides: &mut [Side<'_>], plan: &Plan) -> Result<()> {
     let flags = [format!("-clients={SESSION_CLIENTS}"), "-window=1h".to_owned()];
-    let runs = sides.iter().map(|side| side.client.start(&side.urls, "sessions", &flags));
-    let mut runs = runs.collect::<Result<Vec<_>>>()?;
-    sleep(SETTLE).await;
-
     let written = |side: &Side<'_>| side.cluster.pids().into_iter().map(written_bytes).sum::<Result<u64>>();
     for round in 0..plan.rounds {
+        // The bytes depend on how many renewals coincide, which is decided when the clients start.
+        let runs = sides.iter().map(|side| side.client.start(&side.urls, "sessions", &flags));
+        let mut runs = runs.collect::<Result<Vec<_>>>()?;
+        sleep(SETTLE).await;
+
         let (began, before) = (Instant::now(), sides.iter().map(written).collect::<Result<Vec<_>>>()?);
         sleep(plan.idle).await;
         for (side, before) in sides.iter_mut().zip(before) {
             let bytes = (written(side)? - before) as f64 / NODES as f64;
             side.rounds[round].session_bytes_per_second = Some(bytes / began.elapsed().as_secs_f64());
         }
-    }
 
-    // The client ends if it loses a session. Afterwards the sessions expire, which must not disturb the next rows.
-    runs.iter_mut().try_for_each(Run::check)?;
-    drop(runs);
-    sleep(2 * SETTLE).await;
+        // The client ends if it loses a session. Afterwards the sessions expire, which must not disturb what follows.
+        runs.iter_mut().try_for_each(Run::check)?;
+        drop(runs);
+        sleep(2 * SETTLE).await;
+    }
     Ok(())
 }
 

@@ -12,8 +12,7 @@ const SECONDS_PER_DAY: f64 = 86_400.0;
 impl Page for Coordination {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!("Three nodes of each system, with etcd {}. {}", self.etcd_version, ratios::ABOUT);
-        let head =
-            page::head("Locks, sessions, watches and lists", " --coordination", &about, &self.circumstances);
+        let head = page::head("Locks, sessions, watches and lists", &about, &self.circumstances);
         let speed = |row: &Row, decimals| {
             ratios::row(&self.systems, row.title, decimals, |round| round.per_second.get(row.title).copied())
         };

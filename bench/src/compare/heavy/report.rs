@@ -15,7 +15,7 @@ impl Page for HeavyRequests {
             and three of etcd {}. [The other benchmarks](ordinary.md).",
             self.etcd_version,
         );
-        let head = page::head("Heavy requests", " --heavy", &about, &self.circumstances);
+        let head = page::head("Heavy requests", &about, &self.circumstances);
         format!("{head}\n\n{}{}", table(&self.rows), method())
     }
 }

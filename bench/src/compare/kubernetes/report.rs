@@ -14,8 +14,7 @@ impl Page for Kubernetes {
             self.etcd_version,
             ratios::ABOUT
         );
-        let head =
-            page::head("Under a Kubernetes control plane", " --kubernetes", &about, &self.circumstances);
+        let head = page::head("Under a Kubernetes control plane", &about, &self.circumstances);
         [
             format!("{head}\n\n"),
             page::table(&ratios::header(&self.systems, "Footprint"), self.footprint()),

@@ -22,10 +22,7 @@ impl Page for Ordinary {
             zookeeper.unwrap_or_default(),
             ratios::ABOUT,
         );
-        // `bench/compare` turns this option into a system of the same name.
-        let has_package = self.systems.iter().any(|system| system.name == "packaged");
-        let option = if has_package { " --packaged" } else { "" };
-        let head = page::head("Compared with etcd and ZooKeeper", option, &about, &self.circumstances);
+        let head = page::head("Compared with etcd and ZooKeeper", &about, &self.circumstances);
         let picture = stem.map(|stem| format!("![Median latency of puts by load]({stem}-latency.svg)\n\n"));
 
         let (at_rate, saturating) = (|load: &Workload| load.rate > 0, |load: &Workload| load.rate == 0);
@@ -168,6 +165,7 @@ mod tests {
         let results = Ordinary {
             plan: Plan::new(false, None),
             circumstances: RunInfo {
+                command: "bench/compare".into(),
                 version: "bellwether 0.4.0".into(),
                 quick: false,
                 machine: Machine::here(),

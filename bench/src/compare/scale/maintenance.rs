@@ -218,7 +218,7 @@ impl Page for Maintenance {
             self.etcd_version,
             ratios::ABOUT
         );
-        let head = page::head("Maintenance", " --maintenance", &about, &self.circumstances);
+        let head = page::head("Maintenance", &about, &self.circumstances);
 
         let mut tables = String::new();
         for (place, Table { title, rows }) in self.systems[0].rounds[0].iter().enumerate() {

@@ -8,7 +8,7 @@ impl Page for Scale {
     fn markdown(&self, _: Option<&str>) -> String {
         let about =
             "The operations whose cost depends on all data of a node. [The other benchmarks](ordinary.md).";
-        let head = page::head("Ten times the usual size", " --scale", about, &self.circumstances);
+        let head = page::head("Ten times the usual size", about, &self.circumstances);
         let sizes: String = self.sizes.iter().map(table).collect();
         let watches = page::table(
             "## Watches\n\n| | created in, s | memory of each, bytes | from a write to its event, ms |\n\
