@@ -1,7 +1,6 @@
 //! `bellwether doctor` in front of real clusters: each test injects one cause, and expects its finding.
 //! `tests/health` has the faults that need root, and the clusters that must have no finding at all.
 
-use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -329,14 +328,9 @@ async fn low_memory() {
     let dir = tempfile::tempdir().expect("a directory");
     let (groups, script) = (dir.path().join("groups"), dir.path().join("bellwether"));
     std::fs::create_dir_all(groups.join("memory")).expect("created");
-    let (place, program) = (groups.display(), env!("CARGO_BIN_EXE_bellwether"));
-    let inside = format!(r#"mount --bind "{place}" /sys/fs/cgroup && exec "{program}" "$@""#);
-    let text = format!(
-        "#!/bin/sh\nPATH=/usr/bin:/bin exec unshare --mount --map-root-user sh -c '{inside}' sh \"$@\"\n"
-    );
-    std::fs::write(&script, text).expect("written");
-    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("changed");
-    if !Command::new("sh").arg(&script).arg("--version").output().expect("a shell").status.success() {
+    let mounts = format!(r#"mount --bind "{}" /sys/fs/cgroup"#, groups.display());
+    let program = concat!('"', env!("CARGO_BIN_EXE_bellwether"), '"');
+    if !crate::support::write_start_with_mounts(&script, &mounts, program) {
         return skip("this user cannot create a mount namespace");
     }
 

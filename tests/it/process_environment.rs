@@ -182,7 +182,7 @@ async fn a_node_takes_no_transparent_huge_pages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_little_memory_starts_through_a_link_or_the_loader() {
     use std::fs;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
 
     let dir = tempfile::tempdir().expect("a directory");
     let (script, link) = (dir.path().join("start"), dir.path().join("linked"));
@@ -192,13 +192,8 @@ async fn a_node_with_little_memory_starts_through_a_link_or_the_loader() {
     let limit = "mount -t tmpfs none /sys/fs/cgroup && echo 200000000 >/sys/fs/cgroup/memory.max";
 
     for loader in ["", loader] {
-        let inside = format!(r#"{limit} && exec {loader} "{}" "$@""#, link.display());
-        let unshare = "PATH=/usr/bin:/bin exec unshare --mount --map-root-user";
-        fs::write(&script, format!("#!/bin/sh\n{unshare} sh -c '{inside}' sh \"$@\"\n")).expect("written");
-        fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).expect("changed");
-        let namespace =
-            Command::new("unshare").args(["--mount", "--map-root-user", "sh", "-c", limit]).output();
-        if !namespace.is_ok_and(|output| output.status.success()) {
+        let program = format!(r#"{loader} "{}""#, link.display());
+        if !crate::support::write_start_with_mounts(&script, limit, &program) {
             return crate::support::skip("this user cannot create a mount namespace");
         }
 

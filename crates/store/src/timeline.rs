@@ -102,7 +102,6 @@ fn spans(samples: &[TimeSample], present: TimelineContext) -> Vec<Span> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::NoRevision::{Ambiguous, TooOld};
     use super::*;
@@ -156,8 +155,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         /// The first clock and the present one are right. Nothing can reveal a history that is wrong throughout.
         #[test]
         fn the_right_revision_is_among_those_that_are_named(

@@ -30,7 +30,9 @@ pub use files::{FileFault, Files, Loss, copy_dir, unpack, unpack_into};
 pub use lab::{Lab, SHORT_LOGS, wait_disk_fault_hit};
 pub use measure::{Peak, open_files, raise_open_files_limit, resident_bytes};
 pub use observer::{Observer, expect_one_logged_leader_per_term};
-pub use program::{bare_command, bellwether, client, output_text, run_ok, search_path};
+pub use program::{
+    bare_command, bellwether, client, output_text, run_ok, search_path, write_start_with_mounts,
+};
 pub use raw::Raw;
 pub use up::Up;
 pub use watch::Watch;

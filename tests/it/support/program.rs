@@ -42,3 +42,18 @@ pub fn output_text(output: &Output) -> String {
 pub fn client(cluster: &Cluster) -> Client {
     Client::new(cluster.urls()).expect("valid")
 }
+
+/// Writes a script that starts `program` in a mount namespace of its own, after the shell command `mounts`. Returns
+/// false if this user cannot create one.
+pub fn write_start_with_mounts(script: &Path, mounts: &str, program: &str) -> bool {
+    let unshare = "PATH=/usr/bin:/bin exec unshare --mount --map-root-user";
+    let text = format!("#!/bin/sh\n{unshare} sh -c '{mounts} && exec {program} \"$@\"' sh \"$@\"\n");
+    std::fs::write(script, text).expect("written");
+    std::fs::set_permissions(script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("changed");
+    Command::new("sh")
+        .args(["-c", &format!("{unshare} sh -c '{mounts}'")])
+        .output()
+        .expect("a shell")
+        .status
+        .success()
+}

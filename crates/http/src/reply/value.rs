@@ -140,7 +140,6 @@ pub fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -150,8 +149,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn the_excerpts_of_a_change_differ(
             same in "[a\\n\\x1bé\\\\]{0,200}",
@@ -246,8 +243,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
         #[test]
         fn any_json_survives(value in json()) {
             let sent = serde_json::to_string_pretty(&value).expect("serialisable");
