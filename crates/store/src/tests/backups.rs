@@ -27,14 +27,6 @@ fn restored(file: &[u8], ahead: Revision) -> Fixture {
     Fixture::on(disk)
 }
 
-fn grant(id: i64, ttl_s: i64) -> Command {
-    Command::from(Op::LeaseGrant(LeaseGrant { id, ttl_s }))
-}
-
-fn put_with(key: &'static str, lease: i64) -> Command {
-    Command::from(Op::Put(Put { key: key.into(), value: "held".into(), lease, ..Put::default() }))
-}
-
 #[tokio::test]
 async fn a_restored_store_has_the_keys_their_history_and_the_leases() {
     let mut fixture = Fixture::new();

@@ -1,9 +1,11 @@
 //! Tests of the whole store: against a model, across crashes, and through snapshots.
 
+mod authorization;
 mod backups;
 pub(crate) mod check;
 mod checkpoints;
 mod compaction;
+mod comparisons;
 mod compression;
 mod corruption;
 mod crash;
@@ -155,6 +157,34 @@ fn increment(key: impl Into<Bytes>, by: i64) -> Command {
 fn keyed(key: u8, what: u8, command: Command) -> Command {
     let idempotency = Idempotency { key: vec![key; 16].into(), command: vec![what; 16].into() };
     Command { idempotency: Some(Box::new(idempotency)), ..command }
+}
+
+fn grant(id: i64, ttl_s: i64) -> Command {
+    Command::from(Op::LeaseGrant(LeaseGrant { id, ttl_s }))
+}
+
+fn put_with(key: &'static str, lease: i64) -> Command {
+    Command::from(Op::Put(Put { key: key.into(), value: "held".into(), lease, ..Put::default() }))
+}
+
+/// A put, a deletion or a transaction, as a part of a transaction.
+fn operation(command: Command) -> TxnOp {
+    let op = match command.op {
+        Some(Op::Put(put)) => txn_op::Op::Put(put),
+        Some(Op::Delete(delete)) => txn_op::Op::Delete(delete),
+        Some(Op::Txn(txn)) => txn_op::Op::Txn(txn),
+        other => unreachable!("no transaction can have {other:?}"),
+    };
+    TxnOp { op: Some(op) }
+}
+
+fn reading(range: pb::Range) -> TxnOp {
+    TxnOp { op: Some(txn_op::Op::Range(range)) }
+}
+
+/// A transaction without comparisons.
+fn txn(success: impl IntoIterator<Item = TxnOp>) -> Command {
+    Command::from(Op::Txn(Txn { success: success.into_iter().collect(), ..Txn::default() }))
 }
 
 fn compact(revision: Revision) -> Command {

@@ -1,20 +1,6 @@
-//! Tests of the values that a transaction replaced, and of reads with both an order and a limit.
+//! Tests of the operations in transactions, and of reads with both an order and a limit.
 
 use super::*;
-
-fn txn(changes: Vec<Op>) -> Command {
-    let op = |change| match change {
-        Op::Put(put) => txn_op::Op::Put(put),
-        Op::Delete(delete) => txn_op::Op::Delete(delete),
-        other => unreachable!("{other:?} is no change"),
-    };
-    let success = changes.into_iter().map(|change| TxnOp { op: Some(op(change)) }).collect();
-    Command::from(Op::Txn(pb::Txn { success, ..pb::Txn::default() }))
-}
-
-fn op(command: Command) -> Op {
-    command.op.expect("an operation")
-}
 
 /// The value that each change after revision `after` replaced.
 fn replaced(store: &Store, after: Revision) -> Vec<Option<Bytes>> {
@@ -30,7 +16,7 @@ async fn a_transaction_replaces_what_was_there_before_all_of_it() {
     let value = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
     fixture.apply_one(put("old", "1"));
     let changes = [put("old", "2"), put("new", "3"), delete("new", ""), delete("old", "")];
-    fixture.apply_one(txn(changes.map(op).into()));
+    fixture.apply_one(txn(changes.map(operation)));
     let expected = [None, value("1"), None, None, value("1")];
     assert_eq!(replaced(&fixture.store, 1), expected, "in memory");
     fixture.flush_all().await;
@@ -41,9 +27,7 @@ async fn a_transaction_replaces_what_was_there_before_all_of_it() {
 #[tokio::test]
 async fn a_transaction_that_reads_what_is_compacted_changes_no_replica() {
     let read = pb::Range { key: "a".into(), revision: Some(2), ..pb::Range::default() };
-    let write = Put { key: "b".into(), value: "1".into(), ..Put::default() };
-    let success = [txn_op::Op::Put(write), txn_op::Op::Range(read)].map(|op| TxnOp { op: Some(op) }).into();
-    let txn = Command::from(Op::Txn(pb::Txn { success, ..pb::Txn::default() }));
+    let txn = txn([operation(put("b", "1")), reading(read)]);
     let mut hashes = Vec::new();
     for needs_replies in [true, false] {
         let mut fixture = Fixture::new();
@@ -76,4 +60,63 @@ async fn a_sort_after_the_limit_sees_one_more() {
         assert_eq!(found_keys, keys.as_bytes(), "limit {limit}");
         assert_eq!((found.count, found.more), (4, (1..4).contains(&limit)), "limit {limit}");
     }
+}
+
+#[tokio::test]
+async fn a_put_can_keep_the_value_or_the_lease_of_a_key_that_exists() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![grant(7, 100)]);
+    let keeping = |key: &'static str, ignore_value, ignore_lease| {
+        let put = Put { key: key.into(), value: "new".into(), ignore_value, ignore_lease, ..Put::default() };
+        Command::from(Op::Put(put))
+    };
+    for (keeps_value, keeps_lease, value, lease) in [(true, false, "held", 0), (false, true, "new", 7)] {
+        fixture.apply(vec![put_with("a", 7), keeping("a", keeps_value, keeps_lease)]);
+        let kv = fixture.store.get(b"a", None).expect("readable").expect("a key");
+        assert_eq!((kv.value, kv.lease), (value.into(), lease));
+
+        let (missing, revision) = (keeping("b", keeps_value, keeps_lease), fixture.store.revision());
+        let nested = txn([operation(put("c", "1")), operation(txn([operation(missing.clone())]))]);
+        let refused = Reply::Refused { why: Refusal::KeyNotFound };
+        assert_eq!(fixture.apply(vec![missing, nested]), [refused.clone(), refused]);
+        assert_eq!(fixture.store.revision(), revision);
+    }
+}
+
+/// The result of a transaction that only reads, which must be the same in the log and outside of it.
+pub async fn read_both_ways(fixture: &mut Fixture, txn: Txn) -> Reply {
+    let direct = fixture.store.read_txn(&txn, &range::Unpaced).await.expect("readable");
+    assert_eq!(fixture.apply_one(Op::Txn(txn).into()), direct);
+    direct
+}
+
+#[tokio::test]
+async fn a_transaction_reads_each_revision_from_the_compacted_one_to_the_current_one() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "2"), put("a", "3"), put("a", "4"), put("a", "5"), compact(3)]);
+    for at in 2..=6 {
+        let query = everything(Some(at));
+        let reply = |replies| Reply::Txn { revision: 5, succeeded: true, replies };
+        let expected = match at {
+            2 => Reply::Refused { why: Refusal::Compacted { asked: 2, oldest: 3 } },
+            6 => Reply::Refused { why: Refusal::FutureRevision { asked: 6, current: 5 } },
+            _ => reply(vec![reply(vec![Reply::Range(fixture.store.range(&query).expect("readable"))])]),
+        };
+        let nested = Txn { success: vec![operation(txn([reading(query.into())]))], ..Txn::default() };
+        assert_eq!(read_both_ways(&mut fixture, nested).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_read_in_a_transaction_keeps_its_order_and_its_bounds() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "2"), put("b", "1"), put("c", "3"), put("d", "4"), put("e", "5")]);
+    let sort = Some(Sort { by: SortBy::Value, descending: true, after_limit: false });
+    let query =
+        RangeQuery { sort, bounds: RevisionBounds { max_mod: 4, ..Default::default() }, ..everything(None) };
+    let txn = Txn { success: vec![reading(query.into())], ..Txn::default() };
+
+    let Reply::Txn { replies, .. } = read_both_ways(&mut fixture, txn).await else { panic!("refused") };
+    let [Reply::Range(found)] = &replies[..] else { panic!("{replies:?}") };
+    assert_eq!(Vec::from_iter(found.kvs.iter().map(|kv| &kv.key)), ["c", "a", "b"]);
 }

@@ -13,7 +13,7 @@ fn change(change: Change) -> ChangeUsers {
     ChangeUsers { change: Some(change) }
 }
 
-fn grant(role: &str, kind: Kind, key: &str, range_end: &str) -> Change {
+pub(crate) fn grant(role: &str, kind: Kind, key: &str, range_end: &str) -> Change {
     let permission =
         Permission { kind: kind.into(), key: key.to_owned().into(), range_end: range_end.to_owned().into() };
     Change::GrantPermission(RolePermission { role: role.to_owned(), permission: Some(permission) })
@@ -27,9 +27,8 @@ fn has(user: &str, role: &str) -> UserRole {
     UserRole { user: user.to_owned(), role: role.to_owned() }
 }
 
-/// Makes users with authentication on: root, and alice with these permissions.
-fn users_with(permissions: Vec<Change>) -> Users {
-    let mut users = Users::default();
+/// Adds root, and alice with these permissions, and turns authentication on.
+pub(crate) fn setup(permissions: Vec<Change>) -> Vec<ChangeUsers> {
     let before = [
         Change::AddUser(user(ROOT)),
         Change::GrantRole(has(ROOT, ROOT)),
@@ -37,9 +36,13 @@ fn users_with(permissions: Vec<Change>) -> Users {
         Change::AddRole("role".to_owned()),
         Change::GrantRole(has("alice", "role")),
     ];
-    for step in before.into_iter().chain(permissions).chain([Change::Enable(Bytes::from_static(&[7; 32]))]) {
-        users.change(&change(step)).expect("a change");
-    }
+    let enable = Change::Enable(Bytes::from_static(&[7; 32]));
+    before.into_iter().chain(permissions).chain([enable]).map(change).collect()
+}
+
+fn users_with(permissions: Vec<Change>) -> Users {
+    let mut users = Users::default();
+    setup(permissions).iter().for_each(|step| users.change(step).expect("a change"));
     users
 }
 
@@ -101,6 +104,43 @@ fn root_cannot_be_removed_while_authentication_is_on() {
     }
     users.change(&change(Change::Disable(Nothing {}))).expect("off");
     users.change(&change(Change::DeleteUser(ROOT.to_owned()))).expect("deleted");
+}
+
+#[test]
+fn ranges_without_an_end_are_joined_with_their_neighbours() {
+    let covers = |granted: &[(&str, &str)], start: &'static str, end: &'static str| {
+        let users =
+            users_with(granted.iter().map(|(from, to)| grant("role", Kind::Read, from, to)).collect());
+        let range = KeyRange::of_request(&start.into(), &end.into());
+        users.authorize(alice(users.revision()), Access::Read(&range)).is_ok()
+    };
+    assert!(covers(&[("a", "c"), ("c", "\0")], "b", "\0"));
+    assert!(covers(&[("a", "\0"), ("b", "c")], "b", "\0"));
+    assert!(!covers(&[("a", "c"), ("d", "\0")], "b", "\0"));
+    assert!(covers(&[("\0", "\0")], "", "\0"), "no key is below a zero byte");
+    assert!(covers(&[("a", "c")], "b", "a") && !covers(&[("a", "c")], "c", "a"), "an empty range");
+}
+
+#[test]
+fn a_permission_without_keys_is_refused() {
+    let mut users = users_with(vec![]);
+    for (key, range_end) in [("", ""), ("", "a"), ("a", "a"), ("b", "a")] {
+        let refusal = users.change(&change(grant("role", Kind::Read, key, range_end)));
+        assert_eq!(refusal, Err(Unauthorized::InvalidManagement), "{key:?} to {range_end:?}");
+    }
+}
+
+#[test]
+fn permissions_from_etcd_are_sorted_and_merged() {
+    let of = |(kind, key): (Kind, &'static str)| Permission {
+        kind: kind.into(),
+        key: key.into(),
+        range_end: Bytes::new(),
+    };
+    let given =
+        [(Kind::Read, "c"), (Kind::Read, "a"), (Kind::Write, "b"), (Kind::Write, "c"), (Kind::Read, "a")];
+    let expected = [(Kind::Read, "a"), (Kind::Write, "b"), (Kind::ReadWrite, "c")];
+    assert_eq!(sorted_permissions(given.map(of).into()), expected.map(of));
 }
 
 #[test]
