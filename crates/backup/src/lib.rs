@@ -11,6 +11,8 @@
 pub mod changes;
 mod choice;
 pub mod coverage;
+#[cfg(test)]
+mod coverage_tests;
 mod folder;
 #[cfg(test)]
 mod fuzz;
