@@ -102,7 +102,8 @@ fn no_entry_is_durable_while_several_frames_wait() {
         let fills_a_frame = Entry { payload: vec![0; 8 << 20].into(), ..entry(id(1, 0), 0) };
         log.append(vec![fills_a_frame], Box::new(drop)).expect("append");
         log.append(entries(1, 1..2, 8), Box::new(drop)).expect("append");
-        assert_eq!((log.0.state.lock().unwritten_frame(1), log.durable_id()), (Some(1), None));
+        assert_eq!(log.0.state.lock().unwritten_frame(1), Some(1));
+        assert_eq!(log.durable_id(), None);
         log.flush().await.expect("flush");
         assert_eq!(log.durable_id(), Some(id(1, 1)));
     });
