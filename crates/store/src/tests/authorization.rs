@@ -1,7 +1,10 @@
 //! Tests of the permissions that each command needs, when it arrives and when it is applied.
 
+use std::sync::atomic::AtomicBool;
+
 use pb::Unauthorized::{PermissionDenied, UserEmpty};
 use pb::caller::Who;
+use pb::change_users::Change;
 use pb::permission::Kind;
 
 use super::*;
@@ -92,4 +95,27 @@ async fn a_read_is_checked_by_the_current_users() {
     let alice = Principal::User { name: "alice", revision: secured.auth_revision() };
     assert_eq!(secured.authorize_access(alice, Access::ReadKey(b"r")), Ok(()));
     assert_eq!(secured.authorize_access(alice, Access::ReadKey(b"w")), Err(PermissionDenied));
+}
+
+/// A new key for tokens takes two commands.
+#[tokio::test]
+async fn no_reader_sees_authentication_off_within_an_entry() {
+    let mut fixture = with_alice();
+    let member = pb::Caller { who: Some(Who::Member(1)), auth_revision: 0 };
+    let [off, on] = [Change::Disable(pb::Nothing {}), Change::Enable(vec![8; 32].into())]
+        .map(|change| Command::from(Op::ChangeUsers(pb::ChangeUsers { change: Some(change) })))
+        .map(|command| Command { caller: Some(member.clone().into()), ..command });
+    let (store, is_done) = (fixture.store.clone(), AtomicBool::new(false));
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                assert!(store.users().auth_enabled());
+            }
+        });
+        for _ in 0..200 {
+            fixture.apply(vec![on.clone(), off.clone(), on.clone()]);
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
 }

@@ -63,10 +63,10 @@ async fn the_future_and_the_past_are_refused() {
     fixture.apply(vec![put("a", "1"), put("a", "2")]);
     let refused = |reply| matches!(reply, Reply::Refused { .. });
     assert!(refused(fixture.apply_one(compact(4))));
+    assert!(refused(fixture.apply_one(when(Is::Exists(true), compact(3)))));
     assert_eq!(fixture.apply_one(compact(3)), Reply::Compacted { revision: 3 });
     assert!(refused(fixture.apply_one(compact(3))));
     assert!(refused(fixture.apply_one(compact(2))));
-    assert!(refused(fixture.apply_one(when(Is::Exists(true), compact(3)))));
     assert!(fixture.store.get(b"a", Some(3)).is_ok(), "the compacted revision itself is readable");
     assert_eq!(fixture.store.get(b"a", Some(2)), Err(ReadError::Compacted { oldest: 3 }));
 }

@@ -74,3 +74,15 @@ async fn times_with_a_gap_are_not_used() {
     fixture.apply_one(put("a", "2"));
     assert_eq!((fixture.store.time_of(2), fixture.store.time_of(3)), (None, Some(time_ms(1))));
 }
+
+#[tokio::test]
+async fn a_revision_has_the_time_of_its_own_entry() {
+    let mut fixture = Fixture::new();
+    for revision in 2..6 {
+        for _ in 0..revision {
+            fixture.apply(vec![delete("missing", "")]);
+        }
+        fixture.apply(vec![put("a", "1")]);
+        assert_eq!(fixture.store.time_of(revision), Some(time_ms(fixture.next - 1)));
+    }
+}

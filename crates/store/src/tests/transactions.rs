@@ -1,5 +1,7 @@
 //! Tests of the operations in transactions, and of reads with both an order and a limit.
 
+use futures::FutureExt;
+
 use super::*;
 
 /// The value that each change after revision `after` replaced.
@@ -119,4 +121,63 @@ async fn a_read_in_a_transaction_keeps_its_order_and_its_bounds() {
     let Reply::Txn { replies, .. } = read_both_ways(&mut fixture, txn).await else { panic!("refused") };
     let [Reply::Range(found)] = &replies[..] else { panic!("{replies:?}") };
     assert_eq!(Vec::from_iter(found.kvs.iter().map(|kv| &kv.key)), ["c", "a", "b"]);
+}
+
+struct Yielding;
+
+impl Pace for Yielding {
+    async fn next_step(&self) {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[tokio::test]
+async fn a_paused_read_keeps_its_revision_through_a_compaction_but_not_through_a_snapshot() {
+    for installs_snapshot in [false, true] {
+        let (mut fixture, mut leader) = (Fixture::new(), Fixture::new());
+        let keys = Vec::from_iter((0..300).map(|number| put(number.to_string(), "old")));
+        fixture.apply(keys.clone());
+        leader.apply(keys);
+        let (store, revision) = (fixture.store.clone(), fixture.store.revision());
+        let all = Reply::Range(store.range(&everything(None)).expect("readable"));
+
+        let twice = Txn { success: vec![reading(everything(None).into()); 2], ..Txn::default() };
+        let mut read = std::pin::pin!(store.read_txn(&twice, &Yielding));
+        assert!(read.as_mut().now_or_never().is_none(), "the first range takes several steps");
+        let changed = if installs_snapshot { &mut leader } else { &mut fixture };
+        changed.apply(vec![put("99", "new"), compact(revision + 1)]);
+        for _ in 0..10 {
+            changed.flush_all().await;
+        }
+
+        if installs_snapshot {
+            snapshots::copy(&leader.store, &store).await;
+            assert_eq!(read.await, Err(ReadError::Compacted { oldest: revision + 1 }));
+        } else {
+            assert_eq!(read.await, Ok(Reply::Txn { revision, succeeded: true, replies: vec![all; 2] }));
+        }
+    }
+}
+
+/// Such an entry would hold up the heartbeats if it were applied between them.
+#[tokio::test]
+async fn an_entry_that_touches_many_keys_is_long() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![grant(7, 100)]);
+    fixture.apply("a b c d e f g h i j".split(' ').map(|key| put_with(key, 7)).collect());
+    let read = |query: RangeQuery| txn([reading(query.into())]);
+    let first = RangeQuery { limit: 1, ..everything(None) };
+    let sort = Some(Sort { by: SortBy::Value, descending: false, after_limit: false });
+
+    let long = [
+        delete("a", "z"),
+        Op::LeaseRevoke(LeaseRevoke { id: 7 }).into(),
+        Op::LeaseExpire(LeaseExpire { ids: vec![7], until_ms: 0 }).into(),
+        read(everything(None)),
+        read(RangeQuery { sort, ..first.clone() }),
+        read(RangeQuery { at: Some(2), ..first.clone() }),
+    ];
+    let is_long = |command| fixture.store.is_long(&batch(0, vec![command]));
+    assert_eq!(long.map(is_long), [true; 6]);
+    assert_eq!([delete("a", "c"), read(first)].map(is_long), [false; 2]);
 }
