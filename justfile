@@ -45,13 +45,15 @@ campaign fault="when_nodes_are_killed" seconds="1800":
 takeovers rounds="15":
     TEST_TAKEOVERS={{rounds}} cargo test --release --test it takes_over_without -- --nocapture
 
-# Guided random input for one parser, or for all. `just fuzz --list` names them.
-fuzz target="" seconds="300":
+# Guided random input for one parser. Without a target, it lists them.
+fuzz target="--list" seconds="300":
     TEST_FUZZ_SECONDS={{seconds}} tests/fuzz/run {{target}}
 
 # Plants wrong lines in your diff, and reports those that no test notices. Needs `cargo install cargo-mutants`.
-mutants base="main":
-    bash -c 'cargo mutants --workspace --in-diff <(git diff --merge-base {{base}})'
+mutants base="origin/main":
+    mkdir -p target
+    git diff --merge-base {{base}} > target/mutants.diff
+    cargo mutants --workspace --in-diff target/mutants.diff
 
 # The steps of the course chapter, and failures, in containers.
 containers:
