@@ -1,6 +1,6 @@
 //! Tests of the permissions that each command needs, when it arrives and when it is applied.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{self, TryRecvError};
 
 use pb::Unauthorized::{PermissionDenied, UserEmpty};
 use pb::caller::Who;
@@ -28,7 +28,7 @@ fn assert_allowed(is_allowed: bool, commands: impl IntoIterator<Item = Command>)
     for command in commands {
         assert_eq!(fixture.store.authorize(&command), Err(UserEmpty), "{command:?}");
 
-        let command = Command { caller: Some(caller.clone().into()), ..command };
+        let command = Command { caller: Some(caller.clone()), ..command };
         let expected = if is_allowed { Ok(()) } else { Err(PermissionDenied) };
         assert_eq!(fixture.store.authorize(&command), expected, "{command:?}");
         assert_eq!(fixture.store.missing_permission(&command).is_none(), is_allowed, "{command:?}");
@@ -104,18 +104,20 @@ async fn no_reader_sees_authentication_off_within_an_entry() {
     let member = pb::Caller { who: Some(Who::Member(1)), auth_revision: 0 };
     let [off, on] = [Change::Disable(pb::Nothing {}), Change::Enable(vec![8; 32].into())]
         .map(|change| Command::from(Op::ChangeUsers(pb::ChangeUsers { change: Some(change) })))
-        .map(|command| Command { caller: Some(member.clone().into()), ..command });
-    let (store, is_done) = (fixture.store.clone(), AtomicBool::new(false));
+        .map(|command| Command { caller: Some(member.clone()), ..command });
+    let store = fixture.store.clone();
 
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_done.load(Ordering::Relaxed) {
+        // A panic drops the sender, too.
+        let (_applying, ended) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while ended.try_recv() == Err(TryRecvError::Empty) {
                 assert!(store.users().auth_enabled());
             }
         });
         for _ in 0..200 {
             fixture.apply(vec![on.clone(), off.clone(), on.clone()]);
         }
-        is_done.store(true, Ordering::Relaxed);
     });
+    assert_eq!(fixture.store.users().token_key(), [8; 32]);
 }
