@@ -34,7 +34,7 @@ const COMPRESSED: &str = "zst";
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention
 /// that.
-const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the users and their passwords. Only etcd \
+const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the users and their passwords. But etcd \
     restores this backup with authentication off and without passwords: if you use its tools, keep clients away until \
     you have set them and run `etcdctl auth enable`";
 

@@ -59,7 +59,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("leave, force-leave, member rm, member delete", "use `bellwether member remove NAME`"),
     ("move-leader, leader transfer, operator raft transfer-leader", "use `bellwether leader move NAME`"),
     ("leader", "`bellwether status` shows the leader, and `bellwether leader move` moves it"),
-    ("compaction", "use `bellwether compact --at 7`"),
+    ("compaction", "use `bellwether compact --at REVISION`"),
     (
         "defrag, defragment",
         "a node defragments itself after `bellwether compact`, and `etcdctl defrag` works, too",
@@ -106,7 +106,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
         "write `bellwether put KEY VALUE`, with single quotes around JSON or a value with spaces. --ttl and --if-absent are flags",
     ),
     ("lease grant", "write `bellwether lease grant --ttl 60s`"),
-    ("compact", "write `bellwether compact --at 7`"),
+    ("compact", "write `bellwether compact --at REVISION`"),
     (
         "lock",
         "write `bellwether lock NAME -- COMMAND`, `bellwether lock NAME --release` or `bellwether lock --list`",
