@@ -28,9 +28,9 @@ fn a_trusted_leaf_vouches_only_for_itself() {
 
 #[test]
 fn a_ca_or_version_1_is_accepted_only_directly_below_a_trusted_ca() {
-    for odd in [leaf().as_ca(), Draft { version: 1, ..leaf() }] {
+    for odd in [leaf().into_ca(), Draft { version: 1, ..leaf() }] {
         let verifier = trusting(&[expired(middle()), middle()]);
-        assert_eq!(verdict(&verifier, &[odd.clone()]), Ok(()));
+        assert_eq!(verdict(&verifier, std::slice::from_ref(&odd)), Ok(()));
         assert_eq!(verdict(&verifier, &[Draft { signer: 9, ..odd.clone() }]), Err(None));
         assert_eq!(verdict(&verifier, &[Draft { issuer: root().subject, ..odd.clone() }]), Err(None));
         assert_eq!(verdict(&trusting(&[root()]), &[odd.clone(), middle()]), Err(None));
@@ -38,7 +38,7 @@ fn a_ca_or_version_1_is_accepted_only_directly_below_a_trusted_ca() {
         let constrained = middle().with(NAME_CONSTRAINTS, &permitted(HOST, b"a"));
         assert_eq!(verdict(&trusting(&[constrained]), &[odd]), Err(None));
     }
-    for impossible in [Draft { version: 1, ..leaf().as_ca() }, Draft { version: 2, ..leaf() }] {
+    for impossible in [Draft { version: 1, ..leaf().into_ca() }, Draft { version: 2, ..leaf() }] {
         assert_eq!(verdict(&trusting(&[middle()]), &[impossible]), Err(None));
     }
 }
@@ -77,7 +77,12 @@ fn below_a_name_constraint_each_name_needs_a_domain() {
     for (kind, text, has_domain) in names {
         let leaf = leaf().with(ALTERNATIVE_NAMES, &one_name(kind, text));
         let constrained = trusting(&[middle().with(NAME_CONSTRAINTS, &constraint)]);
-        assert_eq!(verdict(&constrained, &[leaf.clone()]).is_ok(), has_domain, "{}", text.escape_ascii());
+        assert_eq!(
+            verdict(&constrained, std::slice::from_ref(&leaf)).is_ok(),
+            has_domain,
+            "{}",
+            text.escape_ascii()
+        );
         // A certificate's own constraint is about those below it.
         assert_eq!(verdict(&trusting(&[middle()]), &[leaf.with(NAME_CONSTRAINTS, &constraint)]), Ok(()));
     }

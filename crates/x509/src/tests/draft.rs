@@ -120,7 +120,7 @@ impl Draft {
         Self { issuer: issuer.subject.clone(), signer: issuer.key, ..self }
     }
 
-    pub fn as_ca(self) -> Self {
+    pub fn into_ca(self) -> Self {
         self.with(BASIC_CONSTRAINTS, &sequence(&[TRUE]))
     }
 

@@ -69,7 +69,7 @@ fn a_certificate_is_accepted_only_as_it_was_signed() {
     let direct = leaf().below(&root());
     let issued = [
         leaf().with(PURPOSES, &purpose(2)),
-        direct.clone().as_ca(),
+        direct.clone().into_ca(),
         Draft { version: 1, ..direct },
         middle(),
         root(),

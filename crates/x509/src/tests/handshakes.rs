@@ -90,7 +90,7 @@ fn a_refused_certificate_ends_the_handshake_with_its_fault() {
         (leaf(), server().below(&root()), ConnectFault::Untrusted),
         (leaf().with(PURPOSES, &purpose(1)), server(), ConnectFault::WrongPurpose),
         (Draft { years: [31, 40], ..leaf() }, server(), ConnectFault::NotValidYet),
-        (expired(leaf().as_ca().with(UNKNOWN, &[])), server(), ConnectFault::Expired),
+        (expired(leaf().into_ca().with(UNKNOWN, &[])), server(), ConnectFault::Expired),
         (root(), server(), ConnectFault::WrongKind),
     ] {
         for result in connect(&honest(client), &honest(server)) {

@@ -25,11 +25,11 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn root() -> Draft {
-    Draft::new("root", 1).as_ca()
+    Draft::new("root", 1).into_ca()
 }
 
 fn middle() -> Draft {
-    Draft::new("middle", 2).as_ca().below(&root())
+    Draft::new("middle", 2).into_ca().below(&root())
 }
 
 fn leaf() -> Draft {
