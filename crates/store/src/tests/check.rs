@@ -83,6 +83,11 @@ async fn it_refuses_exactly_the_corrupt_databases_that_redb_refuses() {
     let mut refusals = 0;
     for seed in 0..2000 {
         let mut bytes = intact.clone();
+        // Commits use the header's two slots in turn.
+        if seed % 2 == 1 {
+            bytes[64..HEADER_BYTES].rotate_left((HEADER_BYTES - 64) / 2);
+            bytes[9] ^= 1;
+        }
         corrupt(&mut bytes, &mut SmallRng::seed_from_u64(seed));
         let result = check::read(&file_with(&bytes));
         refusals += usize::from(result.is_err());
@@ -91,6 +96,16 @@ async fn it_refuses_exactly_the_corrupt_databases_that_redb_refuses() {
         assert!(may_be_stricter || result.is_ok() == redb_accepts(&bytes), "seed {seed}: {:?}", result.err());
     }
     assert!((500..1800).contains(&refusals), "{refusals} refusals");
+}
+
+/// Only a database that counts as corrupt is replaced, or gets the advice for that.
+#[tokio::test]
+async fn a_database_that_is_cut_short_counts_as_corrupt() {
+    let intact = aged(160).await;
+    for bytes in [0, 100, PAGE_BYTES, intact.len() / 4] {
+        let error = check::read(&file_with(&intact[..bytes])).expect_err("pages are missing");
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{bytes} bytes: {error}");
+    }
 }
 
 /// Counts the reads, and fails those that touch one page.
