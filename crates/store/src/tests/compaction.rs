@@ -9,7 +9,7 @@ pub async fn sweep_to_the_end(fixture: &Fixture) {
     }
 }
 
-fn rows_in_database(store: &Store) -> usize {
+pub fn rows_in_database(store: &Store) -> usize {
     store.inner.shared.state.read().view.all_rows().expect("reads").count()
 }
 

@@ -2,6 +2,7 @@
 
 use rand::Rng as _;
 
+use super::compaction::rows_in_database;
 use super::snapshots::{dump, offer};
 use super::*;
 
@@ -60,5 +61,27 @@ async fn each_way_to_delete_keys_is_measured() {
         };
         assert_eq!(fixture.store.tombstone_bytes(deletion, u64::MAX).await, 10 * 64, "{op:?}");
         assert_eq!(fixture.store.tombstone_bytes(deletion, 100).await, 3 * 64, "the count ends early");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sweep_takes_small_steps_on_a_nearly_full_disk_and_still_ends() {
+    for (free_kib, rows_per_step) in [(20, 1), (100, 3)] {
+        let mut fixture = Fixture::new();
+        fixture.apply(vec![put("kept", "1")]);
+        // After these commits, the file has the free pages that another one needs.
+        for n in 0..11 {
+            fixture.apply(vec![put("replaced", n.to_string())]);
+            fixture.flush_all().await;
+        }
+        fixture.apply(vec![compact(fixture.store.revision())]);
+
+        for step in 1..=12 / rows_per_step {
+            fixture.leave_free(free_kib << 10);
+            fixture.flush_all().await;
+            // The first row and the last one stay.
+            let removed = (step * rows_per_step - 1).min(10);
+            assert_eq!(rows_in_database(&fixture.store), 12 - removed, "step {step} with {free_kib} KiB");
+        }
     }
 }
