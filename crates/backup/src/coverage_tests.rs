@@ -167,6 +167,7 @@ async fn a_missing_or_corrupt_file_takes_the_states_up_to_the_next_full_backup()
             assert_eq!(restored(dir, Newest), left.contains(&12).then_some(12), "without {lost:?}");
             let faults = Coverage::read(dir, Check::Headers).expect("readable").faults;
             assert!(faults[0].contains(&format!("{:08}.changes", lost[0])), "{faults:?}");
+            assert!(faults.len() <= lost.len(), "a file is named twice: {faults:?}");
         }
     }
 }
@@ -214,6 +215,10 @@ async fn a_revision_that_two_series_have_is_refused() {
         Follower::run(dir.path(), script).await;
     }
     assert_eq!([3, 4, 5].map(|at| restored(dir.path(), At(at))), [Some(3), None, Some(5)]);
+
+    let refusal = |at| choice::select(dir.path(), At(at), History::Short, drop).err().expect("refused");
+    assert!(refusal(4).to_string().contains("is ambiguous"));
+    assert!(refusal(6).to_string().contains("does not cover"));
 }
 
 #[tokio::test]
