@@ -115,8 +115,9 @@ async fn no_reader_sees_authentication_off_within_an_entry() {
                 assert!(store.users().auth_enabled());
             }
         });
-        for _ in 0..200 {
-            fixture.apply(vec![on.clone(), off.clone(), on.clone()]);
+        // Only a reader that is already waiting could get in, so the entries are long.
+        for _ in 0..50 {
+            fixture.apply([&on, &off].into_iter().cycle().take(1001).cloned().collect());
         }
     });
     assert_eq!(fixture.store.users().token_key(), [8; 32]);

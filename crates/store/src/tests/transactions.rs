@@ -159,6 +159,20 @@ async fn a_paused_read_keeps_its_revision_through_a_compaction_but_not_through_a
     }
 }
 
+#[tokio::test]
+async fn a_paused_read_does_not_keep_an_earlier_revision() {
+    let mut fixture = Fixture::new();
+    fixture.apply(Vec::from_iter((0..300).map(|number| put(number.to_string(), "old"))));
+    let (store, revision) = (fixture.store.clone(), fixture.store.revision());
+    let success = Vec::from([None, Some(revision - 1)].map(|at| reading(everything(at).into())));
+    let now_and_earlier = Txn { success, ..Txn::default() };
+
+    let mut read = std::pin::pin!(store.read_txn(&now_and_earlier, &Yielding));
+    assert!(read.as_mut().now_or_never().is_none(), "the first range takes several steps");
+    fixture.apply(vec![compact(revision)]);
+    assert_eq!(read.await, Err(ReadError::Compacted { oldest: revision }));
+}
+
 /// Such an entry would hold up the heartbeats if it were applied between them.
 #[tokio::test]
 async fn an_entry_that_touches_many_keys_is_long() {
