@@ -319,8 +319,10 @@ mod tests {
         let tables = COMMANDS.iter().chain(ARGUMENTS).map(|(_, advice)| advice);
         for advice in tables.chain(FLAGS.iter().map(|(_, _, advice)| advice)) {
             for command in advice.split('`').filter(|part| part.starts_with("bellwether ")) {
-                let words =
-                    command.split(' ').take_while(|word| *word != "<").map(|word| word.replace("ID", "7a"));
+                let words = command
+                    .split(' ')
+                    .take_while(|word| *word != "<")
+                    .map(|word| word.replace("ID", "7a").replace("REVISION", "7"));
                 let error = Cli::command().try_get_matches_from(words).err().filter(clap::Error::use_stderr);
                 assert!(error.is_none(), "{command}: {}", error.expect("checked"));
             }
