@@ -112,6 +112,19 @@ def test_shows_the_election_after_the_leader_was_killed(page, cluster):
     expect(page.get_by_role("img", name=f"{old}: follower")).to_be_visible()
 
 
+@pytest.mark.expects("net::ERR_", "status of 503")
+def test_an_open_menu_follows_the_state_of_its_member(page, cluster):
+    page.goto(cluster.url)
+    follower = cluster.follower()
+    page.get_by_role("button", name=f"Actions of {follower}").click()
+    menu = page.get_by_role("group", name=f"Actions of {follower}")
+    expect(menu.get_by_role("button", name=f"Kill {follower}")).to_be_enabled()
+
+    cluster.node("kill", follower)
+    menu.get_by_role("button", name=re.compile(f"^Start {follower}")).click()
+    expect(page.get_by_role("img", name=f"{follower}: follower")).to_be_visible()
+
+
 def test_a_leader_without_a_majority_is_called_that(page, cluster):
     page.goto(cluster.url)
     old = cluster.leader()

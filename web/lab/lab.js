@@ -27,6 +27,8 @@ export function makeLabScreen(section, ring, shared) {
   const cards = el("ul", { class: "rows lab-nodes" });
   const ringPlace = el("div", { class: "ring-place" });
   let nodes = [];
+  /** Updates the buttons in the picture's menu, which can stay open while its member changes. */
+  let drawMenu = () => {};
   ring.isCut = links.isCut;
   ring.delayOf = links.delayOf;
   makeScissors(
@@ -75,6 +77,7 @@ export function makeLabScreen(section, ring, shared) {
     const reply = await ask(anyMember(), "/v1/lab/nodes", { quiet: true });
     if (reply.ok) nodes = reply.json.nodes;
     draw();
+    drawMenu();
   };
 
   const makeCard = ({ nodeId }) => {
@@ -105,7 +108,8 @@ export function makeLabScreen(section, ring, shared) {
       nodes = found;
       ring.buttonsOf = (name) => {
         const faults = makeFaultButtons(name, links.isolate, refresh);
-        faults.show(nodes.find(({ nodeId }) => nodeId === name)?.state);
+        drawMenu = () => faults.show(nodes.find(({ nodeId }) => nodeId === name)?.state);
+        drawMenu();
         return faults.element;
       };
       setInterval(refresh, POLL_INTERVAL_MS);
