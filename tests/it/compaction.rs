@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::backup_reads::expect_failure;
 use crate::support::{
     Cluster, LONGER_ELECTION_TIMEOUT, Request, WAIT_TIMEOUT, bellwether, eventually, output_text, run_ok,
 };
@@ -57,4 +58,5 @@ async fn with_a_retention_doctor_and_du_lead_to_compact() {
         if usage.contains("history") { Err(usage) } else { Ok(()) }
     })
     .await;
+    expect_failure(&run(&["history", "state", "--at=2"]), 3, "a compaction has deleted those versions");
 }
