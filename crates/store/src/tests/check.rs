@@ -22,7 +22,7 @@ pub(crate) async fn aged(keys: u32) -> Vec<u8> {
             rng.fill(&mut value[..]);
             fixture.apply(vec![put(format!("key {}", rng.random_range(0..keys)), value)]);
         }
-        fixture.apply(vec![Op::LeaseGrant(LeaseGrant { id: round, ttl_s: 100 }).into(), compact(earlier)]);
+        fixture.apply(vec![grant(round, 100), compact(earlier)]);
         for _ in 0..=keys / 400 {
             fixture.flush_all().await;
         }

@@ -44,7 +44,7 @@ async fn deletions_do_not_count_as_a_slow_disk() {
 async fn time_until_flushed(command: Command) -> Option<Duration> {
     let mut fixture = Fixture::new();
     fixture.store.log_is_durable_upto(LogIndex::MAX - 1);
-    fixture.apply(vec![put("first", ""), Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 10 }).into()]);
+    fixture.apply(vec![put("first", ""), grant(7, 10)]);
     fixture.store.flush().await.expect("flushes");
     tokio::time::sleep(Duration::from_secs(60)).await;
 
@@ -89,7 +89,7 @@ async fn a_flush_that_leaves_only_renewals_behind_causes_no_further_one() {
     let renewal = Op::LeaseRenew(LeaseRenew { id: 7 }).into();
     for (left_behind, is_flushed) in [(put("small", "1"), true), (renewal, false)] {
         let mut fixture = Fixture::new();
-        fixture.apply_one(Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 10 }).into());
+        fixture.apply_one(grant(7, 10));
         fixture.flush_all().await;
         tokio::time::sleep(Duration::from_secs(60)).await;
 

@@ -172,7 +172,7 @@ async fn increments_need_an_integer_and_room_for_the_sum() {
 #[tokio::test]
 async fn an_increment_keeps_the_lease_and_obeys_its_condition() {
     let mut fixture = Fixture::new();
-    fixture.apply_one(Command::from(Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 60 })));
+    fixture.apply_one(grant(7, 60));
     let put = Put { key: "n".into(), value: "1".into(), lease: 7, ..Put::default() };
     fixture.apply_one(Command::from(Op::Put(put)));
     let failed = fixture.apply_one(when(Is::Exists(false), increment("n", 1)));

@@ -44,7 +44,7 @@ async fn a_snapshot_that_runs_out_of_room_leaves_nothing_behind() {
 #[tokio::test]
 async fn each_way_to_delete_keys_is_measured() {
     let mut fixture = Fixture::new();
-    fixture.apply_one(Op::LeaseGrant(LeaseGrant { id: 7, ttl_s: 100 }).into());
+    fixture.apply_one(grant(7, 100));
     let leased = |n| Op::Put(Put { key: format!("k{n:031}").into(), lease: 7, ..Put::default() }).into();
     fixture.apply((0..10).map(leased).chain([put("other", "1")]).collect());
 
