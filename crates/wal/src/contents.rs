@@ -163,7 +163,8 @@ impl Contents {
         let gone = (upto.index + 1).saturating_sub(self.first).min(self.slots.len() as u64);
         self.slots.drain(..gone as usize);
         self.first += gone;
-        if self.floor.is_none_or(|floor| floor.index < upto.index) {
+        // During recovery, the floor can be an entry of an older term at the same index, which the purge replaces.
+        if self.floor.is_none_or(|floor| floor.index <= upto.index) {
             self.floor = Some(upto);
         }
     }

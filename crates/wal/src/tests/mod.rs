@@ -245,6 +245,25 @@ fn appends_change_no_file_size_and_purge_gives_segments_back() {
 }
 
 #[test]
+fn a_purge_that_replaces_the_last_entry_survives_the_removal_of_its_segment() {
+    simulate(async {
+        let disk = FakeDisk::new();
+        let log = open(&disk).expect("open");
+        append(&log, entries(1, 0..6, 8)).await.expect("append");
+        // The next segment's checkpoint then names entry 1.5 as the last.
+        for term in (2..).take_while(|_| segments(&disk).len() == 1) {
+            log.save_vote(vote(term)).await.expect("vote");
+        }
+        log.purge(id(2, 5)).await.expect("purge");
+        log.flush().await.expect("flush");
+        assert_eq!((log.last_id(), segments(&disk).len()), (Some(id(2, 5)), 1));
+
+        drop(log);
+        assert_eq!(open(&disk).expect("open").last_id(), Some(id(2, 5)));
+    });
+}
+
+#[test]
 fn the_flush_worker_leaves_freeing_a_purged_segment_to_another() {
     const DELAY: Duration = Duration::from_millis(10);
     simulate(async {
