@@ -70,6 +70,17 @@ impl Preallocation {
     pub fn for_frames_of(bytes: u64) -> Self {
         if bytes >= LARGE_FRAME_BYTES { Self::Allocated } else { Self::Zeroed }
     }
+
+    /// Extends an empty file to `bytes` zeros, durably.
+    pub fn prepare(self, file: &dyn File, bytes: u64) -> io::Result<()> {
+        match self {
+            Self::Zeroed => write_zeros(file, bytes),
+            Self::Allocated => match file.allocate(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => write_zeros(file, bytes),
+                allocated => allocated,
+            },
+        }
+    }
 }
 
 /// A segment that the log reads from.
@@ -233,16 +244,7 @@ fn fill(disk: &dyn Disk, bytes: u64, preallocation: Preallocation) -> io::Result
     let filling = path(&format!("{random:016x}{FILLING_SUFFIX}"));
     let name = format!("{random:016x}{SPARE_SUFFIX}");
     let file = disk.open(&filling, true)?;
-    let allocated = match preallocation {
-        Preallocation::Zeroed => None,
-        Preallocation::Allocated => Some(file.allocate(bytes)),
-    };
-    let filled = match allocated {
-        Some(Err(error)) if error.kind() == io::ErrorKind::Unsupported => write_zeros(&*file, bytes),
-        Some(allocated) => allocated,
-        None => write_zeros(&*file, bytes),
-    };
-    match filled.and_then(|()| disk.rename(&filling, &path(&name))) {
+    match preallocation.prepare(&*file, bytes).and_then(|()| disk.rename(&filling, &path(&name))) {
         Ok(()) => Ok(Spare { name, file, bytes }),
         Err(error) => {
             // The unfinished file is removed at once to free its space. If that fails, the next

@@ -176,7 +176,8 @@ fn a_missing_segment_is_refused() {
             written(&disk).await;
             disk.remove(&segment::segment_path(missing)).expect("remove");
             let error = refused(&disk).to_string();
-            assert!(error.contains(if missing == 1 { "are gone" } else { "is missing" }), "{error}");
+            let named = format!("{} at byte 0: it is missing", segment::segment_path(missing));
+            assert!(error.contains(if missing == 1 { "are gone" } else { &named }), "{error}");
         }
     });
 }

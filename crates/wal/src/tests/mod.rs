@@ -4,6 +4,7 @@ mod corruption;
 mod crash;
 mod fuzz;
 mod model;
+mod preallocation;
 mod queries;
 mod records;
 mod salvage;
@@ -362,6 +363,20 @@ fn entries_that_do_not_follow_are_refused_and_change_nothing() {
         assert!(log.truncate_after(Some(id(2, 0))).await.is_err());
         assert_eq!(everything(&log), entries(2, 2..3, 8));
         append(&log, entries(2, 3..4, 8)).await.expect("append");
+    });
+}
+
+#[test]
+fn an_append_of_more_than_a_gibibyte_is_refused_and_changes_nothing() {
+    simulate(async {
+        let log = open(&FakeDisk::new()).expect("open");
+        // The entries share one payload. Only their headers take them past the limit.
+        let mebibyte = entry(id(1, 0), 1 << 20);
+        let huge = (0..1024).map(|index| Entry { id: id(1, index), ..mebibyte.clone() }).collect();
+
+        let error = log.append(huge, Box::new(drop)).expect_err("too large");
+        assert_eq!((error.kind(), log.last_id()), (io::ErrorKind::InvalidInput, None));
+        append(&log, entries(1, 0..1, 8)).await.expect("append");
     });
 }
 
