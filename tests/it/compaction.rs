@@ -58,5 +58,5 @@ async fn with_a_retention_doctor_and_du_lead_to_compact() {
         if usage.contains("history") { Err(usage) } else { Ok(()) }
     })
     .await;
-    expect_failure(&run(&["history", "state", "--at=2"]), 3, "a compaction has deleted those versions");
+    expect_failure(&run(&["history", "state", "--at=2"]), 3, "a compaction has deleted them");
 }

@@ -94,16 +94,12 @@ impl History {
 
     fn not_found(&self) -> Failure {
         let failure = Failure::key_not_found(&self.key);
-        if self.key.ends_with('/') {
-            let prefix = output::shell::word(&self.key);
-            failure.hint(format!(
-                "`bellwether history --prefix -- {prefix}` lists the changes of the keys below it"
-            ))
-        } else if self.before.is_some() || self.at.at.is_some() {
-            failure.hint("it had no version by then, or a compaction has deleted those versions")
-        } else {
-            failure
+        if !self.key.ends_with('/') {
+            return failure.hint("it had no such versions, or a compaction has deleted them");
         }
+        let prefix = output::shell::word(&self.key);
+        failure
+            .hint(format!("`bellwether history --prefix -- {prefix}` lists the changes of the keys below it"))
     }
 
     fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
