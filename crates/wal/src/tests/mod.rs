@@ -376,7 +376,17 @@ fn an_append_of_more_than_a_gibibyte_is_refused_and_changes_nothing() {
 
         let error = log.append(huge, Box::new(drop)).expect_err("too large");
         assert_eq!((error.kind(), log.last_id()), (io::ErrorKind::InvalidInput, None));
-        append(&log, entries(1, 0..1, 8)).await.expect("append");
+        append(&log, vec![Entry { payload: vec![0; 48 << 20].into(), ..mebibyte }]).await.expect("append");
+    });
+}
+
+#[test]
+fn the_metrics_count_each_entry_of_a_frame() {
+    simulate(async {
+        let metrics = Arc::<Metrics>::default();
+        let log = Log::open(Arc::new(FakeDisk::new()), &TASKS, OPTIONS, metrics.clone()).expect("open");
+        append(&log, entries(1, 0..3, 8)).await.expect("append");
+        assert_eq!(metrics.log_appended_entries.get(), 3);
     });
 }
 
