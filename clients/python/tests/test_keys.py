@@ -51,6 +51,18 @@ def test_a_list_has_all_pages(client):
     assert client.delete_prefix("k/") == 2500
 
 
+def test_none_is_the_empty_prefix(client: Client) -> None:
+    for key in ("None/a", "b"):
+        client.put(key, 1)
+    assert client.list(None) == {"None/a": 1, "b": 1}
+    with pytest.raises(bellwether.RefusedError):
+        client.delete_prefix(None)
+    with client.watch(None) as watch:
+        for key in ("b", "None/a"):
+            client.put(key, 2)
+        assert next(watch).key == "b"
+
+
 def test_a_write_whose_response_is_lost_is_applied_once(cluster):
     proxy = LossyProxy(cluster.endpoints[0], b"/increment/", losses=2)
     with Client(proxy.endpoint) as client:
