@@ -10,12 +10,15 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import bellwether
 import pytest
 from bellwether._asyncio_http import Connections
 from bellwether._http import Request
-from bellwether._sharing import MAX_RUNNING
+from bellwether._sharing import MAX_LOCAL_READS, MAX_RUNNING
+from bellwether.testing import Cluster
 from support import leader_of
 from test_processes import in_child
 from testkit import DEADLINE_SECONDS, eventually
@@ -103,6 +106,54 @@ def test_locks_and_watches_do_not_wait_behind_ordinary_calls(cluster, client):
                 assert (lock.is_lost, registration.error, view.error) == (False, None, None)
 
             assert not stuck.done()
+            relay.passes.set()
+            await stuck
+
+    run(main())
+
+
+@pytest.mark.parametrize("form", ["threads", "asyncio"])
+def test_local_reads_do_not_wait_behind_stuck_writes(cluster: Cluster, client: bellwether.Client, form: str) -> None:
+    # A list of two pages.
+    for start in range(0, 1100, 100):
+        client.txn(then=[bellwether.Op.put(f"c/{number}", number) for number in range(start, start + 100)])
+    relay = Relay(cluster.endpoints[0], b"/increment/")
+    with bellwether.Client(relay.endpoint) as reader:
+        eventually(lambda: reader.get("c/1099", stale=True))
+
+    async def main() -> None:
+        own = (bellwether.Client if form == "threads" else bellwether.AsyncClient)(relay.endpoint, timeout=600)
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(2 * MAX_RUNNING))
+
+        async def call(method: str, *arguments: str, **options: bool) -> Any:
+            bound = partial(getattr(own, method), *arguments, **options)
+            return await (asyncio.to_thread(bound) if form == "threads" else bound())
+
+        stuck = asyncio.gather(*(call("increment", "count") for _ in range(MAX_RUNNING + 1)))
+        try:
+            await until(lambda: relay.count(b"/increment/") == MAX_RUNNING)
+            assert await call("get", "c/1", stale=True) == 1
+            assert await call("get_bytes", "c/1", stale=True) == b"1"
+            assert (await call("entry", "c/1", stale=True)).value == 1
+            assert len(await call("list", "c/", stale=True)) == 1100
+        finally:
+            relay.passes.set()
+            await stuck
+            await call("close")
+
+    run(main())
+
+
+def test_local_reads_have_a_bounded_number_of_connections(cluster: Cluster) -> None:
+    relay = Relay(cluster.endpoints[0], b"/key/stuck")
+
+    async def main() -> None:
+        async with bellwether.AsyncClient(relay.endpoint, timeout=600) as own:
+            stuck = asyncio.gather(*(own.get("stuck", stale=True) for _ in range(MAX_RUNNING)))
+            await until(lambda: relay.count(b"/key/stuck") >= MAX_LOCAL_READS)
+            await own.put("a", 1)
+            assert relay.count(b"/key/stuck") == MAX_LOCAL_READS
             relay.passes.set()
             await stuck
 

@@ -22,14 +22,15 @@ def get(session: Session, key: str, default: Any = None, *, stale: bool = False)
 
 def get_bytes(session: Session, key: str, *, stale: bool = False) -> Steps[bytes | None]:
     """Returns the stored bytes, even if they happen to be valid JSON."""
-    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), headers={"Accept": BYTES})
+    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), headers={"Accept": BYTES}, queue=_queue(stale))
     response = yield from _unless_missing(session, call)
     return None if response is None else response.content
 
 
 def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | None]:
     """Returns the value with its revision, or `None`."""
-    response = yield from _unless_missing(session, Call("GET", f"/key/{segment(key)}", _consistency(stale)))
+    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), queue=_queue(stale))
+    response = yield from _unless_missing(session, call)
     if response is None:
         return None
     row = parse(response)
@@ -38,7 +39,7 @@ def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | N
 
 def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Steps[Listing]:
     """Returns all keys with this prefix, and their values, as of one revision."""
-    return (yield from list_in_cluster(session, prefix, stale, "ordinary"))[0]
+    return (yield from list_in_cluster(session, prefix, stale, _queue(stale)))[0]
 
 
 def list_in_cluster(session: Session, prefix: str, stale: bool, queue: QueueName) -> Steps[tuple[Listing, str | None]]:
@@ -157,6 +158,10 @@ def read_leader(session: Session, name: str, queue: QueueName) -> Steps[Leader |
 
 def _consistency(stale: bool) -> Json:
     return {"consistency": "local" if stale else "linearizable"}
+
+
+def _queue(stale: bool) -> QueueName:
+    return "local" if stale else "ordinary"
 
 
 def _condition(revision: int | None) -> dict[str, str]:

@@ -23,7 +23,7 @@ from urllib.parse import urlencode
 from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
 from ._http import NoAnswerError, Request, Response, failure_of, fields_of, message_of
 from ._settings import Login, Settings
-from ._sharing import Queue, SharedWork
+from ._sharing import MAX_LOCAL_READS, MAX_RUNNING, Queue, SharedWork
 from ._steps import Sleep, Steps, now
 from ._survey import STATUS_SECONDS, Survey
 from ._values import Json, to_json
@@ -53,7 +53,7 @@ RESULTS = ("precondition-failed", "key-not-found", "no-integer")
 
 IN_DOUBT = "the write may or may not have been applied: "
 
-QueueName: TypeAlias = Literal["ordinary", "grants"] | None
+QueueName: TypeAlias = Literal["ordinary", "grants", "local"] | None
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ class Session:
 
     def forget_calls(self) -> None:
         """After a fork or the end of an event loop, the calls that were running will never finish."""
-        self._queues = {"ordinary": Queue(), "grants": Queue()}
+        self._queues = {"ordinary": Queue(MAX_RUNNING), "grants": Queue(MAX_RUNNING), "local": Queue(MAX_LOCAL_READS)}
         self._searches: SharedWork[str] = SharedWork()
         self._logins: SharedWork[str] = SharedWork()
         # The earliest deadline of the calls that wait for a search.

@@ -19,12 +19,15 @@ from ._steps import Begin, Signal, Steps, T, wait_for
 # A client still reaches 1,000 calls a second at a round trip of 100 ms. Even during a failover, when it has connections
 # to two nodes, it stays within the 256 descriptors of a Mac's shell.
 MAX_RUNNING = 100
+# Local reads need no quorum, so they must not wait behind calls that do. This many fit into the remaining descriptors.
+MAX_LOCAL_READS = 20
 
 
 class Queue:
-    """Calls in the order of their arrival, of which the first `MAX_RUNNING` may run."""
+    """Calls in the order of their arrival, of which the first `limit` may run."""
 
-    def __init__(self) -> None:
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
         self._turns: list[Signal] = []
 
     def run(self, steps: Steps[T], begin_by: float) -> Steps[T]:
@@ -32,8 +35,8 @@ class Queue:
         try:
             self._turns.append(turn)
             # Under other threads, only the place of this turn is reliable, and not the length of the list.
-            if turn not in self._turns[:MAX_RUNNING] and not (yield from wait_for(turn, begin_by)):
-                raise UnavailableError(f"the request was not sent, because {MAX_RUNNING} earlier ones are not finished")
+            if turn not in self._turns[: self._limit] and not (yield from wait_for(turn, begin_by)):
+                raise UnavailableError(f"the request was not sent, because {self._limit} earlier ones are not finished")
             return (yield from steps)
         finally:
             self._remove(turn)
@@ -41,7 +44,7 @@ class Queue:
 
     def overtake_running(self) -> None:
         """Lets the next calls run beside the present ones, which may be stuck at a former leader."""
-        for turn in self._turns[:MAX_RUNNING]:
+        for turn in self._turns[: self._limit]:
             turn.set()
             self._remove(turn)
         self._admit()
@@ -53,7 +56,7 @@ class Queue:
 
     def _admit(self) -> None:
         # Several calls may have left at once, so more than the last of these may be new.
-        for turn in self._turns[:MAX_RUNNING]:
+        for turn in self._turns[: self._limit]:
             if not turn.is_set:
                 turn.set()
 
