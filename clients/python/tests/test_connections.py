@@ -7,6 +7,7 @@ import socket
 import threading
 import time
 from contextlib import ExitStack, suppress
+from types import ModuleType
 
 import bellwether
 import pytest
@@ -211,6 +212,30 @@ def test_each_further_connection_gets_that_time_too(slow_link):
             assert {change.value for change in await changes} == {1}
 
     asyncio.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
+
+
+@pytest.mark.parametrize("loop", [asyncio, uvloop], ids=["asyncio", "uvloop"])
+def test_a_forgotten_client_releases_its_sockets(
+    cluster: Cluster, loop: ModuleType, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bellwether._asyncio_http.IDLE_SECONDS", 600)
+
+    async def main() -> None:
+        # uvloop opens a spare descriptor with its first connection.
+        async with bellwether.AsyncClient() as own:
+            await own.get("a")
+        before = len(os.listdir("/dev/fd"))
+        for _ in range(8):
+            await bellwether.AsyncClient().get("a")
+        while len(os.listdir("/dev/fd")) > before:
+            await asyncio.sleep(0.01)
+
+    # A busy program may go for long without a full collection.
+    gc.disable()
+    try:
+        loop.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
+    finally:
+        gc.enable()
 
 
 def test_a_second_running_event_loop_is_refused_before_anything_is_sent(cluster, client):

@@ -5,6 +5,7 @@ because only the session knows whether that is safe.
 """
 
 import asyncio
+import os
 import socket
 import ssl
 from collections import deque
@@ -45,6 +46,14 @@ class Connections:
         self._lookups: dict[str, asyncio.Task[list[Address]]] = {}
         self._handshakes: dict[asyncio.Task[Any], socket.socket] = {}
         self._is_closed = False
+        self._process = os.getpid()
+
+    def __del__(self) -> None:
+        """The event loop refers to each connection, so those of a client that nobody has closed would stay open."""
+        # After a fork, the loop and the sockets are the parent's.
+        if self._process == os.getpid():
+            for connection in self._open.copy():
+                connection.abandon()
 
     async def send(self, request: Request) -> Response:
         if request.queue and ((request.node, request.queue) in self._waiting or not self._idle.get(request.node)):
@@ -236,6 +245,12 @@ class _Connection(asyncio.Protocol):
         if self in self._open:
             self._open.remove(self)
             self._transport.abort()
+
+    def abandon(self) -> None:
+        """Unlike `fail`, this is safe on any thread, and in the middle of another callback."""
+        # Once the loop is closed, the garbage collector closes the socket.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self.fail, ConnectionAbortedError())
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
