@@ -201,6 +201,19 @@ def test_a_new_lease_gets_its_connection_before_a_burst_of_calls():
     assert run(main()) < 50
 
 
+def test_queues_share_the_idle_connections() -> None:
+    async def main() -> int:
+        connections, node = Connections(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)), "http://node"
+        turns = [connections._wait_for_turn(node, queue, 600) for queue in ["ordinary", "grants", "local"] * 20]
+        tasks = list(map(asyncio.create_task, turns))
+        connections._idle[node] = dict.fromkeys(range(10))
+        await tasks[0]
+        return sum(task.done() for task in tasks)
+
+    # Each queue may also begin one connection.
+    assert run(main()) == 10 + 3
+
+
 def test_a_write_that_never_got_its_turn_has_failed(cluster, client):
     relay = Relay(cluster.endpoints[0], b"/key/stuck")
 

@@ -42,7 +42,7 @@ class Connections:
         # Each node's connections, the most recently used one last. A dict is a stack that any item can leave.
         self._idle: dict[str, dict[_Connection, None]] = {}
         # The requests that have found no idle connection to their node, by node and queue, the oldest first.
-        self._waiting: dict[tuple[str, str], deque[asyncio.Future[None]]] = {}
+        self._waiting: dict[str, dict[str, deque[asyncio.Future[None]]]] = {}
         self._lookups: dict[str, asyncio.Task[list[Address]]] = {}
         self._handshakes: dict[asyncio.Task[Any], socket.socket] = {}
         self._is_closed = False
@@ -56,7 +56,7 @@ class Connections:
                 connection.abandon()
 
     async def send(self, request: Request) -> Response:
-        if request.queue and ((request.node, request.queue) in self._waiting or not self._idle.get(request.node)):
+        if request.queue and (request.queue in self._waiting.get(request.node, ()) or not self._idle.get(request.node)):
             await self._wait_for_turn(request.node, request.queue, request.timeout * WAITING_SHARE)
 
         try:
@@ -93,10 +93,10 @@ class Connections:
         the loop, although the first few connections could have served them all.
         """
         loop = asyncio.get_running_loop()
-        if (node, queue) not in self._waiting:
-            self._waiting[node, queue] = deque()
-            loop.call_soon(self._admit, node, queue)
-        self._waiting[node, queue].append(turn := loop.create_future())
+        if node not in self._waiting:
+            self._waiting[node] = {}
+            loop.call_soon(self._admit, node)
+        self._waiting[node].setdefault(queue, deque()).append(turn := loop.create_future())
         timer = loop.call_later(limit, _grant, turn)
         try:
             await turn
@@ -105,16 +105,22 @@ class Connections:
         if self._is_closed:
             raise ClosedError("the client is closed")
 
-    def _admit(self, node: str, queue: str) -> None:
-        waiting = self._waiting[node, queue]
-        for _ in range(min(len(waiting), len(self._idle.get(node, ())) + 1)):
-            _grant(waiting.popleft())
+    def _admit(self, node: str) -> None:
+        queues, idle = self._waiting[node], len(self._idle.get(node, ()))
+        for queue, waiting in queues.copy().items():
+            # Each queue may begin one connection, but they share the idle ones.
+            reused = min(len(waiting) - 1, idle)
+            idle -= reused
+            for _ in range(reused + 1):
+                _grant(waiting.popleft())
+            if not waiting:
+                del queues[queue]
 
-        if waiting:
+        if queues:
             # The admitted requests run before this, and take their connections.
-            asyncio.get_running_loop().call_soon(self._admit, node, queue)
+            asyncio.get_running_loop().call_soon(self._admit, node)
         else:
-            del self._waiting[node, queue]
+            del self._waiting[node]
 
     def _take_idle(self, node: str) -> "_Connection | None":
         idle = self._idle.setdefault(node, {})
