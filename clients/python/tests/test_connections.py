@@ -4,6 +4,8 @@ import asyncio
 import gc
 import os
 import socket
+import subprocess
+import sys
 import threading
 import time
 from contextlib import ExitStack, suppress
@@ -236,6 +238,23 @@ def test_a_forgotten_client_releases_its_sockets(
         loop.run(asyncio.wait_for(main(), DEADLINE_SECONDS))
     finally:
         gc.enable()
+
+
+FIRST_CALL = """
+import sys
+import bellwether
+
+client = bellwether.Client(user="alice", password="rabbit-hole")
+before = set(sys.modules)
+client.put("backup/a", 1)
+assert set(sys.modules) == before, set(sys.modules) - before
+"""
+
+
+@pytest.mark.parametrize("kind", ["cluster", "secured"])
+def test_the_first_blocking_call_imports_nothing(kind: str, request: pytest.FixtureRequest) -> None:
+    env = os.environ | request.getfixturevalue(kind).env
+    subprocess.run([sys.executable, "-c", FIRST_CALL], env=env, check=True, timeout=DEADLINE_SECONDS)
 
 
 def test_a_second_running_event_loop_is_refused_before_anything_is_sent(cluster, client):

@@ -4,6 +4,7 @@ httpx's own pool examines every connection for every request, so its cost grows 
 connection is a client of its own, which one thread uses at a time. The session limits the number of requests.
 """
 
+import codecs
 import ssl
 from collections import deque
 from contextlib import suppress
@@ -33,6 +34,9 @@ class Connections:
         # a signal handler closes the client.
         self._idle: dict[str, deque[tuple[float, httpx.Client]]] = {}
         self.is_closed = False
+        # httpx imports its transport on first use, and `socket` this codec. That must not use up the timeout of a call.
+        self._new_connection().close()
+        codecs.lookup("idna")
 
     def send(self, request: Request) -> Response:
         if self.is_closed:
@@ -50,8 +54,7 @@ class Connections:
         try:
             _, connection = idle.pop()
         except IndexError:
-            # A proxy for the internet is not for the cluster.
-            connection = httpx.Client(verify=self._tls, trust_env=False)
+            connection = self._new_connection()
         try:
             response = connection.send(outgoing)
         except (httpx.RequestError, OSError) as error:
@@ -64,6 +67,10 @@ class Connections:
     def close(self) -> None:
         self.is_closed = True
         self._close_unwanted()
+
+    def _new_connection(self) -> httpx.Client:
+        # A proxy for the internet is not for the cluster.
+        return httpx.Client(verify=self._tls, trust_env=False)
 
     def _close_unwanted(self) -> None:
         for idle in self._idle.copy().values():
