@@ -261,7 +261,7 @@ def test_a_second_running_event_loop_is_refused_before_anything_is_sent(cluster,
     async def main():
         async with bellwether.AsyncClient() as own:
             await own.get("a")
-            with pytest.raises(RuntimeError, match="another event loop"):
+            with pytest.raises(RuntimeError, match="another event loop.*`Client`"):
                 await asyncio.to_thread(asyncio.run, own.put("a", 1))
 
     asyncio.run(main())

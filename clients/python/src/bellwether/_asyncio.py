@@ -79,7 +79,10 @@ class _Driver:
     async def run(self, steps: Steps[T], *, outlives_close: bool = False) -> T:
         self.follow_loop()
         if asyncio.get_running_loop() is not self._loop and not self._is_closed:
-            raise RuntimeError("another event loop is using this AsyncClient; give each loop a client of its own")
+            raise RuntimeError(
+                "another event loop is using this AsyncClient; give each loop a client of its own, or share a blocking "
+                "`Client` if each request has its own loop, as in a Django async view under WSGI"
+            )
         try:
             step = steps.send(None)
             while True:
@@ -272,7 +275,11 @@ class AsyncLock(_locks.LockState):
 
 
 class AsyncClient:
-    """`Client` for one asyncio event loop at a time. A write that you cancel may still be applied."""
+    """`Client` for one asyncio event loop at a time. A write that you cancel may still be applied.
+
+    Its requests do not pass through httpx, so httpx's instrumentation and mocks do not see them. Test your code against
+    a real cluster from `bellwether.testing` instead.
+    """
 
     def __init__(
         self,
