@@ -9,7 +9,7 @@ import subprocess
 import tomllib
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 from support import BELLWETHER, Cluster
 from testkit import DEADLINE_SECONDS, eventually
 
@@ -30,6 +30,15 @@ CROWN_WATCH = """() => {
   };
   const old = document.querySelector(".ring .node.leader .name").textContent;
   look();
+}"""
+# Scrolls only the page, until nothing covers or clips the element. `scrollIntoView` would also move an inner scrollbar.
+SCROLL_DOWN_TO = """(element) => {
+  for (let y = scrollY; y < document.documentElement.scrollHeight; y += 20) {
+    scrollTo(0, y);
+    const { left, top, bottom } = element.getBoundingClientRect();
+    if ([top + 1, bottom - 1].every((at) => document.elementFromPoint(left + 1, at) === element)) return true;
+  }
+  return false;
 }"""
 
 
@@ -85,6 +94,18 @@ def test_all_lessons_are_taken_by_next_lesson_alone(page, cluster):
         expect(page.locator(".trace details")).to_have_count(len(requests))
     page.get_by_role("button", name="Back to the list").click()
     expect(page.locator(".lessons .finished")).to_have_count(13)
+
+
+@pytest.mark.parametrize(("width", "height"), [(1366, 650), (390, 664)], ids=["laptop", "phone"])
+def test_the_verdict_is_reached_by_scrolling_the_page(page: Page, cluster: Cluster, width: int, height: int) -> None:
+    page.set_viewport_size({"width": width, "height": height})
+    page.goto(f"{cluster.url}/#lab")
+    begin(page, LESSONS["8-lost-write"])
+    play(page, LESSONS["8-lost-write"], 3)
+    assert page.locator(".checked.bad").evaluate(SCROLL_DOWN_TO)
+    expect_nodes_in_view(page)
+    page.get_by_role("button", name="All lessons").click()
+    expect(page.locator(".checked.good")).to_be_visible()
 
 
 def test_the_picture_agrees_with_the_lessons(page, cluster):
