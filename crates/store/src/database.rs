@@ -12,13 +12,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use prost::Message;
 use redb::{CursorMut, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, TableDefinition};
-use redb::{ReadableTable as _, ReadableTableMetadata as _};
+use redb::{ReadableTable as _, ReadableTableMetadata as _, TableHandle as _};
 
 use super::backend::{Backend, CorruptionFlag};
 use super::compression::{RowBytes, RowCompressor, StoredRow};
 use super::free_pages;
 use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
+use super::pages;
 use super::part::Part;
 use super::recent::RowCache;
 use super::row::{RowId, RowRef, share_row};
@@ -380,6 +381,7 @@ impl Database {
             meta,
             recent: self.recent.clone(),
             file: self.file.clone(),
+            corruption: self.corruption.clone(),
             _db: self.db.clone(),
             _disk: self.disk.clone(),
         })
@@ -402,6 +404,7 @@ pub(super) struct View {
     pub meta: Meta,
     pub recent: Arc<RowCache>,
     pub file: Arc<VerifiedFile>,
+    corruption: CorruptionFlag,
     /// Dropped after `rows`: the transaction must end before its database closes, and the database
     /// must close before the disk is released.
     _db: Arc<redb::Database>,
@@ -444,6 +447,19 @@ impl View {
 
     pub fn all_rows(&self) -> io::Result<RowsRange> {
         self.rows_between(RowId::default(), RowId::last_of(Revision::MAX))
+    }
+
+    /// Visits the rows after this revision in the order of the file, which takes few requests to the disk. This
+    /// bypasses redb, so the view must show the last commit until it returns.
+    pub fn scan_rows_after(
+        &self,
+        revision: Revision,
+        each: &mut dyn FnMut(RowId, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let is_wanted = |key: &[u8]| RowId::from_stored_key(key).revision > revision;
+        let mut visit = |key: &[u8], row: &[u8]| each(RowId::from_stored_key(key), row);
+        pages::scan(&*self.file, ROWS.name(), &is_wanted, &mut visit)
+            .map_err(|error| self.corruption.record(error))
     }
 
     /// All leases, in order of their ids.

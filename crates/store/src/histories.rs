@@ -2,7 +2,8 @@
 //!
 //! A request for one key goes through the hash. A range already has the slots, because the `order` stores them
 //! with the keys. Slots are handed out in sequence, and startup loads the keys in order, so the histories of a
-//! range are mostly neighbours in memory.
+//! range are mostly neighbours in memory. The slots have no gaps: the last key takes the slot of a removed one, so
+//! their memory follows the number of keys.
 
 use std::hash::BuildHasher;
 use std::ops::{Index, IndexMut};
@@ -34,12 +35,16 @@ impl SlottedKey {
     }
 }
 
+/// Whether a collection that grows by doubling should give memory back. The gap between the two thresholds keeps it
+/// from growing and shrinking in turn.
+pub(super) fn is_oversized(len: usize, capacity: usize) -> bool {
+    len < capacity / 4
+}
+
 #[derive(Default)]
 struct Slots {
-    /// All pages but the last are full.
+    /// All pages but the last are full, and none is empty.
     pages: Vec<Vec<(Key, History)>>,
-    /// The slots of keys that compaction has removed.
-    free: Vec<Slot>,
 }
 
 impl Slots {
@@ -52,17 +57,24 @@ impl Slots {
     }
 
     fn add(&mut self, entry: (Key, History)) -> Slot {
-        if let Some(slot) = self.free.pop() {
-            *self.get_mut(slot) = entry;
-            return slot;
-        }
         if self.pages.last().is_none_or(|page| page.len() == PAGE_SLOTS) {
             self.pages.push(Vec::with_capacity(PAGE_SLOTS));
         }
-        let last = self.pages.len() - 1;
-        let number = last * PAGE_SLOTS + self.pages[last].len();
-        self.pages[last].push(entry);
+        self.pages.last_mut().expect("a page with room").push(entry);
+        self.last()
+    }
+
+    /// There must be at least one slot.
+    fn last(&self) -> Slot {
+        let page = self.pages.len() - 1;
+        let number = page * PAGE_SLOTS + self.pages[page].len() - 1;
         Slot(number.try_into().expect("four billion keys would take half a terabyte of memory"))
+    }
+
+    fn pop(&mut self) -> (Key, History) {
+        let entry = self.pages.last_mut().and_then(Vec::pop).expect("at least one slot");
+        self.pages.pop_if(|page| page.is_empty());
+        entry
     }
 }
 
@@ -106,13 +118,29 @@ impl Histories {
         SlottedKey { key, slot }
     }
 
-    /// Forgets the key in this slot. The next new key gets the slot.
-    pub fn remove(&mut self, slot: Slot) {
-        let key = std::mem::take(&mut self.slots.get_mut(slot).0);
-        let (hash, table) = self.place(&key);
-        let entry = self.tables[table].find_entry(hash, |known| *known == slot);
-        entry.expect("a slot in use is in its table").remove();
-        self.slots.free.push(slot);
+    /// Forgets the key in this slot. Returns the key that has moved into the slot, unless it was the last one.
+    pub fn swap_remove(&mut self, slot: Slot) -> Option<&Key> {
+        let (hash, table) = self.place(&self.slots.get(slot).0);
+        let table = &mut self.tables[table];
+        table.find_entry(hash, |known| *known == slot).expect("a slot is in its table").remove();
+        if is_oversized(table.len(), table.num_buckets()) {
+            table.shrink_to_fit(|slot| self.hasher.hash_one(self.slots.get(*slot).0.as_slice()));
+        }
+
+        let last = self.slots.last();
+        let moved = self.slots.pop();
+        if last == slot {
+            return None;
+        }
+        let (hash, table) = self.place(&moved.0);
+        *self.tables[table].find_mut(hash, |known| *known == last).expect("a slot is in its table") = slot;
+        *self.slots.get_mut(slot) = moved;
+        Some(&self.slots.get(slot).0)
+    }
+
+    /// All keys in the order of their slots. Each page is freed once its keys are taken.
+    pub fn into_entries(self) -> impl Iterator<Item = (Key, History)> {
+        self.slots.pages.into_iter().flatten()
     }
 
     /// Loads the histories of some keys into the CPU's cache. The reads do not depend on each
@@ -125,6 +153,20 @@ impl Histories {
             found.map_or(0, |(known, history)| known.len() as u64 ^ history.latest().version)
         };
         std::hint::black_box(keys.fold(0, |all, key| all ^ touch(key.as_ref())));
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl Histories {
+    /// The number of slots, and of entries in the hash tables.
+    pub fn counts(&self) -> (usize, usize) {
+        (self.slots.pages.iter().map(Vec::len).sum(), self.tables.iter().map(HashTable::len).sum())
+    }
+
+    pub fn allocated_bytes(&self) -> usize {
+        let slots = self.slots.pages.iter().map(Vec::capacity).sum::<usize>();
+        slots * size_of::<(Key, History)>()
+            + self.tables.iter().map(HashTable::allocation_size).sum::<usize>()
     }
 }
 

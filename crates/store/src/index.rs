@@ -9,19 +9,24 @@
 //!
 //! A key with one version takes about 130 bytes, which include the key itself up to 23 bytes.
 //! Longer keys are on the heap, once. The index copies each key, because a slice of a log entry's
-//! buffer would keep the whole entry in memory.
+//! buffer would keep the whole entry in memory. A deleted key takes as much until a compaction removes it, and
+//! then every structure gives its memory back.
+
+mod builder;
+mod totals;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::io;
 use std::iter;
 use std::ops::Bound;
 
+pub(super) use self::builder::{IndexBuilder, SortedKeys};
+pub use self::totals::IndexMemory;
+use self::totals::Totals;
 use super::compression::StoredRow;
-use super::histories::{Histories, HistoriesBuilder, SlottedKey};
+use super::histories::{Histories, SlottedKey, is_oversized};
 use super::order::{KeyOrder, is_before};
 use super::row::{RowId, RowRef};
-use super::tombstones::cost;
 use super::types::KeyRange;
 use bellwether_base::types::Revision;
 
@@ -130,6 +135,14 @@ impl OlderVersions {
         }
     }
 
+    fn push(&mut self, version: Older) {
+        match self {
+            Self::None => *self = Self::One(version),
+            Self::One(first) => *self = Self::of([*first, version].into()),
+            Self::Many(versions) => versions.push_back(version),
+        }
+    }
+
     fn before(&self, revision: Revision) -> impl DoubleEndedIterator<Item = Older> {
         let end = move |versions: &[Older]| versions.partition_point(|version| version.revision < revision);
         self.slices().into_iter().flat_map(move |versions| &versions[..end(versions)]).copied()
@@ -180,13 +193,24 @@ impl History {
     }
 
     fn push(&mut self, next: Latest) {
-        let older = Older::new(self.latest().id, self.latest().is_live());
-        match &mut self.older {
-            OlderVersions::None => self.older = OlderVersions::One(older),
-            OlderVersions::One(first) => self.older = OlderVersions::of([*first, older].into()),
-            OlderVersions::Many(versions) => versions.push_back(older),
-        }
+        self.older.push(Older::new(self.latest().id, self.latest().is_live()));
         self.latest = next.into();
+    }
+
+    /// Adds a version of any age, and returns whether it is the newest. [`History::sort`] must follow the last one.
+    fn push_unsorted(&mut self, version: Latest) -> bool {
+        let is_newest = version.id > self.latest().id;
+        match is_newest {
+            true => self.push(version),
+            false => self.older.push(Older::new(version.id, version.is_live())),
+        }
+        is_newest
+    }
+
+    fn sort(&mut self) {
+        if let OlderVersions::Many(versions) = &mut self.older {
+            versions.make_contiguous().sort_unstable_by_key(Older::id);
+        }
     }
 
     /// Removes an older version, and returns it if it was there.
@@ -201,6 +225,8 @@ impl History {
                 let removed = versions.remove(versions.binary_search_by_key(&id, Older::id).ok()?);
                 if versions.len() == 1 {
                     self.older = OlderVersions::One(versions[0]);
+                } else if is_oversized(versions.len(), versions.capacity()) {
+                    versions.shrink_to_fit();
                 }
                 removed
             }
@@ -237,103 +263,6 @@ fn update<E>(
     Ok(Updated { before, next, new_key: None })
 }
 
-/// The keys of a checkpoint, which come in ascending order and with their whole histories.
-#[derive(Default)]
-pub(super) struct SortedKeys {
-    histories: HistoriesBuilder,
-    keys: Vec<SlottedKey>,
-}
-
-impl SortedKeys {
-    pub fn last(&self) -> Option<&Key> {
-        self.keys.last().map(|last| &last.key)
-    }
-
-    pub fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    pub fn push(&mut self, key: Key, history: History) {
-        debug_assert!(self.last().is_none_or(|last| *last < key), "a key must not come twice");
-        self.keys.push(self.histories.push(key, history));
-    }
-}
-
-/// An index that is being built. The order of the keys is cheaper to make from all keys at once.
-#[derive(Default)]
-pub(super) struct IndexBuilder {
-    histories: Histories,
-    /// All keys without duplicates, in the order in which they were added.
-    keys: Vec<SlottedKey>,
-}
-
-impl From<SortedKeys> for IndexBuilder {
-    fn from(SortedKeys { histories, keys }: SortedKeys) -> Self {
-        Self { histories: histories.build(), keys }
-    }
-}
-
-impl IndexBuilder {
-    fn all(&self) -> impl Iterator<Item = &History> {
-        self.keys.iter().map(|key| &self.histories[key.slot])
-    }
-
-    /// The number of keys that exist now.
-    pub fn live(&self) -> u64 {
-        self.all().filter(|history| history.latest().is_live()).count() as u64
-    }
-
-    pub fn versions(&self) -> u64 {
-        self.all().map(History::versions).sum()
-    }
-
-    /// See [`KeyIndex::update`].
-    pub fn update<E>(
-        &mut self,
-        key: &[u8],
-        make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
-    ) -> Result<(Option<Latest>, Latest), E> {
-        let Updated { before, next, new_key } = update(&mut self.histories, key, make)?;
-        self.keys.extend(new_key);
-        Ok((before, next))
-    }
-
-    /// Adds a new version for each of these keys.
-    pub fn record<'a>(&mut self, versions: impl Iterator<Item = (&'a Key, Latest)> + Clone) {
-        self.histories.prefetch(versions.clone().map(|(key, _)| key));
-        for (key, next) in versions {
-            let Ok(_) = self.update::<Infallible>(key, |_| Ok(next));
-        }
-    }
-
-    /// Visits every key, and removes those for which `keep` returns false.
-    pub fn retain(&mut self, mut keep: impl FnMut(&mut History) -> io::Result<bool>) -> io::Result<()> {
-        let mut kept = Vec::with_capacity(self.keys.len());
-        for key in std::mem::take(&mut self.keys) {
-            match keep(&mut self.histories[key.slot])? {
-                true => kept.push(key),
-                false => self.histories.remove(key.slot),
-            }
-        }
-        self.keys = kept;
-        Ok(())
-    }
-
-    pub fn in_order(mut self) -> KeyIndex {
-        let versions = self.versions();
-        // The keys are usually sorted, or consist of long sorted runs. For such input, a stable
-        // sort is faster than an unstable one.
-        self.keys.sort();
-        let mut tombstone_bytes = 0;
-        let order = KeyOrder::from_sorted(self.keys.into_iter().map(|key| {
-            let history = &self.histories[key.slot];
-            tombstone_bytes += history.tombstones() * cost(key.as_slice());
-            (key, history.latest().is_live())
-        }));
-        KeyIndex { histories: self.histories, order, versions, tombstone_bytes }
-    }
-}
-
 type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 #[derive(Default)]
@@ -341,20 +270,21 @@ pub(super) struct KeyIndex {
     histories: Histories,
     /// The order of the keys, and which of them exist now.
     order: KeyOrder,
-    /// The number of versions of all keys together.
-    versions: u64,
-    /// The disk space of those versions that are tombstones.
-    tombstone_bytes: u64,
+    totals: Totals,
 }
 
 impl KeyIndex {
     pub fn tombstone_bytes(&self) -> u64 {
-        self.tombstone_bytes
+        self.totals.tombstone_bytes
+    }
+
+    pub fn memory(&self) -> IndexMemory {
+        self.totals.memory(self.order.len() as u64)
     }
 
     /// The number of keys, including deleted ones, and the number of their versions.
     pub fn size(&self) -> (usize, u64) {
-        (self.order.len(), self.versions)
+        (self.order.len(), self.totals.versions)
     }
 
     /// All keys after `key`, in order. `None` returns all keys.
@@ -403,14 +333,12 @@ impl KeyIndex {
         make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
     ) -> Result<(Option<Latest>, Latest), E> {
         let Updated { before, next, new_key } = update(&mut self.histories, key, make)?;
+        let was_live = new_key.is_none().then_some(before.is_some());
+        self.totals.add_version(key, was_live, next.is_live());
         match new_key {
             Some(key) => self.order.insert(key, next.is_live()),
             None if next.is_live() != before.is_some() => self.order.set_live(key, next.is_live()),
             None => {}
-        }
-        self.versions += 1;
-        if !next.is_live() {
-            self.tombstone_bytes += cost(key);
         }
         Ok((before, next))
     }
@@ -429,10 +357,9 @@ impl KeyIndex {
         let (start, end) = range.bounds();
         let keys = self.order.delete_first((last.as_deref().map_or(start, Bound::Excluded), end), limit);
         let deleted = keys.len();
-        self.versions += deleted as u64;
         *last = keys.last().map(|last| last.key.clone());
         for SlottedKey { key, slot } in keys {
-            self.tombstone_bytes += cost(&key);
+            self.totals.add_version(&key, Some(true), false);
             let history = &mut self.histories[slot];
             history.push(Latest::tombstone(make_tombstone(key, history.latest())?));
         }
@@ -500,25 +427,51 @@ impl KeyIndex {
         self.live_range(range).map(|(key, _)| key)
     }
 
-    /// Removes a version that compaction has removed from the database.
+    /// Removes a version that compaction has removed from the database. A key's last tombstone must come after
+    /// its other versions, because the key leaves the index with it.
     pub fn forget(&mut self, key: &[u8], id: RowId) {
         let Some(slot) = self.histories.slot_of(key) else { return };
         let history = &mut self.histories[slot];
-        let was_live = if history.latest().id != id {
-            let Some(version) = history.forget(id) else { return };
-            version.live
-        } else if !history.latest().is_live() && history.versions() == 1 {
-            self.histories.remove(slot);
-            self.order.remove(key);
-            false
-        } else {
+        if history.latest().id != id {
+            if let Some(version) = history.forget(id) {
+                self.totals.remove_version(key, version.live);
+            }
             return;
-        };
-
-        self.versions -= 1;
-        if !was_live {
-            self.tombstone_bytes -= cost(key);
         }
+
+        // All members sweep the same rows, so a panic would stop the whole cluster, whereas a leak takes weeks.
+        let is_last_tombstone = !history.latest().is_live() && history.versions() == 1;
+        debug_assert!(is_last_tombstone, "row {id:?} was swept before the older rows of its key");
+        if is_last_tombstone {
+            self.totals.remove_version(key, false);
+            self.totals.remove_key(key, false);
+            self.order.remove(key);
+            if let Some(moved) = self.histories.swap_remove(slot) {
+                self.order.set_slot(moved, slot);
+            }
+        }
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl KeyIndex {
+    /// The numbers that must be equal in all indexes with the same versions.
+    pub fn counts(&self) -> impl PartialEq + std::fmt::Debug {
+        (self.totals, self.order.len(), self.order.live(), self.histories.counts())
+    }
+
+    /// The capacity of all structures, without the bytes of long keys.
+    pub fn allocated_bytes(&self) -> usize {
+        let queued = self.after(None).map(|(_, history)| match &history.older {
+            // A queue shrinks later than the other structures, so only what it should have freed counts.
+            OlderVersions::Many(versions) if is_oversized(versions.len(), versions.capacity()) => {
+                versions.capacity()
+            }
+            _ => history.older().count(),
+        });
+        self.histories.allocated_bytes()
+            + self.order.allocated_bytes()
+            + queued.sum::<usize>() * size_of::<Older>()
     }
 }
 

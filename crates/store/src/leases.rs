@@ -66,7 +66,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Loads the leases of the database. The caller attaches the keys afterwards, row by row.
+    /// Loads the leases of the database. The caller attaches the keys afterwards.
     pub fn load(clock_ms: u64, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
         let mut loaded = Self { clock_ms, ..Self::default() };
         for (id, lease) in leases {
@@ -126,6 +126,13 @@ impl Leases {
     #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
         self.by_id.iter().map(|(id, (lease, _))| (*id, *lease))
+    }
+
+    /// Everything that must be equal after a restart, and the number of hints about leases that have ended.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn contents(&self) -> impl PartialEq + std::fmt::Debug {
+        let ended = self.implicit.union(&self.unused).filter(|id| !self.by_id.contains_key(id)).count();
+        (&self.by_id, &self.by_deadline, &self.of_key, &self.queues, ended)
     }
 
     /// The lease of the key, or 0.

@@ -30,7 +30,7 @@
 //! 5. A compaction first discards rows logically: `apply` refuses older reads at once. The worker
 //!    removes the rows from the database later, step by step.
 //!
-//! On open, the index is rebuilt from the database, or from a `checkpoint` and the rows after it.
+//! On open, `load` rebuilds the index from the database, or from a `checkpoint` and the rows after it.
 //!
 //! Every page that is read from the database is `verified`, and a `scrub` reads the pages that no request touches.
 //! A store that has found [corruption](Store::corruption_found) stops writing, and the next boot can [`repair`] the
@@ -69,6 +69,7 @@ mod idempotency;
 mod index;
 mod inject;
 mod leases;
+mod load;
 mod meta;
 mod order;
 mod pages;
@@ -95,6 +96,8 @@ mod sort;
 mod state;
 mod sweep;
 mod tail;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 mod timeline;
 mod times;
 mod tombstones;
@@ -125,6 +128,8 @@ pub use backup::{
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
+#[doc(hidden)]
+pub use index::IndexMemory;
 pub use leases::{implicit_lease_id, is_implicit_lease};
 pub use preflight::{CheckedDatabase, CorruptDatabase};
 pub use queues::queue_of;
@@ -206,7 +211,13 @@ impl Store {
         let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
         let database = Database::open(&disk, file, recent_bytes)?;
         let state = StoreState::open(Arc::new(database.view()?), checkpoint, workers)?;
+        if state.rows_read == state.view.row_count()? {
+            // The checkpoint was of no use, but each later boot would need the memory to read it.
+            checkpoint::remove(&*disk)?;
+        }
         let shared = Arc::new(SharedStore::new(state, disk, database.corruption.clone(), metrics));
+        #[cfg(any(test, feature = "testing"))]
+        testing::register(&shared);
 
         // Resume a sweep that the last shutdown interrupted.
         if shared.state.read().view.meta.needs_sweep() {
@@ -519,6 +530,18 @@ impl Store {
     pub fn old_versions(&self) -> u64 {
         let state = self.inner.shared.state.read();
         state.index.size().1.saturating_sub(state.index.live())
+    }
+
+    #[doc(hidden)]
+    pub fn index_memory(&self) -> IndexMemory {
+        self.inner.shared.state.read().index.memory()
+    }
+
+    /// Whether the index still has versions that a compaction has discarded.
+    #[doc(hidden)]
+    pub fn is_sweeping(&self) -> bool {
+        let state = self.inner.shared.state.read();
+        state.view.meta.sweep().is_behind(state.compacted)
     }
 
     /// The hash of the whole state, without logically compacted rows. Reads every row.

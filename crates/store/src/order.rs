@@ -12,10 +12,13 @@
 //! `BTreeSet` of the same keys takes a third more, and cannot count. Published counted
 //! trees count all keys, but here the deleted keys must not count, although they stay until
 //! compaction removes them.
+//!
+//! Neighbouring blocks are merged once they fit into half a block, and so are chunks. Otherwise a few survivors among
+//! many removed keys would each keep a block of their own.
 
 use std::ops::Bound;
 
-use super::histories::SlottedKey;
+use super::histories::{Slot, SlottedKey};
 
 /// The number of keys in a block: as many as a `u128` has bits. A new key moves at most half of
 /// them, which is 2 KiB.
@@ -24,6 +27,8 @@ const BLOCK_KEYS: usize = 128;
 const CHUNK_BLOCKS: usize = 128;
 /// The memory of a block grows by this many keys.
 const GROW_KEYS: usize = 16;
+/// A block gives memory back once it has room for more than this many further keys.
+const SHRINK_KEYS: usize = 3 * GROW_KEYS;
 
 /// Up to [`BLOCK_KEYS`] keys in order. A block is never empty.
 struct Block {
@@ -96,6 +101,9 @@ impl Block {
         self.keys.remove(slot);
         let (low, high) = (self.live & below(slot), self.live & !below(slot + 1));
         self.live = low | high >> 1;
+        if self.keys.capacity() > self.keys.len() + SHRINK_KEYS {
+            self.keys.shrink_to(self.keys.len() + GROW_KEYS);
+        }
     }
 
     /// Cuts off the upper half of the block.
@@ -109,6 +117,7 @@ impl Block {
 
     fn append(&mut self, mut other: Self) {
         self.live |= other.live << self.keys.len();
+        self.keys.reserve_exact(other.keys.len());
         self.keys.append(&mut other.keys);
     }
 }
@@ -121,6 +130,16 @@ impl Chunk {
 
     fn first(&self) -> &[u8] {
         self.blocks[0].first()
+    }
+
+    /// Merges this block with the next one, if both exist and are small.
+    fn merge_blocks(&mut self, block: usize) {
+        if let Some([lower, upper]) = self.blocks.get(block..block + 2)
+            && lower.keys.len() + upper.keys.len() <= BLOCK_KEYS / 2
+        {
+            let upper = self.blocks.remove(block + 1);
+            self.blocks[block].append(upper);
+        }
     }
 }
 
@@ -155,6 +174,8 @@ impl KeyOrder {
             // A new block begins here, so keys that are added in order leave full blocks behind.
             place.block += 1;
             self.chunks[place.chunk].blocks.insert(place.block, Block::of(key, live));
+            // Keys in descending order would otherwise get a block each.
+            self.chunks[place.chunk].merge_blocks(place.block);
         } else {
             place = self.split_block(place);
             self.block_mut(place).insert(place.slot, key, live);
@@ -176,6 +197,12 @@ impl KeyOrder {
         chunk.live += usize::from(live);
         block.set_live(place.slot, live);
         self.last = place;
+    }
+
+    /// Records the new slot of a key's history. The key must be in the order.
+    pub fn set_slot(&mut self, key: &[u8], slot: Slot) {
+        let place = self.find(key).expect("each history has its key in the order");
+        self.block_mut(place).keys[place.slot].slot = slot;
     }
 
     /// Marks the first existing keys within the bounds as deleted, and returns them. One call takes
@@ -213,7 +240,7 @@ impl KeyOrder {
         block.remove(place.slot);
         self.keys -= 1;
         self.last = place;
-        self.merge_or_remove_block(place);
+        self.merge_around(place);
     }
 
     /// The number of keys within the bounds that exist now.
@@ -333,21 +360,42 @@ impl KeyOrder {
         self.chunks.insert(chunk + 1, upper);
     }
 
-    /// Cleans up after a removal: removes an empty block or chunk, and merges small neighbouring
-    /// blocks.
-    fn merge_or_remove_block(&mut self, KeyPosition { chunk, block, .. }: KeyPosition) {
-        let blocks = &mut self.chunks[chunk].blocks;
-        if blocks[block].keys.is_empty() {
-            blocks.remove(block);
-        } else if let Some(next) = blocks.get(block + 1)
-            && blocks[block].keys.len() + next.keys.len() <= BLOCK_KEYS / 2
-        {
-            let next = blocks.remove(block + 1);
-            blocks[block].append(next);
+    /// Cleans up after a removal: removes an empty block or chunk, and merges a small one with its neighbours.
+    fn merge_around(&mut self, KeyPosition { chunk, block, .. }: KeyPosition) {
+        let changed = &mut self.chunks[chunk];
+        if changed.blocks[block].keys.is_empty() {
+            changed.blocks.remove(block);
         }
-        if blocks.is_empty() {
+        // The next one comes first, because a merge with the previous one would move this one.
+        changed.merge_blocks(block);
+        changed.merge_blocks(block.saturating_sub(1));
+
+        if changed.blocks.is_empty() {
             self.chunks.remove(chunk);
         }
+        self.merge_chunks(chunk);
+        self.merge_chunks(chunk.saturating_sub(1));
+    }
+
+    /// Merges this chunk with the next one, if both exist and are small.
+    fn merge_chunks(&mut self, chunk: usize) {
+        if let Some([lower, upper]) = self.chunks.get(chunk..chunk + 2)
+            && lower.blocks.len() + upper.blocks.len() <= CHUNK_BLOCKS / 2
+        {
+            let mut upper = self.chunks.remove(chunk + 1);
+            let lower = &mut self.chunks[chunk];
+            let seam = lower.blocks.len() - 1;
+            lower.blocks.append(&mut upper.blocks);
+            lower.live += upper.live;
+            lower.merge_blocks(seam);
+        }
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn allocated_bytes(&self) -> usize {
+        let keys = self.chunks.iter().flat_map(|chunk| &chunk.blocks).map(|block| block.keys.capacity());
+        let blocks = self.chunks.iter().map(|chunk| chunk.blocks.capacity());
+        keys.sum::<usize>() * size_of::<SlottedKey>() + blocks.sum::<usize>() * size_of::<Block>()
     }
 }
 

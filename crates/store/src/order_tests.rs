@@ -4,7 +4,6 @@ use std::collections::btree_map::Entry;
 use proptest::prelude::*;
 
 use super::*;
-use crate::histories::Slot;
 use crate::index::Key;
 
 /// Keys that are close to each other, so that blocks fill up and become empty.
@@ -127,6 +126,36 @@ fn keys_in_order_fill_their_blocks_and_chunks_split() {
     let blocks = order.chunks.iter().flat_map(|chunk| &chunk.blocks);
     let not_full = blocks.filter(|block| block.keys.len() < BLOCK_KEYS).count();
     assert!(not_full <= 1, "{not_full} blocks have room left");
+}
+
+fn assert_compact(order: &KeyOrder) {
+    let (bytes, keys) = (order.allocated_bytes(), order.len());
+    assert!(bytes <= 20_000 + keys * 3 * size_of::<SlottedKey>(), "{bytes} bytes for {keys} keys");
+}
+
+#[test]
+fn a_few_survivors_share_their_blocks_and_chunks() {
+    let name = |number: u32| Key::from(format!("job-{number:06}").into_bytes());
+    for (one_in, is_ascending) in [(100, true), (100, false), (5_000, true), (5_000, false)] {
+        let mut order = KeyOrder::default();
+        (0..100_000).for_each(|number| order.insert(slotted(name(number)), true));
+
+        let numbers = (0..100_000).map(|number| if is_ascending { number } else { 99_999 - number });
+        numbers.filter(|number| number % one_in > 0).for_each(|number| order.remove(&name(number)));
+        assert_compact(&order);
+        let survivors = (0..100_000).step_by(one_in as usize).map(name);
+        assert!(order.live_from(Bound::Unbounded).map(|key| key.key.clone()).eq(survivors));
+        assert_eq!(order.live(), order.len());
+    }
+}
+
+#[test]
+fn descending_keys_behind_a_full_block_share_their_blocks() {
+    let (mut order, mut model) = (KeyOrder::default(), BTreeMap::new());
+    take(Edit::Insert(0, BLOCK_KEYS as u16), &mut order, &mut model);
+    (1_000..21_000).rev().for_each(|number| take(Edit::Insert(number, 1), &mut order, &mut model));
+    check(&order, &model, 100, 15_000);
+    assert_compact(&order);
 }
 
 #[test]

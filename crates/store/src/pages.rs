@@ -14,7 +14,7 @@ use std::ops::Range;
 use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
-pub use self::verify::verify_all;
+pub use self::verify::{scan, verify_all};
 use crate::database::invalid;
 
 pub const PAGE_BYTES: u64 = 4096;
@@ -252,15 +252,23 @@ impl<'a> Page<'a> {
         self.end_of(count, start, self.tree.value_bytes, list)
     }
 
+    fn end_of_branch_keys(self, count: usize) -> usize {
+        // A branch has a header of 8 bytes, then a checksum and a page number for each child, then its keys.
+        let list = 8 + (CHECKSUM_BYTES + 8) * (self.count() + 1);
+        let width = self.tree.key_bytes;
+        self.end_of(count, list + self.list_bytes(width), width, list)
+    }
+
+    /// No key below this child of a branch is greater than the result. The last child has no such bound.
+    fn upper_bound(self, child: usize) -> Option<&'a [u8]> {
+        let key = self.bytes.get(self.end_of_branch_keys(child)..self.end_of_branch_keys(child + 1));
+        key.filter(|_| child < self.count())
+    }
+
     fn checksum(self) -> Option<u128> {
         let end = match *self.bytes.first()? {
             LEAF => self.end_of_values(self.count()),
-            BRANCH => {
-                // A branch has a header of 8 bytes, then a checksum and a page number for each child, then its keys.
-                let list = 8 + (CHECKSUM_BYTES + 8) * (self.count() + 1);
-                let width = self.tree.key_bytes;
-                self.end_of(self.count(), list + self.list_bytes(width), width, list)
-            }
+            BRANCH => self.end_of_branch_keys(self.count()),
             _ => return None,
         };
         self.bytes.get(..end).map(XxHash3_128::oneshot)

@@ -35,7 +35,7 @@ pub fn queue_of(key: &[u8], lease: i64) -> Option<&[u8]> {
 /// The waiters in one queue, each with its create revision.
 type Waiters = BTreeSet<(Revision, Bytes)>;
 
-#[derive(Default)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Queues {
     /// No queue is empty.
     by_prefix: BTreeMap<Bytes, Waiters>,

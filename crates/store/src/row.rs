@@ -33,6 +33,12 @@ impl RowId {
         Self { revision, sub }
     }
 
+    /// Decodes the key as redb stores it in a page.
+    pub fn from_stored_key(key: &[u8]) -> Self {
+        let revision = key.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        Self { revision, sub: key.last_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes)) }
+    }
+
     pub fn to_key(self) -> (u64, u32) {
         (self.revision, self.sub)
     }

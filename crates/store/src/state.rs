@@ -10,12 +10,10 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::RwLock;
 
 use super::backend::CorruptionFlag;
-use super::checkpoint::Checkpoint;
-use super::compression::StoredRow;
-use super::database::{View, redb_error};
+use super::database::View;
 use super::hash::Marks;
 use super::idempotency::ResponseCache;
-use super::index::{IndexBuilder, Key, KeyIndex, Latest};
+use super::index::KeyIndex;
 use super::leases::Leases;
 use super::meta::Meta;
 use super::pins::Pins;
@@ -26,12 +24,8 @@ use super::times::Times;
 use super::types::{AppliedState, KeyValue, ReadError};
 use bellwether_base::env::Disk;
 use bellwether_base::env::fenced_disk;
-use bellwether_base::env::workers::Workers;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Revision};
-
-/// The number of rows that one step reads from the database while the previous step fills the index.
-const VERSIONS_PER_STEP: usize = 500;
 
 pub(super) struct StoreState {
     pub index: KeyIndex,
@@ -61,83 +55,6 @@ pub(super) struct StoreState {
 }
 
 impl StoreState {
-    /// Loads the state that the database holds, with the help of the checkpoint if possible.
-    pub fn open(
-        view: Arc<View>,
-        checkpoint: io::Result<Option<Checkpoint>>,
-        workers: &Workers,
-    ) -> io::Result<Self> {
-        let followed =
-            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.catch_up(&view, workers)).transpose());
-        match followed {
-            Ok(Some(state)) => return Ok(state),
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole database")
-            }
-        }
-        Self::load(view, workers)
-    }
-
-    /// Loads the state that the database holds. Reads every row to build the index.
-    pub fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
-        let leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
-        Self::continued(view, IndexBuilder::default(), leases, 0, workers)
-    }
-
-    /// Loads the state that the database holds. `index` and `leases` already have the rows up to
-    /// revision `upto`, so only later rows are read.
-    pub fn continued(
-        view: Arc<View>,
-        mut index: IndexBuilder,
-        mut leases: Leases,
-        upto: Revision,
-        workers: &Workers,
-    ) -> io::Result<Self> {
-        let read = |index: &mut dyn FnMut(Vec<(Key, Latest, i64)>) -> io::Result<()>| {
-            let mut versions = Vec::with_capacity(VERSIONS_PER_STEP);
-            let start = RowId::first_of(upto.saturating_add(1));
-            for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
-                let (id, encoded) = entry.map_err(redb_error)?;
-                let stored = StoredRow::decode(encoded.value())?;
-                let latest = Latest::of(RowId::from_key(id.value()), &stored);
-                let row = stored.without_value();
-                versions.push((Key::from(row.key), latest, row.lease));
-                if versions.len() == VERSIONS_PER_STEP {
-                    index(std::mem::replace(&mut versions, Vec::with_capacity(VERSIONS_PER_STEP)))?;
-                }
-            }
-            index(versions)
-        };
-
-        // One stage reads the rows while the other adds them to the index.
-        let mut rows_read = 0;
-        workers.pipe("rows", read, |versions| {
-            index.record(versions.iter().map(|(key, latest, _)| (key, *latest)));
-            versions
-                .iter()
-                .for_each(|(key, latest, lease)| leases.attach(key, *lease, latest.create_revision));
-            rows_read += versions.len() as u64;
-            Ok(())
-        })?;
-
-        Ok(Self {
-            index: index.in_order(),
-            leases,
-            responses: ResponseCache::load(view.response_headers()?)?,
-            times: Times::load(view.times()?),
-            rows_read,
-            tail: Tail::default(),
-            applied: view.meta.applied(),
-            revision: view.meta.revision,
-            visible: view.meta.revision,
-            compacted: view.meta.compacted,
-            compacted_before: view.meta.compacted,
-            needs_replies: false,
-            view,
-        })
-    }
-
     /// Whether the newest versions of all keys are those at this revision.
     pub fn is_exactly(&self, at: Revision) -> bool {
         self.revision == at

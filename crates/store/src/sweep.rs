@@ -112,7 +112,7 @@ struct ScannedRow {
 }
 
 /// Runs one step of the sweep, and records the progress in `meta`. If the step begins a new pass,
-/// that pass goes up to `goal`. Returns the removed rows.
+/// that pass goes up to `goal`. Returns the removed rows, oldest first.
 pub(super) fn step(
     rows: &mut RowsWriter<'_>,
     meta: &mut Meta,
@@ -121,7 +121,7 @@ pub(super) fn step(
 ) -> io::Result<Vec<Swept>> {
     let sweep = meta.sweep().toward(goal);
     let (start, end) = (sweep.next_row(), RowId::last_of(sweep.goal));
-    let limit = STEP_ROWS.max((rows.len().map_err(redb_error)? / STEP_DIVISOR) as usize);
+    let limit = step_rows(rows.len().map_err(redb_error)?);
     let affordable = shared.disk.free_bytes().map_or(usize::MAX, |free| (free / ROOM_PER_ROW) as usize);
     let limit = limit.min(affordable.max(1));
     let scanned = read_rows(rows, start, end, limit)?;
@@ -155,9 +155,16 @@ pub(super) fn step(
             meta.remove_rows(StoredRow::decode(removed.value())?.bytes());
         }
     }
-    here.append(&mut before);
     meta.set_sweep(Sweep { reached, ..sweep });
-    Ok(here)
+
+    // The index must forget a key's value before its tombstone.
+    before.append(&mut here);
+    Ok(before)
+}
+
+/// The number of rows that a step looks at in a database with this many, unless the disk is nearly full.
+pub(super) fn step_rows(rows: u64) -> usize {
+    STEP_ROWS.max((rows / STEP_DIVISOR) as usize)
 }
 
 fn read_rows(rows: &RowsWriter<'_>, start: RowId, end: RowId, limit: usize) -> io::Result<Vec<ScannedRow>> {

@@ -7,6 +7,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -27,6 +28,7 @@ use bellwether_base::env::fenced_disk;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::workers::Worker;
 use bellwether_base::free_space;
+use bellwether_base::types::Revision;
 
 /// A tail of this size, in bytes, is flushed at once. One transaction also has at most about this
 /// size, unless a single log entry is larger. Larger transactions would delay the log's fsyncs on
@@ -39,6 +41,12 @@ pub(super) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 
 const CHECKPOINT_DIVISOR: u64 = 8;
 /// Like [`CHECKPOINT_DIVISOR`], for the checkpoint when the node stops and has nothing else to do.
 const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
+/// A checkpoint with fewer swept rows than this costs a boot at most 10 MB of memory for them.
+pub(super) const MIN_OUTDATED_ROWS: u64 = if cfg!(test) { 1_000 } else { 40_000 };
+/// A sweep looks at this many rows for each row that is flushed, so that it catches up whatever the load...
+const SWEPT_PER_FLUSHED_ROW: u64 = 2;
+/// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes.
+const MAX_PACED_FLUSH: Duration = Duration::from_millis(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -65,6 +73,7 @@ pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Datab
         shared,
         workers: workers.clone(),
         new_rows,
+        swept_rows: 0,
         checkpoint_writer: None,
         rebuilding: None,
         reclaimable: Reclaimable::unknown(),
@@ -79,6 +88,8 @@ pub(super) struct Flusher {
     /// The number of rows in the database that are in no checkpoint, not even in one that is being
     /// written.
     new_rows: u64,
+    /// The number of rows that sweeps have removed since the last checkpoint began.
+    swept_rows: u64,
     checkpoint_writer: Option<CheckpointWriter>,
     rebuilding: Option<Rebuilder>,
     pub(super) reclaimable: Reclaimable,
@@ -124,6 +135,7 @@ impl Flusher {
     /// every replica there is a view of the database exactly at the mark.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         let (durable, rows_before) = (self.shared.log_durable(), self.new_rows);
+        let started = Instant::now();
         let mut is_behind = false;
         while !is_behind && self.flush_batch()? {
             // Under a heavy load the tail never runs empty. The callers must get their response anyway, because
@@ -133,12 +145,27 @@ impl Flusher {
                 state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
 
+        self.pace_sweep(self.new_rows - rows_before, started)?;
         self.pace_checkpoint(self.new_rows - rows_before);
         if is_behind {
             self.shared.schedule.skip_pause();
             return Ok(());
         }
         self.advance_rebuild()
+    }
+
+    /// Takes further steps of a sweep after a flush of this many rows, which has taken one step itself. Otherwise bulk
+    /// writes would fill the index faster than compactions empty it.
+    fn pace_sweep(&mut self, rows: u64, started: Instant) -> io::Result<()> {
+        let step_rows = sweep::step_rows(self.shared.state.read().index.size().1) as u64;
+        for _ in 1..rows * SWEPT_PER_FLUSHED_ROW / step_rows {
+            let meta = self.shared.state.read().view.meta.clone();
+            if started.elapsed() >= MAX_PACED_FLUSH || self.sweep_goal(&meta).is_none() {
+                break;
+            }
+            self.commit(Vec::new(), meta)?;
+        }
+        Ok(())
     }
 
     /// Gives the checkpoint its share of the worker after a flush of this many rows. With [`CHECKPOINT_DIVISOR`]
@@ -150,17 +177,27 @@ impl Flusher {
         while self.advance_checkpoint(CHECKPOINT_ROWS, CHECKPOINT_DIVISOR) && written(self) < goal {}
     }
 
-    /// Runs one transaction, with one step of a sweep. Returns true if a mark or the size ended the
-    /// transaction, so that another one must follow.
+    /// Flushes the next entries. Returns true if a mark or the size ended the transaction, so that another one must
+    /// follow.
     fn flush_batch(&mut self) -> io::Result<bool> {
-        let started = Instant::now();
-        let (entries, mut meta) = self.next_batch();
+        let (entries, meta) = self.next_batch();
+        self.commit(entries, meta)
+    }
+
+    /// How far a sweep may go in the next transaction, or `None` if it must not take a step.
+    fn sweep_goal(&self, meta: &Meta) -> Option<Revision> {
         // A checkpoint or a smaller file is being written, and the versions that it still needs
         // must not be removed.
         let may_sweep = self.checkpoint_writer.is_none() && self.rebuilding.is_none();
         // While an older view is open, such as that of a backup, a sweep only takes space.
         let is_affordable = || self.database.view_count() == 1 || self.has_free(free_space::SWEEP_BYTES);
-        let goal = self.shared.sweep_goal(&meta).filter(|_| may_sweep && is_affordable());
+        self.shared.sweep_goal(meta).filter(|_| may_sweep && is_affordable())
+    }
+
+    /// Runs one transaction with these entries and one step of a sweep. See [`Flusher::flush_batch`] for the result.
+    fn commit(&mut self, entries: Vec<Arc<TailEntry>>, mut meta: Meta) -> io::Result<bool> {
+        let started = Instant::now();
+        let goal = self.sweep_goal(&meta);
         if entries.is_empty() && goal.is_none() {
             self.schedule_remaining_work();
             return Ok(false);
@@ -202,11 +239,22 @@ impl Flusher {
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
         self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);
         self.reclaimable.note_removed(swept.len());
+        self.note_swept(swept.len() as u64, view.row_count()?);
         self.publish_view(view, entries, swept);
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();
         marked.into_iter().for_each(|marked| self.shared.marks.publish(marked));
         Ok(stopped_at_mark || is_full)
+    }
+
+    /// Removes the checkpoint once more rows are swept than remain. A boot reads a checkpoint into memory before it can
+    /// check it, and would need the memory for keys that are long gone.
+    fn note_swept(&mut self, rows: u64, remaining: u64) {
+        self.swept_rows += rows;
+        if rows > 0 && self.swept_rows > remaining.max(MIN_OUTDATED_ROWS) {
+            // Like a checkpoint that cannot be written, one that stays is no reason to stop.
+            let _ = checkpoint::remove(&*self.shared.disk);
+        }
     }
 
     /// The next applied entries that the log has on disk, up to a mark, and the database's meta record
@@ -304,15 +352,17 @@ impl Flusher {
         // The count starts again even if this checkpoint fails, so a failed checkpoint is not
         // retried at once.
         self.new_rows = 0;
+        self.swept_rows = 0;
         let view = self.shared.state.read().view.clone();
         self.checkpoint_writer = CheckpointWriter::begin(&self.shared.disk, &view)?;
         Ok(self.checkpoint_writer.is_none())
     }
 
-    /// Completes the checkpoint that is being written, and writes another one if many rows came
+    /// Completes the checkpoint that is being written, and writes another one if many rows came or went
     /// after its beginning.
     fn final_checkpoint(&mut self) -> io::Result<()> {
         self.guarded(Self::flush)?;
+        self.new_rows += std::mem::take(&mut self.swept_rows);
         for _ in 0..2 {
             while self.advance_checkpoint(0, FINAL_CHECKPOINT_DIVISOR) {}
         }

@@ -16,11 +16,12 @@ use crate::coordinators::SimulatedNodes;
 use crate::environment::Environment;
 use crate::guests::Guests;
 use crate::lab::Lab;
+use crate::leaks;
 use crate::liveness;
 use crate::observer::Observer;
 use crate::operator;
 use crate::placement;
-use crate::plan::{Plan, Removals};
+use crate::plan::{Fault, Plan, Removals};
 use crate::runner;
 use crate::tally::{Counts, Tally};
 use crate::trace::{self, Fingerprint};
@@ -211,7 +212,15 @@ fn execute(
         add_client(&mut sim, "lab", lab.clone().run(workload.clone()));
     }
     let mut cluster = Cluster::new(sim, plan, failures, lab.clone(), tally);
-    let result = drive(&mut cluster, plan, workload);
+    let mut result = drive(&mut cluster, plan, &plan.faults, workload);
+    if result.is_ok() && failures.borrow().is_empty() {
+        let (check, failures) = (leaks::check(plan.nodes(), plan.convergence_timeout), failures.clone());
+        add_client(&mut cluster.sim, "leaks", async move {
+            let failure = check.await.err();
+            failures.borrow_mut().extend(failure);
+        });
+        result = drive(&mut cluster, plan, &[], workload);
+    }
     let simulated = cluster.sim.elapsed();
     workload.coordination.kinds().into_iter().for_each(|kind| tally.add(kind));
     let mut fired = tally.counts();
@@ -228,8 +237,14 @@ fn add_client(sim: &mut turmoil::Sim<'_>, name: &str, client: impl Future<Output
     });
 }
 
-fn drive(cluster: &mut Cluster<'_>, plan: &Plan, workload: &Workload) -> Result<(), String> {
-    let mut faults = plan.faults.iter().peekable();
+/// Runs the cluster until all clients have ended.
+fn drive(
+    cluster: &mut Cluster<'_>,
+    plan: &Plan,
+    faults: &[(Duration, Fault)],
+    workload: &Workload,
+) -> Result<(), String> {
+    let mut faults = faults.iter().peekable();
     let mut restart_at = plan.ends;
     loop {
         let now = cluster.sim.elapsed();

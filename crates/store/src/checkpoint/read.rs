@@ -8,8 +8,8 @@ use prost::Message;
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, record};
 use crate::database::{View, invalid};
 use crate::frame::{self, Kind};
-use crate::index::{History, IndexBuilder, Key, Older, SortedKeys};
-use crate::leases::Leases;
+use crate::index::{History, Key, Older, SortedKeys};
+use crate::load::LoadedKeys;
 use crate::row::RowId;
 use crate::state::StoreState;
 use crate::sweep::Sweep;
@@ -20,9 +20,7 @@ use bellwether_base::types::Revision;
 /// A complete and intact checkpoint, which may still not belong to the database.
 pub struct Checkpoint {
     header: Header,
-    keys: IndexBuilder,
-    /// The keys that have a lease.
-    leases: Vec<(Key, i64, u64)>,
+    keys: LoadedKeys,
 }
 
 /// Reads the checkpoint, or returns `None` if there is no file or an older version has written it.
@@ -53,14 +51,15 @@ pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
     if footer != counted || !frames.at_end() {
         return Err(invalid("the checkpoint does not match its footer"));
     }
-    Ok(Some(Checkpoint { header, keys: parts.keys.into(), leases: parts.leases }))
+    let keys = LoadedKeys { index: parts.keys.into(), leased: parts.leases.into_iter().collect() };
+    Ok(Some(Checkpoint { header, keys }))
 }
 
 /// The parts of a checkpoint that have been read so far.
 #[derive(Default)]
 struct Parts {
     keys: SortedKeys,
-    leases: Vec<(Key, i64, u64)>,
+    leases: Vec<(Key, i64)>,
     versions: u64,
 }
 
@@ -74,7 +73,7 @@ impl Parts {
                 return Err(invalid("a key of the checkpoint is out of place"));
             }
             if lease != 0 {
-                self.leases.push((key.clone(), lease, history.latest().create_revision));
+                self.leases.push((key.clone(), lease));
             }
             self.versions += 1 + history.older().count() as u64;
             self.keys.push(key, history);
@@ -88,18 +87,14 @@ impl Checkpoint {
     /// checkpoint does not belong to the database, or if the result does not match the database.
     pub fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
         self.check_applicable(view)?;
-        self.sweep(view)?;
-        let mut leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
-        for (key, lease, created) in &self.leases {
-            leases.attach(key, *lease, *created);
+
+        // Remove the versions that sweeps have removed from the database since the checkpoint.
+        let sweep = view.meta.sweep();
+        if sweep.reached != self.swept() {
+            let swept = SweptVersions { view, sweep };
+            self.keys.index = self.keys.index.retain(|history| swept.prune(history))?;
         }
-        let state = StoreState::continued(view.clone(), self.keys, leases, self.header.revision, workers)?;
-        // Each version is a row of the database. So nearly any mistake above makes the two counts differ.
-        let (versions, rows) = (state.index.size().1, view.row_count()?);
-        match versions == rows {
-            true => Ok(state),
-            false => Err(invalid(format!("it yields {versions} rows, but the database has {rows}"))),
-        }
+        StoreState::continued(view.clone(), self.keys, self.header.revision, workers)
     }
 
     /// Checks that the checkpoint belongs to this database, and that all later changes of the database
@@ -112,9 +107,10 @@ impl Checkpoint {
         if revision > view.meta.revision {
             return Err(invalid("it is ahead of the database"));
         }
-        let (swept, now) = (self.swept(), view.meta.sweep().reached);
-        // A sweep beyond the checkpoint may have removed rows that are not in the checkpoint.
-        if now < swept || (now > swept && now > RowId::last_of(revision)) {
+        let (swept, now) = (self.swept(), view.meta.sweep());
+        // A pass beyond the checkpoint removes rows because of later ones, which the checkpoint does not have.
+        let is_beyond = now.goal.max(now.reached.revision) > revision;
+        if now.reached < swept || (now.reached > swept && is_beyond) {
             return Err(invalid("rows after it were compacted"));
         }
         let last = self.header.last.map(RowId::from).unwrap_or_default();
@@ -128,22 +124,12 @@ impl Checkpoint {
     fn swept(&self) -> RowId {
         self.header.swept.map(RowId::from).unwrap_or_default()
     }
-
-    /// Removes the versions that sweeps have removed from the database since the checkpoint.
-    fn sweep(&mut self, view: &View) -> io::Result<()> {
-        if view.meta.sweep().reached == self.swept() {
-            return Ok(());
-        }
-        let swept = SweptVersions { view, sweep: view.meta.sweep(), upto: self.header.revision };
-        self.keys.retain(|history| swept.prune(history))
-    }
 }
 
-/// Decides which versions the sweeps have removed. The rows up to revision `upto` are known.
+/// Decides which versions the sweeps have removed.
 struct SweptVersions<'a> {
     view: &'a View,
     sweep: Sweep,
-    upto: Revision,
 }
 
 impl SweptVersions<'_> {
@@ -167,32 +153,15 @@ impl SweptVersions<'_> {
             }
         }
         *history = History::new(kept, latest);
-        let gone = match latest.is_live() {
-            true => self.is_latest_gone(latest.id)?,
-            false => self.is_tombstone_gone(latest.id)?,
-        };
-        Ok(!gone)
+        Ok(latest.is_live() || !self.is_tombstone_gone(latest.id)?)
     }
 
     /// At the revision that the sweep has reached, tombstones may still exist. If so, only the
     /// database knows.
     fn is_tombstone_gone(&self, id: RowId) -> io::Result<bool> {
         match id.revision == self.sweep.reached.revision {
-            true => self.is_missing(id),
+            true => Ok(self.view.row_crc(id)?.is_none()),
             false => Ok(id < self.sweep.reached),
         }
-    }
-
-    /// A later row may have replaced this one, but later rows are not known here. Only the database
-    /// knows.
-    fn is_latest_gone(&self, id: RowId) -> io::Result<bool> {
-        match self.sweep.has_removed(id, RowId::first_of(self.upto.saturating_add(1))) {
-            true => self.is_missing(id),
-            false => Ok(false),
-        }
-    }
-
-    fn is_missing(&self, id: RowId) -> io::Result<bool> {
-        Ok(self.view.row_crc(id)?.is_none())
     }
 }

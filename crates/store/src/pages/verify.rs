@@ -1,4 +1,4 @@
-//! Verifies every page of the last commit, and reads the file about once for that.
+//! Verifies the pages of the last commit, or scans one of its tables, and reads the file about once for either.
 //!
 //! Compactions scatter the leaves of a tree over the file, so a walk in the order of the keys would make a random
 //! read for each. But a leaf's checksum is in its branch, and only one page in a hundred is a branch. So the branches
@@ -34,22 +34,37 @@ struct Walk<'a> {
     file: &'a dyn File,
     file_bytes: u64,
     trees: Vec<Tree>,
+    /// The children of a branch are skipped if this refuses their upper bound.
+    is_wanted: &'a dyn Fn(&[u8]) -> bool,
 }
+
+type OnLeaf<'a> = dyn FnMut(Page<'_>) -> io::Result<()> + 'a;
+type OnItem<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
 /// Fails with `InvalidData` if a checksum does not match, and with `UnexpectedEof` if a page is missing.
 pub fn verify_all(file: &dyn File) -> io::Result<()> {
-    let mut header = [0; HEADER_BYTES];
-    file.read_at(0, &mut header)?;
-    let mut walk = Walk { file, file_bytes: file.len()?, trees: Vec::new() };
-
-    let catalogs = walk.leaves_of(&catalogs_in(current_slot(&header)?))?;
-    let mut tables = Vec::new();
-    walk.verify_to_the_leaves(catalogs, &mut |leaf| {
-        tables.extend(leaf.items().map(|(_, definition)| Tree::defined_by(definition)));
-    })?;
-
+    let mut walk = Walk::of(file)?;
+    let tables = walk.tables(None)?;
     let leaves = walk.leaves_of(&tables)?;
-    walk.verify_to_the_leaves(leaves, &mut |_| {})
+    walk.verify_to_the_leaves(leaves, &mut |_| Ok(()))
+}
+
+/// Visits the wanted keys of a table with their values, in the order of the file. If `is_wanted` accepts a key, it
+/// must accept all greater ones.
+pub fn scan(
+    file: &dyn File,
+    table: &str,
+    is_wanted: &dyn Fn(&[u8]) -> bool,
+    each: &mut OnItem<'_>,
+) -> io::Result<()> {
+    let mut walk = Walk::of(file)?;
+    let tables = walk.tables(Some(table))?;
+
+    walk.is_wanted = is_wanted;
+    let leaves = walk.leaves_of(&tables)?;
+    walk.verify_to_the_leaves(leaves, &mut |leaf| {
+        leaf.items().filter(|(key, _)| is_wanted(key)).try_for_each(|(key, value)| each(key, value))
+    })
 }
 
 /// The commit that redb will open.
@@ -77,7 +92,26 @@ impl Unverified {
     }
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn of(file: &'a dyn File) -> io::Result<Self> {
+        Ok(Self { file, file_bytes: file.len()?, trees: Vec::new(), is_wanted: &|_| true })
+    }
+
+    /// Verifies the catalogs, and returns the table with this name, or all tables.
+    fn tables(&mut self, only: Option<&str>) -> io::Result<Vec<Tree>> {
+        let mut header = [0; HEADER_BYTES];
+        self.file.read_at(0, &mut header)?;
+        let catalogs = self.leaves_of(&catalogs_in(current_slot(&header)?))?;
+
+        let mut tables = Vec::new();
+        self.verify_to_the_leaves(catalogs, &mut |leaf| {
+            let chosen = leaf.items().filter(|(name, _)| only.is_none_or(|only| only.as_bytes() == *name));
+            tables.extend(chosen.map(|(_, definition)| Tree::defined_by(definition)));
+            Ok(())
+        })?;
+        Ok(tables)
+    }
+
     /// Verifies the branches of these trees, and returns the pages below them.
     fn leaves_of(&mut self, trees: &[Tree]) -> io::Result<Vec<Unverified>> {
         let mut leaves = Vec::new();
@@ -86,8 +120,8 @@ impl Walk<'_> {
             self.trees.push(*tree);
             let mut level = vec![Unverified::of(root, self.trees.len() - 1)];
             // All leaves of a tree have the same depth, so one page tells what a level consists of.
-            while !self.verify(&mut level[..1], &mut |_| {})?.is_empty() {
-                level = self.verify(&mut level, &mut |_| {})?;
+            while !self.verify(&mut level[..1], &mut |_| Ok(()))?.is_empty() {
+                level = self.verify(&mut level, &mut |_| Ok(()))?;
             }
 
             // The shorter list is the one that is copied.
@@ -100,11 +134,7 @@ impl Walk<'_> {
     }
 
     /// Nothing relies on the shape of a tree: if one of these pages is a branch, its children follow.
-    fn verify_to_the_leaves(
-        &self,
-        mut pages: Vec<Unverified>,
-        on_leaf: &mut dyn FnMut(Page<'_>),
-    ) -> io::Result<()> {
+    fn verify_to_the_leaves(&self, mut pages: Vec<Unverified>, on_leaf: &mut OnLeaf<'_>) -> io::Result<()> {
         while !pages.is_empty() {
             pages = self.verify(&mut pages, on_leaf)?;
         }
@@ -112,11 +142,7 @@ impl Walk<'_> {
     }
 
     /// Verifies the pages in the order of the file. Returns the children of those that are branches.
-    fn verify(
-        &self,
-        pages: &mut [Unverified],
-        on_leaf: &mut dyn FnMut(Page<'_>),
-    ) -> io::Result<Vec<Unverified>> {
+    fn verify(&self, pages: &mut [Unverified], on_leaf: &mut OnLeaf<'_>) -> io::Result<Vec<Unverified>> {
         pages.sort_unstable_by_key(|page| page.bytes.start);
         let mut children = Vec::new();
         let mut buffer = Vec::new();
@@ -134,15 +160,19 @@ impl Walk<'_> {
                     return Err(mismatch());
                 }
                 match bytes[0] {
-                    BRANCH => {
-                        children.extend(page.children().map(|link| Unverified::of(link, expected.tree)))
-                    }
-                    LEAF => on_leaf(page),
+                    BRANCH => children.extend(self.wanted_children(page, expected.tree)),
+                    LEAF => on_leaf(page)?,
                     kind => unreachable!("a page of kind {kind} has no checksum"),
                 }
             }
         }
         Ok(children)
+    }
+
+    fn wanted_children(&self, branch: Page<'_>, tree: usize) -> impl Iterator<Item = Unverified> {
+        let is_skipped = |child: &usize| branch.upper_bound(*child).is_some_and(|key| !(self.is_wanted)(key));
+        let skipped = (0..branch.count()).take_while(is_skipped).count();
+        branch.children().skip(skipped).map(move |link| Unverified::of(link, tree))
     }
 
     /// Reads from the first of these pages to the last one.

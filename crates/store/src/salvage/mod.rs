@@ -113,8 +113,7 @@ fn copy_rows(
             Ok(())
         }
         Visit::Item { key, value } => {
-            let sub = key.last_chunk().map_or(0, |sub| u32::from_le_bytes(*sub));
-            let id = RowId { revision: field(key, 0)?, sub };
+            let id = RowId::from_stored_key(key);
             let row = StoredRow::decode(value)?.read(|row| row.to_row())?;
 
             if is_in_gap {

@@ -164,6 +164,59 @@ async fn an_aged_database_is_read_once_and_in_large_pieces() {
 }
 
 #[tokio::test]
+async fn the_rows_of_an_aged_database_are_scanned_in_large_pieces() {
+    let bytes = aged(4000).await;
+    let scan = |after: Revision| {
+        let (file, mut revisions) = (Observed::new(&bytes, None), Vec::new());
+        let revision_of = |key: &[u8]| row::RowId::from_stored_key(key).revision;
+        let mut note = |key: &[u8], _: &[u8]| {
+            revisions.push(revision_of(key));
+            Ok(())
+        };
+        pages::scan(&*file, "rows", &|key| revision_of(key) > after, &mut note).expect("intact");
+        (revisions, file.reads.load(Ordering::Relaxed), file.bytes.load(Ordering::Relaxed))
+    };
+
+    let (mut all, reads, read_bytes) = scan(0);
+    assert!(!all.is_sorted(), "compactions have scattered the rows");
+    assert!(read_bytes / reads > 10 * PAGE_BYTES as u64, "{read_bytes} bytes in {reads} reads");
+
+    // Each of these revisions is another place in a leaf, or its boundary.
+    all.sort_unstable();
+    for wanted in 0..40 {
+        let (older, newer) = all.split_at(all.len() - wanted);
+        let (mut found, _, bytes) = scan(older[older.len() - 1]);
+        found.sort_unstable();
+        assert_eq!(found, newer);
+        assert!(bytes < read_bytes / 10, "{bytes} bytes for {wanted} rows");
+    }
+}
+
+/// A boot finds the versions of a key out of order, and must still give it the lease and the place of the newest.
+#[tokio::test(start_paused = true)]
+async fn a_boot_sorts_the_scattered_versions_of_each_key() {
+    let (mut fixture, mut rng) = (Fixture::new(), SmallRng::seed_from_u64(1));
+    fixture.apply((1..=3).map(|lease| grant(lease, 1_000_000)).collect());
+    for _ in 0..8 {
+        let earlier = fixture.store.revision();
+        for _ in 0..300 {
+            let waiter = rng.random_range(1..=3);
+            let key = Bytes::from(format!("lock {}/{waiter:x}", rng.random_range(0..20)));
+            let lease = if rng.random() { waiter } else { 0 };
+            let value = Bytes::from(vec![0; 500]);
+            let write = Command::from(Op::Put(Put { key: key.clone(), value, lease, ..Put::default() }));
+            fixture.apply_one(if rng.random_ratio(1, 4) { delete(key, "") } else { write });
+        }
+        fixture.apply_one(compact(earlier));
+        fixture.flush_all().await;
+        compaction::sweep_to_the_end(&fixture).await;
+
+        fixture = fixture.kill();
+        checkpoints::same_as_all_rows(&fixture.store);
+    }
+}
+
+#[tokio::test]
 async fn a_bad_sector_matters_only_in_a_page_that_is_in_use() {
     let bytes = aged(160).await;
     let free = crate::free_pages::find(&*file_with(&bytes)).expect("an allocator");

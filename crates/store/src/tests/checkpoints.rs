@@ -4,39 +4,24 @@
 
 use super::checkpoint::{CHECKPOINT_FILE, CheckpointWriter};
 use super::compaction::sweep_to_the_end;
-use super::index::{Latest, Older};
 use super::*;
 
-/// A key, its lease, and its versions.
-type Entry = (Vec<u8>, i64, Vec<Older>, Latest);
-
-fn entries(state: &StoreState) -> Vec<Entry> {
-    let entry = |(key, history): (&[u8], &index::History)| {
-        (key.to_vec(), state.leases.of_key(key), history.older().collect(), history.latest())
-    };
-    state.index.after(None).map(entry).collect()
-}
-
-/// All leases with their keys.
-fn leased(state: &StoreState) -> Vec<(i64, Lease, Vec<Bytes>)> {
-    state.leases.iter().map(|(id, lease)| (id, lease, state.leases.keys(id).cloned().collect())).collect()
-}
-
-/// Checks that a store that was just opened has the same index as its database, row by row. Returns
+/// Checks that a store without unflushed changes has the same index as its database, row by row. Returns
 /// the number of rows that the boot had to read.
 pub fn same_as_all_rows(store: &Store) -> u64 {
     let state = store.inner.shared.state.read();
-    let read = StoreState::load(state.view.clone(), &Workers::Threads).expect("loads");
-    assert_eq!(entries(&state), entries(&read));
-    assert_eq!(leased(&state), leased(&read));
-    assert_eq!(state.index.live(), read.index.live());
-    assert_eq!(state.index.size(), read.index.size());
-    assert_eq!(state.index.size().1, state.view.row_count().expect("counts"));
+    let reopened = testing::reopen(&state.view).expect("loads");
+    assert_eq!(testing::compare(&state, &reopened), Ok(()));
     state.rows_read
 }
 
 fn rows(store: &Store) -> u64 {
     store.inner.shared.state.read().view.row_count().expect("counts")
+}
+
+fn write_checkpoint(fixture: &Fixture, bytes: &[u8]) {
+    let file = fixture.disk.boot().open(CHECKPOINT_FILE, true).expect("opens");
+    file.set_len(0).and_then(|()| file.write_synced(0, bytes)).expect("writes");
 }
 
 /// A store with a checkpoint, and with keys that have several versions. One of the keys is deleted.
@@ -127,9 +112,7 @@ async fn rows_swept_by_an_unfinished_pass_leave_the_index() {
             (steps, removed) = (steps + 1, removed + before - rows(&fixture.store));
             fixture = fixture.kill();
             let read = same_as_all_rows(&fixture.store);
-            let useful =
-                fixture.store.inner.shared.state.read().view.meta.sweep().reached <= row::RowId::last_of(at);
-            assert!(!useful || read < 60, "{read} rows were read after step {steps}");
+            assert_eq!(read < 60, goal <= at, "{read} rows were read after step {steps}");
         }
     }
     assert!(steps > 2 && removed > 200, "{steps} steps, {removed} rows removed");
@@ -153,8 +136,7 @@ async fn a_sweep_beyond_the_checkpoint_makes_it_useless() {
 async fn a_checkpoint_of_another_database_is_ignored() {
     let (one, other) = (with_checkpoint().await, with_checkpoint().await);
     let foreign = one.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
-    let file = other.disk.boot().open(CHECKPOINT_FILE, true).expect("opens");
-    file.set_len(0).and_then(|()| file.write_synced(0, &foreign)).expect("writes");
+    write_checkpoint(&other, &foreign);
     let other = other.kill();
     assert_eq!(same_as_all_rows(&other.store), rows(&other.store));
 }
@@ -190,21 +172,21 @@ async fn a_corrupt_checkpoint_is_ignored() {
     let fixture = with_checkpoint().await.kill();
     assert_eq!(same_as_all_rows(&fixture.store), 0, "whole, it is of use");
     let len = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint").len() as u64;
+    let whole = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
     let mut fixture = fixture;
     for offset in (0..len).step_by(11) {
+        write_checkpoint(&fixture, &whole);
         fixture.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
         fixture = fixture.kill();
         assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store), "a bit flipped at {offset}");
-        fixture.disk.flip(CHECKPOINT_FILE, offset, 0x10).expect("flips");
+        assert_eq!(fixture.disk.contents(CHECKPOINT_FILE), None, "the next boot need not read it");
     }
-    let whole = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
-    let file = |fixture: &Fixture| fixture.disk.boot().open(CHECKPOINT_FILE, false).expect("opens");
-    for cut in (0..len).step_by(7) {
-        file(&fixture).set_len(cut).expect("cuts");
+    for cut in (0..whole.len()).step_by(7) {
+        write_checkpoint(&fixture, &whole[..cut]);
         fixture = fixture.kill();
         assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store), "cut at {cut}");
     }
-    file(&fixture).write_synced(0, &whole).expect("writes");
+    write_checkpoint(&fixture, &whole);
     assert_eq!(same_as_all_rows(&fixture.kill().store), 0, "whole again, it is of use again");
 }
 

@@ -9,6 +9,13 @@ pub async fn sweep_to_the_end(fixture: &Fixture) {
     }
 }
 
+/// Compacts the whole history, including the tombstones of the last revision, and waits for the sweep.
+pub async fn compact_everything(fixture: &mut Fixture) {
+    fixture.apply(vec![put("clock", "tick"), compact(fixture.store.revision() + 1)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(fixture).await;
+}
+
 pub fn rows_in_database(store: &Store) -> usize {
     store.inner.shared.state.read().view.all_rows().expect("reads").count()
 }
@@ -44,6 +51,7 @@ async fn a_long_sweep_takes_many_steps_and_goes_on_after_a_crash() {
     for _ in 0..50 {
         fixture.apply((0..200).map(|n| put(format!("key {n}"), "value")).collect());
     }
+    fixture.flush_all().await;
     fixture.apply(vec![compact(fixture.store.revision())]);
     fixture.flush_all().await;
     let hash = fixture.store.state_hash().expect("hashes");

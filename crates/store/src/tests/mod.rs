@@ -14,6 +14,7 @@ mod fuzz;
 mod idempotency;
 mod key_history;
 mod marks;
+mod memory;
 mod model;
 mod properties;
 mod queues;

@@ -280,9 +280,16 @@ proptest! {
             world.fixture.flush_all().await;
             compaction::sweep_to_the_end(&world.fixture).await;
             world.check();
+            checkpoints::same_as_all_rows(&world.fixture.store);
             // This restart has only the database.
             world.fixture = world.fixture.crash();
             world.check();
+
+            // Keys that outlive a compaction leave no trace in memory.
+            compaction::compact_everything(&mut world.fixture).await;
+            world.fixture.apply_one(delete("\0", "\0"));
+            compaction::compact_everything(&mut world.fixture).await;
+            checkpoints::same_as_all_rows(&world.fixture.store);
         });
     }
 }

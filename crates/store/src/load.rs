@@ -1,0 +1,152 @@
+//! Loads the state that the database holds, at a boot and after a snapshot.
+//!
+//! Most of the work is the key index, which needs every row that no `checkpoint` has. Compactions scatter the rows
+//! over the file, so reading them in the order of their revisions would cost a request to the disk for each page.
+//! They are read in the order of the file instead, and the index sorts the versions of each key at the end.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use super::checkpoint::Checkpoint;
+use super::compression::StoredRow;
+use super::database::{View, invalid};
+use super::idempotency::ResponseCache;
+use super::index::{IndexBuilder, Key, KeyIndex, Latest};
+use super::leases::Leases;
+use super::row::RowId;
+use super::state::StoreState;
+use super::tail::Tail;
+use super::times::Times;
+use bellwether_base::env::workers::Workers;
+use bellwether_base::types::Revision;
+
+/// The number of rows that one step reads from the database while the previous step fills the index.
+const VERSIONS_PER_STEP: usize = 500;
+
+/// What the index needs of a row.
+pub(super) struct LoadedRow {
+    key: Key,
+    version: Latest,
+    lease: i64,
+}
+
+impl LoadedRow {
+    pub fn decode(id: RowId, encoded: &[u8]) -> io::Result<Self> {
+        let stored = StoredRow::decode(encoded)?;
+        let row = stored.without_value();
+        Ok(Self { key: Key::from(row.key), version: Latest::of(id, &stored), lease: row.lease })
+    }
+}
+
+/// The keys that are loaded so far.
+#[derive(Default)]
+pub(super) struct LoadedKeys {
+    pub index: IndexBuilder,
+    /// The keys whose newest version has a lease.
+    pub leased: BTreeMap<Key, i64>,
+}
+
+impl LoadedKeys {
+    /// Adds rows, in any order.
+    pub fn add(&mut self, rows: Vec<LoadedRow>) {
+        self.index.prefetch(rows.iter().map(|row| &row.key));
+        for LoadedRow { key, version, lease } in rows {
+            if self.index.add(&key, version) {
+                match lease {
+                    0 => self.leased.remove(&key),
+                    _ => self.leased.insert(key, lease),
+                };
+            }
+        }
+    }
+
+    /// Makes the index and the leases, once all rows of the view are added.
+    pub fn finish(self, view: &View) -> io::Result<(KeyIndex, Leases)> {
+        let index = self.index.in_order();
+
+        // Each version is a row of the database. So nearly any mistake makes the two counts differ.
+        let (versions, rows) = (index.size().1, view.row_count()?);
+        if versions != rows {
+            return Err(invalid(format!("it yields {versions} rows, but the database has {rows}")));
+        }
+
+        let mut leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
+        for (key, lease) in self.leased {
+            let latest = index.latest(&key).ok_or_else(|| invalid("a deleted key has a lease"))?;
+            leases.attach(&key, lease, latest.create_revision);
+        }
+        Ok((index, leases))
+    }
+}
+
+impl StoreState {
+    /// Loads the state with the help of the checkpoint, if possible.
+    pub fn open(
+        view: Arc<View>,
+        checkpoint: io::Result<Option<Checkpoint>>,
+        workers: &Workers,
+    ) -> io::Result<Self> {
+        let followed =
+            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.catch_up(&view, workers)).transpose());
+        match followed {
+            Ok(Some(state)) => return Ok(state),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole database")
+            }
+        }
+        Self::load(view, workers)
+    }
+
+    /// Loads the state from all rows.
+    pub fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
+        Self::continued(view, LoadedKeys::default(), 0, workers)
+    }
+
+    /// Loads the state from `keys`, which has the rows up to revision `upto`, and from the later rows. Nothing may
+    /// write to the database meanwhile.
+    pub fn continued(
+        view: Arc<View>,
+        mut keys: LoadedKeys,
+        upto: Revision,
+        workers: &Workers,
+    ) -> io::Result<Self> {
+        let read = |add: &mut dyn FnMut(Vec<LoadedRow>) -> io::Result<()>| {
+            let mut rows = Vec::with_capacity(VERSIONS_PER_STEP);
+            view.scan_rows_after(upto, &mut |id, encoded| {
+                rows.push(LoadedRow::decode(id, encoded)?);
+                if rows.len() == VERSIONS_PER_STEP {
+                    add(std::mem::replace(&mut rows, Vec::with_capacity(VERSIONS_PER_STEP)))?;
+                }
+                Ok(())
+            })?;
+            add(rows)
+        };
+
+        // One stage reads the rows while the other adds them to the index.
+        let mut rows_read = 0;
+        workers.pipe("rows", read, |rows| {
+            rows_read += rows.len() as u64;
+            keys.add(rows);
+            Ok(())
+        })?;
+
+        let (index, leases) = keys.finish(&view)?;
+        Ok(Self {
+            index,
+            leases,
+            responses: ResponseCache::load(view.response_headers()?)?,
+            times: Times::load(view.times()?),
+            rows_read,
+            tail: Tail::default(),
+            applied: view.meta.applied(),
+            revision: view.meta.revision,
+            visible: view.meta.revision,
+            compacted: view.meta.compacted,
+            compacted_before: view.meta.compacted,
+            needs_replies: false,
+            view,
+        })
+    }
+}

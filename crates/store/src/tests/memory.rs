@@ -1,0 +1,91 @@
+//! A store needs memory for what it holds, not for all that it ever held.
+
+use super::checkpoint::CHECKPOINT_FILE;
+use super::checkpoints::same_as_all_rows;
+use super::compaction::{compact_everything, rows_in_database};
+use super::*;
+
+fn job(number: u64) -> String {
+    format!("jobs/{number:059}")
+}
+
+fn add_jobs(fixture: &mut Fixture, numbers: std::ops::Range<u64>) {
+    fixture.apply(numbers.map(|number| put(job(number), "1")).collect());
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_that_outlive_a_compaction_leave_the_index() {
+    let mut fixture = Fixture::new();
+    add_jobs(&mut fixture, 0..3_000);
+    compact_everything(&mut fixture).await;
+
+    fixture.apply((0..3_000).filter(|number| number % 100 > 0).map(|it| delete(job(it), "")).collect());
+    compact_everything(&mut fixture).await;
+    assert_eq!((fixture.store.old_versions(), fixture.store.index_memory().history_bytes), (0, 0));
+    same_as_all_rows(&fixture.store);
+
+    // The survivors have moved to other slots.
+    let listed = fixture
+        .store
+        .range(&RangeQuery {
+            range: KeyRange::of_request(&"jobs/".into(), &"jobs0".into()),
+            ..everything(None)
+        })
+        .expect("readable");
+    let survivors = (0..3_000).step_by(100).map(|number| (Bytes::from(job(number)), number + 2));
+    assert!(listed.kvs.into_iter().map(|kv| (kv.key, kv.mod_revision)).eq(survivors));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_was_busy_once_gives_its_memory_back() {
+    let mut fixture = Fixture::new();
+    fixture.apply((0..5_000).map(|_| put("busy", "1")).collect());
+    fixture.apply_one(compact(fixture.store.revision() - 3));
+    fixture.flush_all().await;
+    compaction::sweep_to_the_end(&fixture).await;
+    same_as_all_rows(&fixture.store);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_turns_the_memory_of_keys_into_history() {
+    let mut fixture = Fixture::new();
+    add_jobs(&mut fixture, 0..1_000);
+    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 240_000, history_bytes: 0 });
+
+    fixture.apply_one(delete("jobs/", "jobs0"));
+    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 0, history_bytes: 240_000 });
+
+    add_jobs(&mut fixture, 0..1_000);
+    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 240_000, history_bytes: 40_000 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_sweep_keeps_up_with_bulk_writes() {
+    let mut fixture = Fixture::new();
+    for round in 0..10 {
+        let earlier = fixture.store.revision();
+        add_jobs(&mut fixture, round * 500..(round + 1) * 500);
+        fixture.apply(vec![delete("jobs/", "jobs0"), compact(earlier)]);
+        fixture.flush_all().await;
+    }
+    let rows = rows_in_database(&fixture.store);
+    assert!(rows <= 3_000, "{rows} of 10,000 rows are left");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_boot_reads_a_checkpoint_of_keys_that_are_long_gone() {
+    let mut fixture = Fixture::new();
+    add_jobs(&mut fixture, 0..worker::MIN_OUTDATED_ROWS);
+    fixture.apply(vec![delete("jobs/", "jobs0"), put("kept", "1")]);
+    fixture.flush_all().await;
+    fixture.store.checkpoint().await.expect("a checkpoint");
+
+    fixture.apply_one(compact(fixture.store.revision()));
+    fixture.flush_all().await;
+    compaction::sweep_to_the_end(&fixture).await;
+    assert_eq!(fixture.disk.contents(CHECKPOINT_FILE), None);
+
+    // A clean stop writes a new one, although no row was added.
+    fixture.store.checkpoint().await.expect("a checkpoint");
+    assert_eq!(same_as_all_rows(&fixture.kill().store), 0);
+}
