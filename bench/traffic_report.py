@@ -37,6 +37,7 @@ def recovery_row(title: str, form: str) -> str:
     with tempfile.TemporaryDirectory() as directory:
         history = scenario.play(form, Path(directory))
     cells = [*(recovery(history, name) for name in scenario.FAULTS), f"{len(history.avoidable_errors()):,}"]
+    cells.append(f"{history.slowest_local_read():.2f} s")
     return f"| {title} | {scenario.RATES[form]:,} | {' | '.join(cells)} |"
 
 
@@ -89,12 +90,13 @@ Measured with the release build and Python {platform.python_version()}, on {os.c
 ## Recovery
 
 Calls arrive at a fixed rate, without waiting for each other, through one client with TLS, a login, default timeouts and \
-{scenario.DESCRIPTORS:,} descriptors. Half of them are linearizable reads, and half are increments. The table shows the seconds \
+{scenario.DESCRIPTORS:,} descriptors. Half of them are linearizable reads, and half are increments. Every tenth call comes with a local read. The table shows the seconds \
 from the cluster's recovery until no new call fails or takes more than {SLOW_SECONDS} s, in one run. *Never* means not within \
 {scenario.CALM_SECONDS - 1} s.
 
-| client | calls a second | leader killed | leader frozen | all nodes silent for {scenario.SILENT_SECONDS} s | failed calls while a majority answered |
-|---|---:|---:|---:|---:|---:|"""
+| client | calls a second | leader killed | leader frozen | all nodes silent for {scenario.SILENT_SECONDS} s | two nodes down for {scenario.QUORUM_LOSS_SECONDS} s \
+| failed calls while a majority answered | slowest local read with two nodes down |
+|---|---:|---:|---:|---:|---:|---:|---:|"""
     middle = f"""
 ## CPU time of one get in Python
 

@@ -14,6 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 import bellwether
 
 THREADS = 200
+# Local reads have threads of their own, or else they would wait for those of the stuck writes.
+LOCAL_READ_THREADS = 50
 OPTIONS = {"cacert": "ca.crt", "user": "root", "password": "secret"}
 LOCK = {"name": "traffic", "ttl": 10, "on_lost": lambda: say("lost")}
 
@@ -24,12 +26,12 @@ def say(word, *details):
 
 
 @contextlib.contextmanager
-def reporting(number):
+def reporting(number, prefix=""):
     try:
         yield
-        say("ok", number)
+        say(f"{prefix}ok", number)
     except bellwether.Error as error:
-        say("unknown" if isinstance(error, bellwether.OutcomeUnknownError) else "failed", number, error)
+        say(prefix + ("unknown" if isinstance(error, bellwether.OutcomeUnknownError) else "failed"), number, error)
 
 
 def request(client, number):
@@ -52,13 +54,18 @@ async def with_asyncio(endpoints, rate):
         with reporting(number):
             await request(client, number)
 
+    async def read_locally(number: int) -> None:
+        with reporting(number, "local-"):
+            await client.get("color", stale=True)
+
     calls = set()
     async with bellwether.AsyncClient(endpoints, **OPTIONS) as client, client.lock(**LOCK):
         for number, early in schedule(rate):
             if early > 0:
                 await asyncio.sleep(early)
-            calls.add(task := asyncio.create_task(call(number)))
-            task.add_done_callback(calls.discard)
+            for work in [call] if number % 10 else [call, read_locally]:
+                calls.add(task := asyncio.create_task(work(number)))
+                task.add_done_callback(calls.discard)
         await asyncio.gather(*calls)
 
 
@@ -67,10 +74,21 @@ def with_threads(endpoints, rate):
         with reporting(number):
             request(client, number)
 
-    with bellwether.Client(endpoints, **OPTIONS) as client, client.lock(**LOCK), ThreadPoolExecutor(THREADS) as pool:
+    def read_locally(number: int) -> None:
+        with reporting(number, "local-"):
+            client.get("color", stale=True)
+
+    with (
+        bellwether.Client(endpoints, **OPTIONS) as client,
+        client.lock(**LOCK),
+        ThreadPoolExecutor(THREADS) as pool,
+        ThreadPoolExecutor(LOCAL_READ_THREADS) as readers,
+    ):
         for number, early in schedule(rate):
             time.sleep(max(early, 0))
             pool.submit(call, number)
+            if number % 10 == 0:
+                readers.submit(read_locally, number)
 
 
 if __name__ == "__main__":

@@ -1,11 +1,13 @@
-"""Calls arrive at a fixed rate while the leader is killed, while it is frozen, and while all nodes are silent.
+"""Calls arrive at a fixed rate while the leader is killed or frozen, all nodes are silent, and the quorum is lost.
 
 The client has TLS, a login and 1,024 descriptors, and holds a lock. Its even calls are linearizable reads, and each odd
-one increments a key of its own. It ends with its input, and prints these lines, in which TIME is Unix time:
+one increments a key of its own. With every tenth call, it also makes a local read. It ends with its input, and prints
+these lines, in which TIME is Unix time:
 
     began TIME
     lost TIME
     ok|unknown|failed TIME NUMBER [ERROR]
+    local-ok|local-failed TIME NUMBER [ERROR]
 """
 
 import contextlib
@@ -15,6 +17,7 @@ import signal
 import ssl
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 from dataclasses import dataclass, field
@@ -30,6 +33,8 @@ DESCRIPTORS = 1024
 CALM_SECONDS = 10
 FROZEN_SECONDS = 5
 SILENT_SECONDS = 15
+# Longer than the clients' timeouts, so that their backlog of writes reaches its full size.
+QUORUM_LOSS_SECONDS = 15
 
 
 @dataclass
@@ -47,20 +52,31 @@ class Fault:
     recovered_at: float
     """When a majority had a leader again."""
 
+    def overlaps(self, call: Call) -> bool:
+        return call.ended_at >= self.began_at and call.due_at <= self.recovered_at
+
 
 @dataclass
 class History:
     faults: dict[str, Fault] = field(default_factory=dict)
     calls: list[Call] = field(default_factory=list)
+    local_reads: list[Call] = field(default_factory=list)
+    most_descriptors: int = 0
     lock_lost_at: float = float("inf")
     counts: dict[int, int] = field(default_factory=dict)
     """How often the increment with each number was applied."""
 
     def avoidable_errors(self) -> list[str]:
-        """Those of the calls during which a majority answered all the time."""
-        silence = self.faults["silent"]
-        failed = [call for call in self.calls if call.outcome != "ok"]
-        return [it.error for it in failed if it.ended_at < silence.began_at or it.due_at > silence.recovered_at]
+        """Those of the calls during which a majority answered all the time, or any node for a local read."""
+        silence, loss = self.faults["silent"], self.faults["quorum lost"]
+        calls = [call for call in self.calls if not loss.overlaps(call)] + self.local_reads
+        return [call.error for call in calls if call.outcome != "ok" and not silence.overlaps(call)]
+
+    def slowest_local_read(self) -> float:
+        """The seconds of the slowest one that was due while two nodes were down."""
+        began_at = self.faults["quorum lost"].began_at
+        reads = [read for read in self.local_reads if began_at < read.due_at < began_at + QUORUM_LOSS_SECONDS]
+        return max(read.ended_at - read.due_at for read in reads)
 
 
 class Cluster:
@@ -119,8 +135,32 @@ class Cluster:
         self.leader()
         return Fault(began_at, time.time())
 
+    def lose_quorum(self) -> Fault:
+        leader, began_at = self.leader(), time.time()
+        victims = [leader, min(self.nodes.names.keys() - {leader})]
+        for node in victims:
+            self.nodes.kill(node)
+        time.sleep(QUORUM_LOSS_SECONDS)
+        for node in victims:
+            self.nodes.spawn(node)
+        self.leader()
+        return Fault(began_at, time.time())
 
-FAULTS = {"killed": Cluster.kill_leader, "frozen": Cluster.freeze_leader, "silent": Cluster.silence_all}
+
+FAULTS = {
+    "killed": Cluster.kill_leader,
+    "frozen": Cluster.freeze_leader,
+    "silent": Cluster.silence_all,
+    "quorum lost": Cluster.lose_quorum,
+}
+
+
+def count_descriptors(client: subprocess.Popen[bytes], history: History) -> None:
+    """During an outage, calls fail anyway, so their errors would not show that the client has run out."""
+    with contextlib.suppress(OSError):
+        while client.returncode is None:
+            history.most_descriptors = max(history.most_descriptors, len(os.listdir(f"/proc/{client.pid}/fd")))
+            time.sleep(0.1)
 
 
 def play(form: str, directory: Path) -> History:
@@ -134,6 +174,7 @@ def play(form: str, directory: Path) -> History:
         cluster.start()
         with subprocess.Popen(command, cwd=directory, stdin=subprocess.PIPE, stdout=file) as client:
             try:
+                threading.Thread(target=count_descriptors, args=[client, history], daemon=True).start()
                 eventually(output.read_text, what="the client begins")
                 time.sleep(CALM_SECONDS / 2)
                 for name, inject in FAULTS.items():
@@ -158,5 +199,6 @@ def read_output(output, rate, history):
         if word == "lost":
             history.lock_lost_at = float(at)
         else:
-            number = int(rest[0])
-            history.calls.append(Call(number, began_at + number / rate, float(at), word, " ".join(rest[1:])))
+            number, outcome = int(rest[0]), word.removeprefix("local-")
+            calls = history.calls if outcome == word else history.local_reads
+            calls.append(Call(number, began_at + number / rate, float(at), outcome, " ".join(rest[1:])))

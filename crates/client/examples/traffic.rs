@@ -27,9 +27,12 @@ async fn main() -> Result<(), Error> {
     let began = Instant::now();
     println!("began {}", unix_seconds());
     let mut calls = JoinSet::new();
-    for number in (0..).take_while(|_| !input.is_finished()) {
+    for number in (0_u32..).take_while(|_| !input.is_finished()) {
         sleep_until(began + interval * number).await;
         calls.spawn(call(client.clone(), number));
+        if number.is_multiple_of(10) {
+            calls.spawn(read_locally(client.clone(), number));
+        }
     }
     calls.join_all().await;
     Ok(())
@@ -45,6 +48,13 @@ async fn call(client: Client, number: u32) {
         Ok(()) => println!("ok {} {number}", unix_seconds()),
         Err(error @ Error::Unknown { .. }) => println!("unknown {} {number} {error}", unix_seconds()),
         Err(error) => println!("failed {} {number} {error}", unix_seconds()),
+    }
+}
+
+async fn read_locally(client: Client, number: u32) {
+    match client.get("color", &ReadOptions::default()).await {
+        Ok(_) => println!("local-ok {} {number}", unix_seconds()),
+        Err(error) => println!("local-failed {} {number} {error}", unix_seconds()),
     }
 }
 
