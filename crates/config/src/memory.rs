@@ -2,7 +2,7 @@
 //!
 //! The OOM killer terminates a process that needs more memory than its container may use. After a restart, the same
 //! load would get it killed again. So a node with such a limit has smaller caches and buffers, and
-//! [`Memory::within`] is the only place that decides how small.
+//! [`Memory`] is the only place that decides how small.
 //!
 //! Example: in a container of 128 MiB, the node itself takes 32 MiB. An eighth of the other 96 MiB is
 //! for values that were read recently, and another eighth for writes that wait.
@@ -98,6 +98,17 @@ impl Memory {
             history_revisions: full.history_revisions.min(free / 8 / REVISION_BYTES),
             watches: if limit == usize::MAX { full.watches } else { MIN_WATCHES.max(free / 4 / WATCH_BYTES) },
         })
+    }
+
+    /// The memory that the key index may take before the leader compacts early. `limit` is that of the container or
+    /// the machine, and `peak_live_bytes` the most that existing keys have taken.
+    #[doc(hidden)]
+    pub fn index_bytes(limit: u64, peak_live_bytes: u64) -> u64 {
+        // Logins and full buffers need more than an idle node. And one that installs a snapshot has two indexes.
+        let share = limit.saturating_sub(MIN_LIMIT_BYTES as u64) / 5 * 2;
+        // However many keys there are, they may have their `history_revisions`. Deleting them takes no memory, and
+        // so must not cost the history that can undo it.
+        share.max(peak_live_bytes + limit.saturating_sub(OWN_BYTES as u64) / 7)
     }
 }
 

@@ -235,7 +235,7 @@ pub struct Settings {
 
     /// How long old versions of keys can be read and watched. Then they are compacted. 0 means no limit of
     /// age. Only the setting of the leader counts [default: 31 days, and less if the changes take more than
-    /// 256 MiB or a quarter of the free space, but at least an hour]
+    /// 256 MiB or a quarter of the free space, but at least an hour if that fits the memory]
     #[arg(long, env = "BELLWETHER_HISTORY_AGE_MS", value_name = "MS", value_parser = units::milliseconds)]
     pub history_age_ms: Option<u64>,
 

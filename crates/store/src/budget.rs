@@ -1,10 +1,23 @@
-//! The memory for changes that the database does not have yet. The store only counts it, and its callers wait.
+//! The memory of the key index, and of changes that the database does not have yet. The store only counts it, and its
+//! callers compact or wait.
 
 use std::sync::atomic::Ordering;
 
-use super::Store;
+use super::{IndexMemory, Store};
 
 impl Store {
+    #[doc(hidden)]
+    pub fn index_memory(&self) -> IndexMemory {
+        self.inner.shared.state.read().index.memory()
+    }
+
+    /// Whether the index still has versions that a compaction has discarded.
+    #[doc(hidden)]
+    pub fn is_sweeping(&self) -> bool {
+        let state = self.inner.shared.state.read();
+        state.view.meta.sweep().is_behind(state.compacted)
+    }
+
     /// The size of the changes that are applied but not yet in the database, without deletions.
     pub fn tail_bytes(&self) -> u64 {
         self.inner.shared.tail_bytes.load(Ordering::Relaxed)

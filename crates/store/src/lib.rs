@@ -128,7 +128,6 @@ pub use backup::{
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
-#[doc(hidden)]
 pub use index::IndexMemory;
 pub use leases::{implicit_lease_id, is_implicit_lease};
 pub use preflight::{CheckedDatabase, CorruptDatabase};
@@ -211,10 +210,7 @@ impl Store {
         let (checkpoint, file) = found.map_or((Ok(None), None), |found| (found.checkpoint, Some(found.file)));
         let database = Database::open(&disk, file, recent_bytes)?;
         let state = StoreState::open(Arc::new(database.view()?), checkpoint, workers)?;
-        if state.rows_read == state.view.row_count()? {
-            // The checkpoint was of no use, but each later boot would need the memory to read it.
-            checkpoint::remove(&*disk)?;
-        }
+        checkpoint::remove_if_unused(&*disk, &state)?;
         let shared = Arc::new(SharedStore::new(state, disk, database.corruption.clone(), metrics));
         #[cfg(any(test, feature = "testing"))]
         testing::register(&shared);
@@ -530,18 +526,6 @@ impl Store {
     pub fn old_versions(&self) -> u64 {
         let state = self.inner.shared.state.read();
         state.index.size().1.saturating_sub(state.index.live())
-    }
-
-    #[doc(hidden)]
-    pub fn index_memory(&self) -> IndexMemory {
-        self.inner.shared.state.read().index.memory()
-    }
-
-    /// Whether the index still has versions that a compaction has discarded.
-    #[doc(hidden)]
-    pub fn is_sweeping(&self) -> bool {
-        let state = self.inner.shared.state.read();
-        state.view.meta.sweep().is_behind(state.compacted)
     }
 
     /// The hash of the whole state, without logically compacted rows. Reads every row.

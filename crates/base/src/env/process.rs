@@ -23,6 +23,12 @@ pub fn resident_bytes() -> Option<u64> {
     platform::usage(std::process::id()).map(|usage| usage.resident_bytes)
 }
 
+/// The memory of this process's container, or of the machine if that is less.
+pub fn usable_memory() -> Option<u64> {
+    let machine = platform::machine_memory().map(|machine| machine.total_bytes);
+    memory_limit().into_iter().chain(machine).min()
+}
+
 /// Reads the usage of this process. Returns `None` if it is unavailable, as in a container without `/proc`.
 pub fn usage() -> Option<ProcessUsage> {
     let pid = std::process::id();

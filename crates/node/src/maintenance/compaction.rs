@@ -10,7 +10,10 @@
 //! Example: by default, the changes of the last hour can be read in any case. Older ones stay for up
 //! to 31 days, as long as they are small enough. So a store with settings keeps its changes for a
 //! month, and a store with a thousand writes a second for little more than an hour. Only if the
-//! store is about to fill its quota or its disk, even younger changes go, because refusing writes would be worse.
+//! store is about to fill its quota, its disk or the [`memory`], even younger changes go, because refusing writes would
+//! be worse.
+
+mod memory;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +23,13 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::lease_clock::LeaseClock;
 use crate::writes::Writes;
+use bellwether_base::env::{Workers, process};
 use bellwether_base::proto::log::{Compact, command::Op};
 use bellwether_base::size::size;
 use bellwether_base::types::{Revision, Role};
 use bellwether_store::Times;
 
+use self::memory::MemoryBudget;
 use super::disk::DiskSpace;
 use super::replaced_bytes::ReplacedBytes;
 
@@ -43,7 +48,7 @@ const MIN_AGE: Duration = Duration::from_secs(3600);
 /// Without `HISTORY_AGE_MS`, history is kept for this time if it is small enough.
 const MAX_AGE: Duration = Duration::from_secs(31 * 24 * 3600);
 /// The most bytes of history that are kept for longer than [`MIN_AGE`]: a million changes of small
-/// values. They take 30 MB of memory and up to 1 GB of disk.
+/// values. They take up to 1 GB of disk, and 30 MB of memory, or five times that if they delete ever-new keys.
 const LONG_HISTORY_BYTES: u64 = 256 * 1024 * 1024;
 /// The part of the room on the disk, or of the quota, that this history may take.
 const FREE_SPACE_DIVISOR: u64 = 4;
@@ -201,8 +206,12 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
     let mut ticks = consensus.ticks(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
     let mut replaced = ReplacedBytes::default();
+    // A simulated node must not look at the real machine.
+    let is_real = matches!(space.workers, Workers::Threads);
+    let mut budget = MemoryBudget::new(if is_real { process::usable_memory } else { || None });
     loop {
         ticks.tick().await;
+        let excess = budget.check(store).filter(|_| retention.is_default);
         if consensus.role() != Role::Leader {
             continue;
         }
@@ -215,9 +224,9 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
             keys: stats.keys,
             old_versions: store.old_versions(),
         };
-        let (usual, mut early) = store.with_times(|times| {
+        let (usual, mut early, older_half) = store.with_times(|times| {
             let history = History { now_ms, revision, compacted, times, free_bytes };
-            (retention.goal(&history), retention.goal_under_pressure(&history, room))
+            (retention.goal(&history), retention.goal_under_pressure(&history, room), history.older_half())
         });
         if let Some(gain) = retention.emergency_gain(room, free_bytes)
             && frees_more_than(&space, &mut replaced, gain).await
@@ -232,7 +241,15 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
                 size(free_bytes)
             );
         }
-        if let Some(revision) = usual.max(early) {
+
+        let mut goal = usual.max(early);
+        if let Some((excess, half)) = excess.zip(older_half)
+            && Some(half.revision) > goal
+        {
+            budget.log(excess, half);
+            goal = Some(half.revision);
+        }
+        if let Some(revision) = goal {
             let compact = Op::Compact(Compact { revision });
             if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
                 tracing::debug!(%error, "the compaction failed; it will be tried again");

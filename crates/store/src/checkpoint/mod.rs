@@ -28,6 +28,7 @@ pub(super) use read::{Checkpoint, read};
 pub(super) use write::CheckpointWriter;
 
 use super::row::RowId;
+use super::state::StoreState;
 use bellwether_base::env::Disk;
 
 pub(super) const CHECKPOINT_FILE: &str = "state.index";
@@ -89,4 +90,9 @@ struct Footer {
 pub(super) fn remove(disk: &dyn Disk) -> std::io::Result<()> {
     disk.remove(NEW_CHECKPOINT_FILE)?;
     disk.remove(CHECKPOINT_FILE)
+}
+
+/// Removes a checkpoint that was of no use to this boot, because each later one would need the memory to read it.
+pub(super) fn remove_if_unused(disk: &dyn Disk, loaded: &StoreState) -> std::io::Result<()> {
+    if loaded.rows_read == loaded.view.row_count()? { disk.remove(CHECKPOINT_FILE) } else { Ok(()) }
 }

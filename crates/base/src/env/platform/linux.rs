@@ -16,7 +16,7 @@ use rustix::fs::{Advice, FallocateFlags, MemfdFlags, fadvise, fallocate, memfd_c
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Pid, Signal};
 
-use super::{CpuLimit, Segments, Usage};
+use super::{CpuLimit, MachineMemory, Segments, Usage};
 
 /// The kernel reports at least this number if there is no limit of memory.
 const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -162,6 +162,23 @@ fn field(stat: &str, number: usize) -> Option<&str> {
 /// The rest of the line that begins with this name.
 fn named<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
+/// The size in a line such as `MemTotal: 1024 kB`.
+fn named_bytes(text: &str, name: &str) -> Option<u64> {
+    named(text, name)?.strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+pub fn anonymous_bytes() -> Option<u64> {
+    named_bytes(&read(std::process::id(), "status")?, "RssAnon:")
+}
+
+pub fn machine_memory() -> Option<MachineMemory> {
+    let info = fs::read_to_string("/proc/meminfo").ok()?;
+    Some(MachineMemory {
+        total_bytes: named_bytes(&info, "MemTotal:")?,
+        available_bytes: named_bytes(&info, "MemAvailable:")?,
+    })
 }
 
 pub fn memory_limit() -> Option<u64> {

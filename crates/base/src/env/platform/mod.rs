@@ -32,6 +32,14 @@ pub struct Usage {
     pub started_at: Duration,
 }
 
+/// The memory of the whole machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MachineMemory {
+    pub total_bytes: u64,
+    /// What programs can still get without swapping, including the page cache.
+    pub available_bytes: u64,
+}
+
 /// The CPU quota of a container or service.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CpuLimit {

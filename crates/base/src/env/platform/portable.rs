@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
-use super::{CpuLimit, Segments, Usage};
+use super::{CpuLimit, MachineMemory, Segments, Usage};
 
 /// Opens a file a second time, for writes that bypass the page cache and are durable when they return.
 pub fn open_direct(_file: &File) -> Option<File> {
@@ -46,6 +46,16 @@ pub fn disable_huge_pages() {}
 /// The memory that the container or service of this process may use, in bytes. `None` means that there is no
 /// limit. The memory of the machine does not count.
 pub fn memory_limit() -> Option<u64> {
+    None
+}
+
+/// Returns `None` on a system that swaps as much as it must, instead of killing a process.
+pub fn machine_memory() -> Option<MachineMemory> {
+    None
+}
+
+/// The resident memory of this process without the pages of files, which the kernel can drop.
+pub fn anonymous_bytes() -> Option<u64> {
     None
 }
 
