@@ -337,9 +337,9 @@ async fn low_memory() {
     let cluster = Cluster::new(1, &[]);
     cluster.start_version(0, &script).await;
     cluster.wait_leader().await;
-    let resident = cluster.get(0, "/v1/facts").await.json()["residentBytes"].as_u64().expect("a size");
+    let used = cluster.get(0, "/v1/facts").await.json()["anonymousBytes"].as_u64().expect("a size");
     for file in ["memory.max", "memory/memory.limit_in_bytes"] {
-        std::fs::write(groups.join(file), (resident * 9 / 10).to_string()).expect("written");
+        std::fs::write(groups.join(file), (used * 9 / 10).to_string()).expect("written");
     }
     finds(&cluster, "serious", "memory", &[0]).await;
 }

@@ -148,8 +148,12 @@ pub struct Facts {
     /// Writes that grow the data may be refused.
     pub lacks_room: bool,
     pub resident_bytes: Option<u64>,
+    /// The part of that memory which is not page cache, so that the kernel cannot reclaim it.
+    pub anonymous_bytes: Option<u64>,
     /// The limit of the container or service.
     pub memory_limit_bytes: Option<u64>,
+    /// The memory that programs on the machine can still get, including the page cache.
+    pub machine_available_bytes: Option<u64>,
     pub certificates: Vec<Certificate>,
     /// The settings that should be equal on all members.
     pub settings: BTreeMap<String, String>,

@@ -51,6 +51,35 @@ fn tolerance_counts_the_voters_that_work() {
 }
 
 #[test]
+fn memory_counts_against_the_container_or_the_machine_but_without_the_page_cache() {
+    const MIB: u64 = 1 << 20;
+    let verdict = |anonymous: Option<u64>, limit: Option<u64>, available: u64| {
+        let mut survey = healthy(3);
+        survey.facts[0] = Facts {
+            resident_bytes: Some(125 * MIB),
+            anonymous_bytes: anonymous.map(|mib| mib * MIB),
+            memory_limit_bytes: limit.map(|mib| mib * MIB),
+            machine_available_bytes: Some(available * MIB),
+            ..survey.facts[0].clone()
+        };
+        diagnose(&survey, &[]).findings.pop().map(|finding| (finding.severity, finding.evidence))
+    };
+    let finding = |severity, evidence: &str| Some((severity, evidence.to_owned()));
+
+    assert_eq!(verdict(Some(90), Some(128), 4000), None);
+    assert_eq!(
+        verdict(Some(105), Some(128), 4000),
+        finding(Severity::Warning, "It uses 110 MB, and is killed at 134 MB.")
+    );
+    assert_eq!(verdict(Some(105), None, 4000), None);
+    for limit in [None, Some(1024)] {
+        let evidence = "It uses 110 MB, and its machine has only 10 MB left.";
+        assert_eq!(verdict(Some(105), limit, 10), finding(Severity::Serious, evidence));
+    }
+    assert!(verdict(None, Some(128), 4000).is_some(), "an older version");
+}
+
+#[test]
 fn partitioned_followers_cannot_replace_the_leader_of_three() {
     for (size, tolerated) in [(3, 0), (5, 2)] {
         let mut survey = healthy(size);

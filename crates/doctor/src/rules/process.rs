@@ -14,8 +14,9 @@ const DELAY_MS: [f64; 2] = [50.0, 200.0];
 const STUCK_MS: f64 = 700.0;
 /// The share of the time in which the CPU quota ran out. Each time, all threads wait for the rest of the period.
 const THROTTLED_SHARE: [f64; 2] = [0.2, 0.5];
-/// The used part of the memory limit. The caches of a node are sized to stay well below it.
-const MEMORY_SHARE: [f64; 2] = [0.85, 0.95];
+/// The used part of the memory that a node can get. Its caches and its history are sized to stay below that. The
+/// kernel and the program's code need some of the rest, so the node is killed before it has reached all of it.
+const MEMORY_SHARE: [f64; 2] = [0.8, 0.9];
 
 pub fn is_core_stuck(facts: &Facts) -> bool {
     facts.core_delay_ms >= STUCK_MS
@@ -86,15 +87,29 @@ pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
 
 pub fn memory(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        let (used, limit) = facts.resident_bytes.zip(facts.memory_limit_bytes)?;
+        // Older versions report only a size that includes the page cache of their program.
+        let used = facts.anonymous_bytes.or(facts.resident_bytes)?;
+        let on_machine = facts.machine_available_bytes.map(|available| used.saturating_add(available));
+        let limit = facts.memory_limit_bytes.into_iter().chain(on_machine).min()?;
+        let severity = grade(used as f64 / limit as f64, MEMORY_SHARE)?;
+
+        let (bound, remedy) = match facts.memory_limit_bytes == Some(limit) {
+            true => (
+                format!("is killed at {}", words::size(limit)),
+                "Raise the limit of its container or service",
+            ),
+            false => (
+                format!("its machine has only {} left", words::size(limit - used)),
+                "Give its machine more memory",
+            ),
+        };
         Some(Finding {
-            severity: grade(used as f64 / limit as f64, MEMORY_SHARE)?,
+            severity,
             cause: Cause::Memory,
             nodes: vec![facts.node_id.clone()],
             title: format!("{} is running out of memory.", facts.node_id),
-            evidence: format!("It uses {}, and is killed at {}.", words::size(used), words::size(limit)),
-            advice: "Raise the limit of its container or service, or keep fewer keys and less history."
-                .to_owned(),
+            evidence: format!("It uses {}, and {bound}.", words::size(used)),
+            advice: format!("{remedy}, or keep fewer keys and less history."),
             command: cluster.command("du"),
         })
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bellwether_base::clients::Resource;
 use bellwether_base::env::tls::ConnectFault;
-use bellwether_base::env::{process, secret};
+use bellwether_base::env::{platform, process, secret};
 use bellwether_base::error::Result;
 use bellwether_base::types::{MemberId, Role};
 use bellwether_doctor::{
@@ -172,7 +172,9 @@ impl Session {
             free_inodes: node.world.disk.free_inodes(),
             lacks_room: self.lacks_room(),
             resident_bytes: process::resident_bytes(),
+            anonymous_bytes: platform::anonymous_bytes(),
             memory_limit_bytes: process::memory_limit(),
+            machine_available_bytes: platform::machine_memory().map(|machine| machine.available_bytes),
             certificates: self.certificates(),
             settings: shared_settings(config),
             backup_age_seconds: node.last_backup.age(BackupKind::Full, &node.world).map(|age| age.as_secs()),
