@@ -67,7 +67,11 @@ async fn a_deletion_that_does_not_fit_is_refused_and_works_in_parts() {
     );
     cluster.get(0, "/v1/keys?prefix=leak/&limit=1").await.expect_json(200, json!({"count": KEYS}));
 
+    let revision = async || cluster.get(0, "/key/none?consistency=linearizable").await.store_revision();
+    let before = revision().await.expect("a revision");
     run_ok(&[&del[..], &["--compact"]].concat());
+    let parts = revision().await.expect("a revision") - before;
+    assert!(parts < 60, "{parts} parts, each with a compaction, where 220 of the smallest would do");
     cluster
         .get(0, "/v1/keys?prefix=leak/&consistency=linearizable")
         .await

@@ -3,13 +3,39 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use bellwether_client::{Compare, Error, KeyRange, LockOptions, Op, Ttl, Txn, Value, WriteOptions};
+use bellwether_client::{
+    Compare, Error, KeyRange, LockOptions, Op, ReadOptions, Ttl, Txn, Value, WriteOptions,
+};
 use bellwether_testkit::{built, free_ports};
 use futures::StreamExt;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::support::{Cluster, Etcd, Lab, Request, WAIT_TIMEOUT, child, client, eventually, run_ok};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_local_read_does_not_wait_behind_writes_that_lack_a_quorum() {
+    let cluster = Cluster::started(3, &[]).await;
+    let client = client(&cluster);
+    client.put("color", Value::string("red"), &WriteOptions::default()).await.expect("written");
+    let leader = cluster.wait_leader().await;
+    cluster.wait_equal_hashes().await;
+    cluster.kill9(leader);
+    cluster.kill9((leader + 1) % 3);
+
+    // One poll lets each write take its turn, or its place in the queue.
+    let patient = WriteOptions { timeout: 10 * WAIT_TIMEOUT, ..WriteOptions::default() };
+    let mut writes = Vec::from_iter((0..300).map(|_| Box::pin(client.increment("visits", 1, &patient))));
+    for write in &mut writes {
+        assert!(futures::poll!(tokio::task::unconstrained(write)).is_pending());
+    }
+
+    let local = ReadOptions { timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
+    tokio::select! {
+        read = client.get("color", &local) => assert!(matches!(read, Ok(Some(_))), "{read:?}"),
+        _ = futures::future::select_all(writes) => panic!("a write has ended without a quorum"),
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_under_a_lock_is_refused_once_the_lock_is_gone() {

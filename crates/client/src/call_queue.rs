@@ -6,30 +6,38 @@
 
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
 use crate::{Client, Error};
 
-/// With up to four connections for each, both queues of a client fit into the usual 1,024 descriptors.
+/// With up to four connections for each, all queues of a client fit into the usual 1,024 descriptors.
 const MAX_ORDINARY: usize = 128;
 const MAX_GRANTS: usize = 32;
+const MAX_LOCAL_READS: usize = 32;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallQueue {
     Ordinary,
     /// Each lock begins with a grant, and a program may take a lock for each of its requests.
     Grants,
+    /// These need no quorum, so they must not wait behind calls that do. They also take turns that those leave free.
+    LocalReads,
 }
 
 pub(crate) struct CallQueues {
     ordinary: Semaphore,
     grants: Semaphore,
+    local_reads: Semaphore,
 }
 
 impl Default for CallQueues {
     fn default() -> Self {
-        Self { ordinary: Semaphore::new(MAX_ORDINARY), grants: Semaphore::new(MAX_GRANTS) }
+        Self {
+            ordinary: Semaphore::new(MAX_ORDINARY),
+            grants: Semaphore::new(MAX_GRANTS),
+            local_reads: Semaphore::new(MAX_LOCAL_READS),
+        }
     }
 }
 
@@ -38,6 +46,17 @@ pub(crate) struct Turn<'a> {
     _permit: Option<SemaphorePermit<'a>>,
     /// The part of the call's timeout that the wait has left.
     pub time_left: Duration,
+}
+
+async fn acquire_either<'a>(
+    own: &'a Semaphore,
+    shared: Option<&'a Semaphore>,
+) -> Result<SemaphorePermit<'a>, AcquireError> {
+    let Some(shared) = shared else { return own.acquire().await };
+    tokio::select! { biased;
+        permit = own.acquire() => permit,
+        permit = shared.acquire() => permit,
+    }
 }
 
 impl Client {
@@ -51,18 +70,20 @@ impl Client {
         queue: Option<CallQueue>,
         limit: Duration,
     ) -> Result<Turn<'_>, Error> {
-        let queue = match queue {
-            Some(CallQueue::Grants) => &self.inner.queues.grants,
-            Some(CallQueue::Ordinary) if !self.skips_queue => &self.inner.queues.ordinary,
+        let CallQueues { ordinary, grants, local_reads } = &self.inner.queues;
+        let (own, shared) = match queue {
+            Some(CallQueue::Grants) => (grants, None),
+            Some(CallQueue::Ordinary) if !self.skips_queue => (ordinary, None),
+            Some(CallQueue::LocalReads) if !self.skips_queue => (local_reads, Some(ordinary)),
             _ => return Ok(Turn { _permit: None, time_left: limit }),
         };
-        if let Ok(permit) = queue.try_acquire() {
+        if let Ok(permit) = own.try_acquire() {
             return Ok(Turn { _permit: Some(permit), time_left: limit });
         }
 
         // Without a rest of their time, the oldest calls of a backlog would only make attempts that cannot succeed.
         let began = Instant::now();
-        let permit = timeout(limit - limit / 10, queue.acquire()).await;
+        let permit = timeout(limit - limit / 10, acquire_either(own, shared)).await;
         let permit = permit
             .map_err(|_| Error::Timeout { why: "too many earlier calls are not finished".to_owned() })?;
         let permit = permit.expect("nobody closes the semaphore");

@@ -171,8 +171,11 @@ impl Client {
 
     fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
         let target = options.on(target);
-        let target = if options.linearizable { target } else { self.with_consistency(target) };
-        Read { queue: Some(CallQueue::Ordinary), ..Read::new(target, options.timeout) }
+        let (target, queue) = match options.linearizable {
+            true => (target, CallQueue::Ordinary),
+            false => (self.with_consistency(target), CallQueue::LocalReads),
+        };
+        Read { queue: Some(queue), ..Read::new(target, options.timeout) }
     }
 
     pub(crate) fn with_consistency(&self, target: Target) -> Target {
@@ -215,10 +218,22 @@ impl Client {
 
     /// Deletes all keys of a range at one revision.
     pub async fn delete_range(&self, range: &KeyRange, options: &WriteOptions) -> Result<Deleted, Error> {
+        self.delete_part(range, options, true).await
+    }
+
+    /// Like [`Client::delete_range`], for a caller that may rather try a smaller range than wait for room on the disk.
+    #[doc(hidden)]
+    pub async fn delete_part(
+        &self,
+        range: &KeyRange,
+        options: &WriteOptions,
+        waits_for_room: bool,
+    ) -> Result<Deleted, Error> {
         options.only(false, false)?;
         let target = Target::new("/v1/keys").with_range(range);
         let target = if *range == KeyRange::All { target.with("all", true) } else { target };
-        let response = found(self.write(self.key_write(Method::DELETE, target, options)).await?)?;
+        let write = Write { waits_for_room, ..self.key_write(Method::DELETE, target, options) };
+        let response = found(self.write(write).await?)?;
         let DeletedBody { deleted, revision } = parse(&response)?;
         Ok(Deleted { deleted, revision, is_replay: is_replay(&response) })
     }

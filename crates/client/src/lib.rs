@@ -83,5 +83,5 @@ pub mod internal {
     pub use crate::one_cluster::ANOTHER_CLUSTER;
     pub use crate::password::{should_retry, should_retry_login};
     pub use crate::prefix_history::{KeyChange, PrefixHistory};
-    pub use crate::wire_text::{is_leaderless, is_permission_denied, is_refusal};
+    pub use crate::wire_text::{is_disk_full, is_leaderless, is_permission_denied, is_refusal};
 }

@@ -26,6 +26,7 @@ use crate::reply::{self, Refusal, ReplyKind};
 use crate::status_poll::StatusPoll;
 use crate::target::Target;
 use crate::transport::{OVERDUE, RawRequest, SendError};
+use crate::wire_text::is_disk_full;
 use crate::{Client, Error, Value};
 
 /// The first backoff after a refusal: about the time of one round of replication.
@@ -67,6 +68,8 @@ pub(crate) struct Write {
     pub timeout: Duration,
     /// Whether a follower should forward the write, even if the client took it for the leader.
     pub forwards: bool,
+    /// Whether the write is retried while the leader's disk is full.
+    pub waits_for_room: bool,
     pub queue: Option<CallQueue>,
 }
 
@@ -80,6 +83,7 @@ impl Write {
             repeat: Repeat::Keyed(None),
             timeout,
             forwards: false,
+            waits_for_room: true,
             queue: None,
         }
     }
@@ -214,7 +218,8 @@ impl Client {
                 }
                 Attempt::Failed(error) => return earlier.conclude(error).await,
             };
-            if !deadline.pause(retry_after).await {
+            let is_final = !write.waits_for_room && is_disk_full(&error);
+            if is_final || !deadline.pause(retry_after).await {
                 return earlier.conclude(error).await;
             }
         }

@@ -8,6 +8,11 @@ pub fn is_permission_denied(message: &str) -> bool {
     message.contains("permission denied")
 }
 
+/// Whether a write was refused because the leader's disk has no room for it.
+pub fn is_disk_full(error: &crate::Error) -> bool {
+    matches!(error, crate::Error::Refused { message, .. } if message == "Disk full")
+}
+
 /// Whether the node leads without a majority, or follows no leader.
 pub fn is_leaderless(message: &str) -> bool {
     let message = message.to_ascii_lowercase();

@@ -4,6 +4,7 @@ mod in_parts;
 
 use std::io::{self, IsTerminal};
 
+use bellwether_client::internal::is_disk_full;
 use bellwether_client::{Client, Deleted, Error, KeyRange, ReadOptions};
 use serde_json::json;
 
@@ -133,7 +134,7 @@ impl Del {
 }
 
 fn explain(error: Error) -> Failure {
-    if !in_parts::is_disk_full(&error) {
+    if !is_disk_full(&error) {
         return error.into();
     }
     Failure::error("the disk is too full to record the deletion of so many keys, so nothing was deleted")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bellwether_client::internal::Admin;
+use bellwether_client::internal::{Admin, is_disk_full};
 use bellwether_client::{Client, Deleted, Error, Key, KeyRange, KeyValue, ReadOptions, WriteOptions};
 use serde_json::json;
 
@@ -13,12 +13,10 @@ use crate::cli::ui::output;
 
 /// The keys of one part take at most about this many bytes.
 const PART_BYTES: usize = 1 << 20;
+/// Only a part of this size waits for the nodes to free space. A larger one is halved at once.
+const MIN_PART_BYTES: usize = PART_BYTES / 32;
 /// The shortest timeout of a step. It outlasts an election, and the nodes need some seconds to free space.
 const MIN_TIMEOUT: Duration = Duration::from_secs(15);
-
-pub fn is_disk_full(error: &Error) -> bool {
-    matches!(error, Error::Refused { message, .. } if message == "Disk full")
-}
 
 pub async fn delete(client: &Client, range: &KeyRange, options: &WriteOptions) -> Result<Deleted, Failure> {
     let mut done = Deleted { deleted: 0, revision: None, is_replay: false };
@@ -57,16 +55,19 @@ async fn delete_parts(
         let end = page
             .filter(|_| done.deleted < total || part_bytes < PART_BYTES)
             .and_then(|page| end_of_part(&page.entries, part_bytes));
-        match delete_before(client, range, end.as_ref(), options).await {
+        let is_smallest = part_bytes == MIN_PART_BYTES;
+        match delete_before(client, range, end.as_ref(), options, is_smallest).await {
             Ok(deleted) => *done = Deleted { deleted: done.deleted + deleted.deleted, ..deleted },
-            Err(error) if is_disk_full(&error) && part_bytes == PART_BYTES => {
-                part_bytes /= 32;
+            Err(error) if is_disk_full(&error) && !is_smallest => {
+                part_bytes /= 2;
                 continue;
             }
             Err(error) => return Err(error),
         }
 
         compact(client).await?;
+        // Each part frees space for a larger one.
+        part_bytes = PART_BYTES.min(2 * part_bytes);
         bar.set_position(done.deleted);
         if end.is_none() {
             bar.finish_and_clear();
@@ -101,14 +102,15 @@ async fn delete_before(
     range: &KeyRange,
     end: Option<&Key>,
     options: &WriteOptions,
+    waits_for_room: bool,
 ) -> Result<Deleted, Error> {
-    let Some(end) = end else { return client.delete_range(range, options).await };
+    let Some(end) = end else { return client.delete_part(range, options, waits_for_room).await };
     let start = match range {
         KeyRange::Prefix(prefix) => prefix,
         _ => "\0",
     };
     if let Some(end) = end.as_str() {
-        return client.delete_range(&KeyRange::between(start, end), options).await;
+        return client.delete_part(&KeyRange::between(start, end), options, waits_for_room).await;
     }
 
     // Only etcd's API can name a key that is not text.
