@@ -14,10 +14,11 @@ from functools import partial
 from typing import Any
 
 import bellwether
+import httpx
 import pytest
 from bellwether._asyncio_http import Connections
 from bellwether._http import Request
-from bellwether._sharing import MAX_LOCAL_READS, MAX_RUNNING
+from bellwether._sharing import MAX_RUNNING, MIN_LOCAL_READS
 from bellwether.testing import Cluster
 from support import leader_of
 from test_processes import in_child
@@ -145,19 +146,52 @@ def test_local_reads_do_not_wait_behind_stuck_writes(cluster: Cluster, client: b
     run(main())
 
 
-def test_local_reads_have_a_bounded_number_of_connections(cluster: Cluster) -> None:
+@pytest.mark.parametrize(("others", "expected"), [(0, MAX_RUNNING), (MAX_RUNNING - 1, MIN_LOCAL_READS)])
+def test_local_reads_take_the_connections_that_other_calls_leave(cluster: Cluster, others: int, expected: int) -> None:
     relay = Relay(cluster.endpoints[0], b"/key/stuck")
 
     async def main() -> None:
         async with bellwether.AsyncClient(relay.endpoint, timeout=600) as own:
-            stuck = asyncio.gather(*(own.get("stuck", stale=True) for _ in range(MAX_RUNNING)))
-            await until(lambda: relay.count(b"/key/stuck") >= MAX_LOCAL_READS)
+            calls = [own.get("stuck") for _ in range(others)]
+            stuck = asyncio.gather(*calls, *(own.get("stuck-local", stale=True) for _ in range(2 * MAX_RUNNING)))
+            await until(lambda: relay.count(b"/key/stuck-local") >= expected)
             await own.put("a", 1)
-            assert relay.count(b"/key/stuck") == MAX_LOCAL_READS
+            assert relay.count(b"/key/stuck-local") == expected
             relay.passes.set()
             await stuck
 
     run(main())
+
+
+def test_without_a_quorum_local_reads_do_not_wait_for_the_search() -> None:
+    with Cluster("--", "--consistency=linearizable") as cluster:
+        with bellwether.Client(cluster.endpoints) as writer:
+            # A list of two pages.
+            for start in range(0, 1100, 100):
+                writer.txn(then=[bellwether.Op.put(f"c/{number}", number) for number in range(start, start + 100)])
+        relay = Relay(cluster.endpoints[2], b"/status")
+        relay.passes.set()
+
+        with bellwether.Client(relay.endpoint) as own:
+            assert own.get("c/1099") == 1099
+            for node in ("node-1", "node-2"):
+                cluster.cli("node", "kill", node)
+            eventually(lambda: httpx.get(f"http://{relay.endpoint}/status", trust_env=False).json()["leaderId"] is None)
+
+            async def main() -> None:
+                # The second search shows that the first has ended. The next one hangs, as if nodes were silent.
+                before = relay.count(b"/status")
+                writing = asyncio.create_task(asyncio.to_thread(own.put, "a", 1))
+                await until(lambda: relay.count(b"/status") >= before + 2)
+                relay.passes.clear()
+                before = relay.count(b"/status")
+                await until(lambda: relay.count(b"/status") > before)
+
+                assert len(await asyncio.to_thread(own.list, "c/", stale=True)) == 1100
+                with pytest.raises(bellwether.Error):
+                    await writing
+
+            run(main())
 
 
 def test_new_watches_form_no_queue_for_connections(cluster):

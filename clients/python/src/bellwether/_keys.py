@@ -74,6 +74,8 @@ def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None
         # The next page may come from another node, which must first reach the revision.
         place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}
         place |= {"revision": revision, "min_revision": revision}
+        # The node's own default may need a quorum.
+        place |= _consistency(stale) if stale else {}
 
 
 def row_of(session: Session, key: str) -> Steps[Json | None]:

@@ -23,7 +23,7 @@ from urllib.parse import urlencode
 from ._errors import AuthError, Error, OutcomeUnknownError, RefusedError, UnavailableError
 from ._http import NoAnswerError, Request, Response, failure_of, fields_of, message_of
 from ._settings import Login, Settings
-from ._sharing import MAX_LOCAL_READS, MAX_RUNNING, Queue, SharedWork
+from ._sharing import Queue, SharedWork
 from ._steps import Sleep, Steps, now
 from ._survey import STATUS_SECONDS, Survey
 from ._values import Json, to_json
@@ -43,6 +43,8 @@ LONGEST_ATTEMPT = 60.0
 QUEUED_SHARE = 0.9
 # A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
 UPGRADE_SECONDS = 5.0
+# While writes keep failing, a search ends at least this often.
+LEADERLESS_SECONDS = 10.0
 
 # An emptied node may have a cluster of its own for this long, before it rejoins the one that calls it.
 REJOIN_SECONDS = 0.5
@@ -84,6 +86,8 @@ class Session:
         self._endpoints = settings.endpoints
         self._node: str | None = None
         self._leader: str | None = None
+        # The result of the last search, if that has found no leader.
+        self._leaderless_node: str | None = None
         # Unlike `_leader`, this stays during an election.
         self._last_leader: str | None = None
         # A node that has just refused a connection because it has too many. It still answers for its status.
@@ -104,7 +108,8 @@ class Session:
 
     def forget_calls(self) -> None:
         """After a fork or the end of an event loop, the calls that were running will never finish."""
-        self._queues = {"ordinary": Queue(MAX_RUNNING), "grants": Queue(MAX_RUNNING), "local": Queue(MAX_LOCAL_READS)}
+        ordinary = Queue()
+        self._queues = {"ordinary": ordinary, "grants": Queue(), "local": Queue(beside=ordinary)}
         self._searches: SharedWork[str] = SharedWork()
         self._logins: SharedWork[str] = SharedWork()
         # The earliest deadline of the calls that wait for a search.
@@ -134,7 +139,9 @@ class Session:
         while True:
             node, due = None, math.inf
             try:
-                node = self._node or (yield from self._join_search(deadline, timeout, refusals))
+                is_first_local = call.queue == "local" and failed is None and refusals is None
+                node = self._node_for_local_read() if is_first_local else self._node
+                node = node or (yield from self._join_search(deadline, timeout, refusals))
                 if call.effect == "once" and key is None and self._has_keys:
                     key = uuid.uuid4().hex
                 can_repeat = call.effect != "once" or key is not None
@@ -163,6 +170,10 @@ class Session:
 
             yield Sleep(pause)
             pause = min(pause * 2, LONGEST_PAUSE)
+
+    def _node_for_local_read(self) -> str | None:
+        """Without a quorum, each failed write begins another search, which waits for the nodes that are silent."""
+        return self._node or (self._leaderless_node if now() < self._found_at + LEADERLESS_SECONDS else None)
 
     @property
     def has_password_file(self) -> bool:
@@ -217,6 +228,7 @@ class Session:
         # Other threads send as soon as there is a node, so that is set last.
         self._leader, self._has_keys = status.get("leaderId"), bool(status.get("idempotencyKeys"))
         self._found_at = now()
+        self._leaderless_node = None if self._leader else node
         self._node = node
 
         if self._leader and self._leader != self._last_leader:
@@ -260,7 +272,7 @@ class Session:
         if call.wait:
             params["wait"] = f"{call.wait * 1000:.0f}ms"
         # Callers without a type checker pass `None` for no prefix, which must not become the prefix "None".
-        query = urlencode({name: "" if value is None else value for name, value in params.items()}, doseq=True)
+        query = urlencode({name: "" if value is None else value for name, value in params.items()})
         target = f"{call.path}?{query}"
         headers = {**call.headers, **({"Idempotency-Key": key} if key else {})}
         # A node that has come to belong to another cluster then refuses the request.

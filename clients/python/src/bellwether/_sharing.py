@@ -19,16 +19,21 @@ from ._steps import Begin, Signal, Steps, T, wait_for
 # A client still reaches 1,000 calls a second at a round trip of 100 ms. Even during a failover, when it has connections
 # to two nodes, it stays within the 256 descriptors of a Mac's shell.
 MAX_RUNNING = 100
-# Local reads need no quorum, so they must not wait behind calls that do. This many fit into the remaining descriptors.
-MAX_LOCAL_READS = 20
+# Local reads need no quorum, so they must not wait behind calls that do. This many fit into the remaining descriptors,
+# and more run while the other calls leave room.
+MIN_LOCAL_READS = 20
 
 
 class Queue:
-    """Calls in the order of their arrival, of which the first `limit` may run."""
+    """Calls in the order of their arrival, of which the first may run: as many as `beside` leaves room for."""
 
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
+    def __init__(self, beside: "Queue | None" = None) -> None:
+        self._beside = beside
         self._turns: list[Signal] = []
+
+    @property
+    def _limit(self) -> int:
+        return max(MIN_LOCAL_READS, MAX_RUNNING - len(self._beside._turns)) if self._beside else MAX_RUNNING
 
     def run(self, steps: Steps[T], begin_by: float) -> Steps[T]:
         turn = Signal()
