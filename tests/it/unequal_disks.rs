@@ -167,6 +167,25 @@ async fn a_large_deletion_at_the_newest_revision_does_not_block_the_way_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes much: .ci/run slow"]
+async fn a_part_of_keys_that_are_not_text_is_halved_too() {
+    use base64::prelude::{BASE64_STANDARD, Engine};
+
+    let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;
+    let Some(SmallDiskCluster { disks, cluster }) = started else { return };
+    for group in 0..12 {
+        let key = |n| [&b"k/\xff"[..], format!("{group}/{n:0900}").as_bytes()].concat();
+        let puts = (0..128).map(|n| json!({"request_put": {"key": BASE64_STANDARD.encode(key(n))}}));
+        let txn = json!({"success": Vec::from_iter(puts)}).to_string();
+        cluster.ask_until(0, Request::post("/v3/kv/txn", txn), 200).await;
+    }
+    let leader = fill_equally(&cluster, &disks, 12 * MIB).await;
+
+    run_ok(&["del", "--prefix", "k/", "--compact", "--endpoint", &cluster.url(leader)]);
+    cluster.get(leader, "/v1/keys?prefix=k/").await.expect_json(200, json!({"count": 0}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for expiries: .ci/run slow"]
 async fn expiries_that_wait_for_room_keep_no_lock_from_ending() {
     let started = SmallDiskCluster::with_disks_of(DISK_BYTES, &[LONGER_ELECTION_TIMEOUT]).await;

@@ -3,14 +3,21 @@
 //! etcd's gateway has one code for many causes, and [`crate::Error`] cannot gain variants. Released clients look for
 //! these words too, so they are part of the protocol. `tests/it/released/wire_text.rs` holds the nodes to them.
 
+use crate::Error;
+
 /// Whether a user who has logged in lacks a permission, so that another login would not help.
 pub fn is_permission_denied(message: &str) -> bool {
     message.contains("permission denied")
 }
 
 /// Whether a write was refused because the leader's disk has no room for it.
-pub fn is_disk_full(error: &crate::Error) -> bool {
-    matches!(error, crate::Error::Refused { message, .. } if message == "Disk full")
+pub fn is_disk_full(error: &Error) -> bool {
+    match error {
+        Error::Refused { message, .. } => message == "Disk full",
+        // The words of etcd's gateway.
+        Error::Invalid { message, .. } => message == "mvcc: database space exceeded",
+        _ => false,
+    }
 }
 
 /// Whether the node leads without a majority, or follows no leader.
