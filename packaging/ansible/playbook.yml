@@ -4,6 +4,7 @@
   become: true
   gather_facts: false
   any_errors_fatal: true
+  vars: {bellwether_has_all_plays: true}
   roles: [bellwether]
 
 - name: Restart one node at a time

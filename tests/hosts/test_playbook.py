@@ -1,5 +1,6 @@
 """The Ansible playbook through the life of a cluster, while a client writes."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -201,6 +202,37 @@ def test_the_archive_with_certificates_of_a_company(site):
         operator.admin.run(
             f"ssh {node} sudo cat /etc/bellwether/node.{{crt,key}} | cmp - <(cat ~/company/{node}.{{crt,key}})"
         )
+
+
+def test_the_role_alone_is_refused(site):
+    admin = site["admin"]
+    admin.run("dpkg-deb --extract /files/current.deb unpacked; cp unpacked/usr/share/bellwether/ansible/inventory.yml .")
+    admin.run("echo '[{hosts: bellwether, gather_facts: false, roles: [bellwether]}]' > site.yml")
+    roles = "ANSIBLE_ROLES_PATH=unpacked/usr/share/bellwether/ansible/roles"
+    output = admin.run(f"{roles} ansible-playbook -i inventory.yml site.yml 2>&1 || echo refused")
+    assert output.endswith("refused") and "import_playbook" in output, output
+
+
+@pytest.mark.parametrize("site", ["trixie"], indirect=True)
+def test_a_held_package_or_an_address_from_a_fact_changes_nothing(site):
+    operator = Operator(site, "current.deb")
+    operator.play()
+    before = operator.processes()
+
+    operator.hosts = {"node-2": {"bellwether_address": "{{ ansible_default_ipv4.address }}"}}
+    operator.play(fails_with="bellwether_address of node-2")
+
+    operator.hosts = {}
+    site["node-1"].run("sudo apt-mark hold bellwether")
+    operator.play(fails_with="Held packages", package="/files/next.deb")
+    assert operator.processes() == before
+
+
+def test_git_ignores_the_secrets_in_a_directory_that_the_operator_made(tmp_path):
+    (tmp_path / ".secrets").mkdir()
+    subprocess.run(["bash", ROLE / "files/make-secrets", tmp_path / ".secrets", "False", "True", "a=a"], check=True)
+    assert (tmp_path / ".secrets/root.password").exists()
+    assert subprocess.check_output("git init --quiet && git status --porcelain", shell=True, cwd=tmp_path) == b""
 
 
 def test_the_playbook_leaves_the_script_of_the_guide():

@@ -3,7 +3,7 @@ bellwether_package: ""
 # The directory on this machine with the cluster's secret, CA and passwords. A relative path begins at the inventory.
 # Keep the dot: in a directory of inventories, Ansible would read the passwords as names of hosts, and print them.
 bellwether_secrets: .secrets
-# More lines for node.toml, such as {history_age_ms: 7d}.
+# More lines for node.toml, such as {max_connections: 20000}.
 bellwether_settings: {}
 # The time between full backups, and how many are kept.
 bellwether_backup_every: 1h

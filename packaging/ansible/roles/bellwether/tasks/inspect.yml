@@ -1,3 +1,15 @@
+# No facts are gathered, because a host that is down has none. The default below would hide the missing value.
+- name: Refuse an address that has no value
+  ansible.builtin.assert:
+    that: ('bellwether_address' not in hostvars[item] | list) or (address | length > 0 and '{' not in address)
+    fail_msg: >-
+      bellwether_address of {{ item }} is empty, or depends on a fact or a variable that is not defined. The playbook
+      gathers no facts, so write the address into the inventory. Nothing was changed.
+    quiet: true
+  vars:
+    address: "{{ hostvars[item].bellwether_address | default('', true) | string }}"
+  loop: "{{ bellwether_nodes }}"
+
 - name: Find the addresses of the nodes
   ansible.builtin.set_fact:
     bellwether_addresses: "{{ bellwether_addresses | default({}) | combine({item: address}) }}"

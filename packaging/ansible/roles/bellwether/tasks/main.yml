@@ -1,3 +1,12 @@
+# The role only starts the nodes. Logins, restarts and the backup need the later plays of playbook.yml.
+- name: Refuse to run without the playbook
+  ansible.builtin.assert:
+    that: bellwether_has_all_plays is defined
+    fail_msg: >-
+      The role alone would leave the cluster open to anybody, and without a backup. Nothing was changed. Replace it in
+      your playbook with an entry beside your plays, `- import_playbook: {{ role_path | dirname | dirname }}/playbook.yml`.
+    quiet: true
+
 - name: Decide whether the run is safe
   ansible.builtin.import_tasks: inspect.yml
   run_once: true
