@@ -31,6 +31,10 @@ CROWN_WATCH = """() => {
   const old = document.querySelector(".ring .node.leader .name").textContent;
   look();
 }"""
+IS_UNCOVERED = """(element) => {
+  const { left, top } = element.getBoundingClientRect();
+  return document.elementFromPoint(left + 1, top + 1) === element;
+}"""
 # Scrolls only the page, until nothing covers or clips the element. `scrollIntoView` would also move an inner scrollbar.
 SCROLL_DOWN_TO = """(element) => {
   for (let y = scrollY; y < document.documentElement.scrollHeight; y += 20) {
@@ -101,6 +105,7 @@ def test_the_verdict_is_reached_by_scrolling_the_page(page: Page, cluster: Clust
     page.set_viewport_size({"width": width, "height": height})
     page.goto(f"{cluster.url}/#lab")
     begin(page, LESSONS["8-lost-write"])
+    assert page.get_by_text("Step 1 of").evaluate(IS_UNCOVERED)
     play(page, LESSONS["8-lost-write"], 3)
     assert page.locator(".checked.bad").evaluate(SCROLL_DOWN_TO)
     expect_nodes_in_view(page)
