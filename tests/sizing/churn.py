@@ -24,6 +24,7 @@ ROUND_KEYS = {"single": 250, "ttl": 250, "txn": 7500, "prefix": 8000, "lease": 8
 MAX_LIVE_KEYS = 50_000
 SURVIVOR_EVERY = 2000
 TXN_KEYS = 125
+BURST_KEYS, BURST_WRITERS = 1_500_000, 40
 # A restart would hide a leak, so only one node crashes, and the others are measured.
 MEASURED, CRASHING = (1, 2), 3
 ROOT = {"Authorization": "Basic " + base64.b64encode(b"root:churn").decode()}
@@ -101,7 +102,7 @@ class Jobs:
         # Half of these expire, and the others are deleted early, like sessions that log out.
         expiring, sessions = keys["ttl"][::2], keys["ttl"][1::2]
         self.each(lambda key: write("PUT", f"/key/{key}?ttl=2s", 1), expiring)
-        self.each(lambda key: write("PUT", f"/key/{key}?ttl=60s", 1), sessions)
+        self.each(lambda key: write("PUT", f"/key/{key}?ttl=24h", 1), sessions)
         self.created += sum(ROUND_KEYS.values())
         self.survivors.update(key_of("txn", number) for number in numbers["txn"] if number % SURVIVOR_EVERY == 0)
 
@@ -256,8 +257,27 @@ def churn(memory):
         check_peaks(peaks, len(jobs.survivors))
 
 
+def burst(memory):
+    """A batch job writes and deletes as fast as it can, which is faster than a compaction at its usual pace."""
+    with machines(prescribed(1_000_000, 1)[0], memory) as cluster, ThreadPoolExecutor(BURST_WRITERS) as pool:
+        enable_authentication(cluster)
+        jobs = Jobs(Client(cluster), pool)
+
+        def pass_batch(batch):
+            for some in parts([key_of(batch, number) for number in range(2 * TXN_KEYS)]):
+                jobs.put(some)
+            jobs.client.write("DELETE", f"/v1/keys?prefix=jobs/{batch}/")
+
+        began = time.monotonic()
+        jobs.each(pass_batch, range(BURST_KEYS // (2 * TXN_KEYS)))
+        cluster.check_running()
+        peaks = [cluster.peak_mib(node) for node in cluster.names]
+        print(f"  a burst of {BURST_KEYS} keys: {time.monotonic() - began:.0f} s, peaks of resident MiB: {peaks}")
+
+
 CASES = {"prescribed": prescribed(MAX_LIVE_KEYS, 1)[1], "128": 128 * MIB}
 
 if __name__ == "__main__":
     for name in sys.argv[1:] or CASES:
-        churn(CASES.get(name) or int(name) * MIB)
+        for load in (churn, burst):
+            load(CASES.get(name) or int(name) * MIB)

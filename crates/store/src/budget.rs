@@ -18,12 +18,19 @@ impl Store {
         state.view.meta.sweep().is_behind(state.compacted)
     }
 
+    /// While this is set, writes that would outrun a sweep wait for it.
+    #[doc(hidden)]
+    pub fn set_short_of_memory(&self, is_short: bool) {
+        self.inner.shared.is_short_of_memory.store(is_short, Ordering::Relaxed);
+    }
+
     /// The size of the changes that are applied but not yet in the database, without deletions.
     pub fn tail_bytes(&self) -> u64 {
         self.inner.shared.tail_bytes.load(Ordering::Relaxed)
     }
 
-    /// Sets the memory for changes that are not in the database yet. It is unlimited until then.
+    /// Sets the memory for changes that are not in the database yet, and likewise for the leases of deleted keys.
+    /// It is unlimited until then.
     #[doc(hidden)]
     pub fn set_budget(&self, bytes: u64) {
         self.inner.shared.tail_budget.store(bytes, Ordering::Relaxed);

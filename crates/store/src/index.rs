@@ -271,6 +271,8 @@ pub(super) struct KeyIndex {
     /// The order of the keys, and which of them exist now.
     order: KeyOrder,
     totals: Totals,
+    /// See [`IndexMemory::peak_live_bytes`].
+    peak_live_bytes: u64,
 }
 
 impl KeyIndex {
@@ -279,7 +281,7 @@ impl KeyIndex {
     }
 
     pub fn memory(&self) -> IndexMemory {
-        self.totals.memory(self.order.len() as u64)
+        self.totals.memory(self.order.len() as u64, self.peak_live_bytes)
     }
 
     /// The number of keys, including deleted ones, and the number of their versions.
@@ -335,6 +337,7 @@ impl KeyIndex {
         let Updated { before, next, new_key } = update(&mut self.histories, key, make)?;
         let was_live = new_key.is_none().then_some(before.is_some());
         self.totals.add_version(key, was_live, next.is_live());
+        self.peak_live_bytes = self.peak_live_bytes.max(self.totals.live_key_bytes);
         match new_key {
             Some(key) => self.order.insert(key, next.is_live()),
             None if next.is_live() != before.is_some() => self.order.set_live(key, next.is_live()),

@@ -27,8 +27,10 @@ use super::types::Lease;
 use bellwether_base::types::Revision;
 
 const MS_PER_SECOND: u64 = 1000;
-/// At most this many implicit leases without keys stay for a revert, which takes about 20 MB.
+/// At most this many implicit leases without keys stay for a revert, and fewer in a node with little memory.
 const KEPT_FOR_REVERT: usize = if cfg!(test) { 2 } else { 100_000 };
+/// The memory of such a lease.
+const KEPT_LEASE_BYTES: u64 = 250;
 
 /// A lease that was added or changed, or that ended (`None`).
 pub(super) type LeaseChange = (i64, Option<Lease>);
@@ -60,6 +62,8 @@ pub(super) struct Leases {
     unused: BTreeSet<i64>,
     /// The implicit leases that were kept when they lost their last key, oldest first. Some may have ended since.
     kept: VecDeque<i64>,
+    /// The number of those for which the node has memory, if it has said so.
+    affordable: Option<usize>,
     pub queues: Queues,
     /// The changes since the last log entry ended.
     changes: Vec<LeaseChange>,
@@ -74,6 +78,11 @@ impl Leases {
             loaded.by_deadline.insert((lease.deadline_ms, id));
         }
         loaded
+    }
+
+    /// Limits the memory of the leases that stay for a revert.
+    pub fn fit_kept(&mut self, bytes: u64) {
+        self.affordable = usize::try_from(bytes / KEPT_LEASE_BYTES).ok();
     }
 
     pub fn clock_ms(&self) -> u64 {
@@ -192,8 +201,12 @@ impl Leases {
             && let Some((_, keys)) = self.by_id.get_mut(&before)
         {
             keys.remove(key);
-            if keys.is_empty() && self.implicit.contains(&before) {
-                self.retire(before, self.implicit.contains(&lease));
+            if keys.is_empty() {
+                // An emptied set keeps its last node, which is larger than all the rest of a lease.
+                *keys = BTreeSet::new();
+                if self.implicit.contains(&before) {
+                    self.retire(before, self.implicit.contains(&lease));
+                }
             }
         }
     }
@@ -205,7 +218,7 @@ impl Leases {
             return;
         }
         self.kept.push_back(id);
-        if self.kept.len() > KEPT_FOR_REVERT
+        if self.kept.len() > self.affordable.unwrap_or(usize::MAX).min(KEPT_FOR_REVERT)
             && let Some(oldest) = self.kept.pop_front()
             && self.implicit.contains(&oldest)
             && self.key_count(oldest) == 0

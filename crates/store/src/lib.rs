@@ -233,6 +233,7 @@ impl Store {
         batch.commands.iter().for_each(|command| self.count(command));
         self.apply_entry(at, !batch.only_keeps_time(), |state| {
             state.needs_replies = needs_replies;
+            state.leases.fit_kept(self.inner.shared.tail_budget.load(Ordering::Relaxed));
             state.apply_batch(batch)
         })
     }

@@ -132,6 +132,8 @@ pub(super) struct SharedStore {
     /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
     pub tail_budget: AtomicU64,
+    /// True while the index exceeds its budget, so that the sweep is more urgent than new writes.
+    pub is_short_of_memory: AtomicBool,
     /// True if an early flush was requested because the tail is long.
     pub early: AtomicBool,
     /// True while a checkpoint is being written.
@@ -165,6 +167,7 @@ impl SharedStore {
             schedule: Schedule::default(),
             tail_bytes: AtomicU64::new(0),
             tail_budget: AtomicU64::new(u64::MAX),
+            is_short_of_memory: AtomicBool::new(false),
             early: AtomicBool::new(false),
             checkpointing: AtomicBool::new(false),
             rebuilding: AtomicBool::new(false),

@@ -44,8 +44,9 @@ const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 /// A checkpoint with fewer swept rows than this costs a boot at most 10 MB of memory for them.
 pub(super) const MIN_OUTDATED_ROWS: u64 = if cfg!(test) { 1_000 } else { 40_000 };
 /// A sweep looks at this many rows for each row that is flushed, so that it catches up whatever the load...
-const SWEPT_PER_FLUSHED_ROW: u64 = 2;
-/// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes.
+const SWEPT_PER_FLUSHED_ROW: u64 = 4;
+/// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes. A node
+/// that is short of memory has no such limit: its tail fills instead, and so the writers wait.
 const MAX_PACED_FLUSH: Duration = Duration::from_millis(500);
 
 type Done = oneshot::Sender<io::Result<()>>;
@@ -145,8 +146,10 @@ impl Flusher {
                 state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
 
-        self.pace_sweep(self.new_rows - rows_before, started)?;
-        self.pace_checkpoint(self.new_rows - rows_before);
+        // The sweep waits for the checkpoint, so that comes first.
+        let rows = self.new_rows - rows_before;
+        self.pace_checkpoint(rows);
+        self.pace_sweep(rows, started)?;
         if is_behind {
             self.shared.schedule.skip_pause();
             return Ok(());
@@ -157,10 +160,19 @@ impl Flusher {
     /// Takes further steps of a sweep after a flush of this many rows, which has taken one step itself. Otherwise bulk
     /// writes would fill the index faster than compactions empty it.
     fn pace_sweep(&mut self, rows: u64, started: Instant) -> io::Result<()> {
+        let is_urgent = self.shared.is_short_of_memory.load(Ordering::Relaxed);
+        if is_urgent && self.rebuilding.is_some() && self.shared.state.read().view.meta.needs_sweep() {
+            // The sweep would wait for the smaller file, which makes no progress under a heavy load.
+            self.rebuilding = None;
+            self.shared.rebuilding.store(false, Ordering::Release);
+            self.shared.disk.remove(NEW_STATE_FILE)?;
+        }
+
         let step_rows = sweep::step_rows(self.shared.state.read().index.size().1) as u64;
         for _ in 1..rows * SWEPT_PER_FLUSHED_ROW / step_rows {
             let meta = self.shared.state.read().view.meta.clone();
-            if started.elapsed() >= MAX_PACED_FLUSH || self.sweep_goal(&meta).is_none() {
+            let is_out_of_time = !is_urgent && started.elapsed() >= MAX_PACED_FLUSH;
+            if is_out_of_time || self.sweep_goal(&meta).is_none() {
                 break;
             }
             self.commit(Vec::new(), meta)?;

@@ -16,7 +16,7 @@ const STUCK_MS: f64 = 700.0;
 const THROTTLED_SHARE: [f64; 2] = [0.2, 0.5];
 /// The used part of the memory that a node can get. Its caches and its history are sized to stay below that. The
 /// kernel and the program's code need some of the rest, so the node is killed before it has reached all of it.
-const MEMORY_SHARE: [f64; 2] = [0.8, 0.9];
+const MEMORY_SHARE: [f64; 2] = [0.75, 0.9];
 
 pub fn is_core_stuck(facts: &Facts) -> bool {
     facts.core_delay_ms >= STUCK_MS
@@ -109,7 +109,7 @@ pub fn memory(cluster: &Cluster<'_>) -> Vec<Finding> {
             nodes: vec![facts.node_id.clone()],
             title: format!("{} is running out of memory.", facts.node_id),
             evidence: format!("It uses {}, and {bound}.", words::size(used)),
-            advice: format!("{remedy}, or keep fewer keys and less history."),
+            advice: format!("{remedy}, or keep fewer keys and leases, and less history."),
             command: cluster.command("du"),
         })
     };

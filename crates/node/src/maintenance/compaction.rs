@@ -13,7 +13,7 @@
 //! store is about to fill its quota, its disk or the [`memory`], even younger changes go, because refusing writes would
 //! be worse.
 
-mod memory;
+pub mod memory;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,11 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::lease_clock::LeaseClock;
 use crate::writes::Writes;
-use bellwether_base::env::{Workers, process};
 use bellwether_base::proto::log::{Compact, command::Op};
 use bellwether_base::size::size;
 use bellwether_base::types::{Revision, Role};
 use bellwether_store::Times;
 
-use self::memory::MemoryBudget;
 use super::disk::DiskSpace;
 use super::replaced_bytes::ReplacedBytes;
 
@@ -206,12 +204,8 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
     let mut ticks = consensus.ticks(POLL_INTERVAL);
     let mut warned_at: Option<Instant> = None;
     let mut replaced = ReplacedBytes::default();
-    // A simulated node must not look at the real machine.
-    let is_real = matches!(space.workers, Workers::Threads);
-    let mut budget = MemoryBudget::new(if is_real { process::usable_memory } else { || None });
     loop {
         ticks.tick().await;
-        let excess = budget.check(store).filter(|_| retention.is_default);
         if consensus.role() != Role::Leader {
             continue;
         }
@@ -224,9 +218,9 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
             keys: stats.keys,
             old_versions: store.old_versions(),
         };
-        let (usual, mut early, older_half) = store.with_times(|times| {
+        let (usual, mut early) = store.with_times(|times| {
             let history = History { now_ms, revision, compacted, times, free_bytes };
-            (retention.goal(&history), retention.goal_under_pressure(&history, room), history.older_half())
+            (retention.goal(&history), retention.goal_under_pressure(&history, room))
         });
         if let Some(gain) = retention.emergency_gain(room, free_bytes)
             && frees_more_than(&space, &mut replaced, gain).await
@@ -241,20 +235,16 @@ pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClo
                 size(free_bytes)
             );
         }
+        if let Some(revision) = usual.max(early) {
+            propose(&writes, config, revision).await;
+        }
+    }
+}
 
-        let mut goal = usual.max(early);
-        if let Some((excess, half)) = excess.zip(older_half)
-            && Some(half.revision) > goal
-        {
-            budget.log(excess, half);
-            goal = Some(half.revision);
-        }
-        if let Some(revision) = goal {
-            let compact = Op::Compact(Compact { revision });
-            if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
-                tracing::debug!(%error, "the compaction failed; it will be tried again");
-            }
-        }
+async fn propose(writes: &Writes, config: &Config, revision: Revision) {
+    let compact = Op::Compact(Compact { revision });
+    if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
+        tracing::debug!(%error, "the compaction failed; it will be tried again");
     }
 }
 

@@ -20,6 +20,8 @@ pub struct IndexMemory {
     pub live_bytes: u64,
     /// Deleted keys and old versions, which a compaction frees. A deletion only moves a key's bytes here.
     pub history_bytes: u64,
+    /// The highest `live_bytes` since the index was loaded, or before the largest deletion that it had then.
+    pub peak_live_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,13 +31,13 @@ pub(crate) struct Totals {
     /// The disk space of those versions that are tombstones.
     pub tombstone_bytes: u64,
     /// The memory of the keys that exist now.
-    live_key_bytes: u64,
+    pub live_key_bytes: u64,
     /// The number and the memory of the keys whose newest version is a tombstone.
     deleted_keys: u64,
     deleted_key_bytes: u64,
 }
 
-fn memory_of(key: &[u8]) -> u64 {
+pub(super) fn memory_of(key: &[u8]) -> u64 {
     KEY_BYTES + if key.len() > MAX_INLINE_KEY_BYTES { ALLOCATION_BYTES + key.len() as u64 } else { 0 }
 }
 
@@ -88,12 +90,13 @@ impl Totals {
     }
 
     /// `keys` is the number of all keys, including deleted ones.
-    pub(super) fn memory(&self, keys: u64) -> IndexMemory {
+    pub(super) fn memory(&self, keys: u64, peak_live_bytes: u64) -> IndexMemory {
         // The slot of a deleted key holds its last value, too, until the sweep removes that.
         let further_versions = self.versions.saturating_sub(keys + self.deleted_keys);
         IndexMemory {
             live_bytes: self.live_key_bytes,
             history_bytes: self.deleted_key_bytes + further_versions * VERSION_BYTES,
+            peak_live_bytes,
         }
     }
 }

@@ -49,14 +49,55 @@ async fn a_key_that_was_busy_once_gives_its_memory_back() {
 #[tokio::test(start_paused = true)]
 async fn a_deletion_turns_the_memory_of_keys_into_history() {
     let mut fixture = Fixture::new();
+    let memory =
+        |live_bytes, history_bytes| IndexMemory { live_bytes, history_bytes, peak_live_bytes: 240_000 };
     add_jobs(&mut fixture, 0..1_000);
-    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 240_000, history_bytes: 0 });
+    assert_eq!(fixture.store.index_memory(), memory(240_000, 0));
 
-    fixture.apply_one(delete("jobs/", "jobs0"));
-    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 0, history_bytes: 240_000 });
+    fixture.apply_one(delete(job(250), "jobs0"));
+    assert_eq!(fixture.store.index_memory(), memory(60_000, 180_000));
+    fixture.flush_all().await;
+    let mut fixture = fixture.kill();
+    assert_eq!(fixture.store.index_memory(), memory(60_000, 180_000), "a restart finds the peak again");
 
-    add_jobs(&mut fixture, 0..1_000);
-    assert_eq!(fixture.store.index_memory(), IndexMemory { live_bytes: 240_000, history_bytes: 40_000 });
+    add_jobs(&mut fixture, 250..1_000);
+    assert_eq!(fixture.store.index_memory(), memory(240_000, 30_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_little_memory_keeps_fewer_leases_of_deleted_keys() {
+    for (budget, unused) in [(u64::MAX, 0), (300, 1)] {
+        let mut fixture = Fixture::new();
+        fixture.store.set_budget(budget);
+        for key in ["a", "b"].map(Bytes::from) {
+            let lease = implicit_lease_id(&key, 1 << 40);
+            let write = Put { key: key.clone(), lease, ..Put::default() };
+            fixture.apply(vec![grant(lease, 3600), Command::from(Op::Put(write)), delete(key, "")]);
+        }
+        assert_eq!(fixture.store.unused_leases(10).len(), unused);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_smaller_file_is_given_up_if_the_memory_needs_the_sweep() {
+    let mut fixture = Fixture::new();
+    fixture.apply_uncompressed((0..4_000).map(|number| put(job(number), "v".repeat(1_000))).collect());
+    fixture.apply_uncompressed(vec![delete(job(300), "jobs0"), put("clock", "tick")]);
+    fixture.apply_uncompressed(vec![compact(fixture.store.revision())]);
+    let shared = fixture.store.inner.shared.clone();
+    while !shared.rebuilding.load(Ordering::Acquire) {
+        fixture.flush_all().await;
+    }
+
+    fixture.store.set_short_of_memory(true);
+    fixture.apply_uncompressed(vec![delete(job(0), ""), put("clock", "tock")]);
+    fixture.apply_uncompressed(vec![compact(fixture.store.revision())]);
+    for _ in 0..3 {
+        fixture.flush_all().await;
+    }
+    assert!(!fixture.store.is_sweeping());
+    same_as_all_rows(&fixture.store);
+    same_as_all_rows(&fixture.crash().store);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,70 +7,75 @@
 //! Example: a node with 128 MiB has a budget of 26 MiB. If it holds 10,000 keys of 64 bytes, that leaves room for
 //! 100,000 deleted ones, which is an hour of 28 deletions a second.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use tokio::time::Instant;
 
-use super::{History, MIN_AGE, PRESSURE_WARNING_INTERVAL};
+use super::{History, MIN_AGE, POLL_INTERVAL, PRESSURE_WARNING_INTERVAL, Retention, propose};
 use crate::config::Memory;
+use crate::lease_clock::LeaseClock;
+use crate::maintenance::disk::DiskSpace;
+use crate::writes::Writes;
+use bellwether_base::env::{Workers, process};
 use bellwether_base::size::size;
-use bellwether_base::types::Revision;
-use bellwether_store::{IndexMemory, Store};
+use bellwether_base::types::{Revision, Role};
+use bellwether_store::IndexMemory;
 
+/// A batch job adds some megabytes to the index in this time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Every node has room for a history of this size, so it need not look up its limit.
 const SMALL_HISTORY_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Decides when the history takes too much memory.
-pub(super) struct MemoryBudget {
-    /// Returns the memory that this node may use. A container's limit can change while the node runs.
-    limit: fn() -> Option<u64>,
-    /// The most memory that existing keys have taken since the boot.
-    peak_live_bytes: u64,
-    /// The last lines in the log about history that is older than an hour, and about younger history.
-    old_logged_at: Option<Instant>,
-    young_logged_at: Option<Instant>,
-}
-
 /// An index that has outgrown its budget.
 #[derive(Clone, Copy)]
-pub(super) struct Excess {
+struct Excess {
     history_bytes: u64,
+    /// The part of the budget that the existing keys leave to the history.
+    allowed_bytes: u64,
     limit_bytes: u64,
 }
 
-impl MemoryBudget {
-    pub fn new(limit: fn() -> Option<u64>) -> Self {
-        Self { limit, peak_live_bytes: 0, old_logged_at: None, young_logged_at: None }
+/// A compaction that frees memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Goal {
+    revision: Revision,
+    /// It discards changes of the last hour.
+    is_young: bool,
+}
+
+impl Excess {
+    fn of(index: IndexMemory, limit_bytes: u64) -> Option<Self> {
+        let IndexMemory { live_bytes, history_bytes, peak_live_bytes } = index;
+        let allowed_bytes = Memory::index_bytes(limit_bytes, peak_live_bytes).saturating_sub(live_bytes);
+        (history_bytes > allowed_bytes).then_some(Self { history_bytes, allowed_bytes, limit_bytes })
     }
 
-    /// Followers call this, too, because any of them may lead after a large deletion.
-    pub fn check(&mut self, store: &Store) -> Option<Excess> {
-        // Until the sweep has ended, the index does not show what the last compaction has gained.
-        let is_sweeping = store.is_sweeping();
-        self.excess(store.index_memory()).filter(|_| !is_sweeping)
+    /// Leaves a history of half the allowed size, but stops at the last hour if older changes are left.
+    fn goal(self, history: &History<'_>) -> Option<Goal> {
+        let History { times, revision, compacted, .. } = *history;
+        let kept_share = self.allowed_bytes as f64 / self.history_bytes as f64 / 2.0;
+        let kept_bytes = (times.bytes_since(compacted) as f64 * kept_share) as u64;
+
+        // The sizes are known only for whole seconds, and the last one alone may be too large.
+        let second = times.last_bytes(kept_bytes);
+        let share_of_second = (kept_bytes as f64 / times.bytes_since(second).max(1) as f64).min(1.0);
+        let half = revision - (revision.saturating_sub(second) as f64 * share_of_second).ceil() as u64;
+
+        // Nothing can be compacted at or before revision 1.
+        let goal = match history.older_than(MIN_AGE) {
+            old if old > compacted.max(1) => Goal { revision: half.min(old), is_young: false },
+            _ => Goal { revision: half, is_young: true },
+        };
+        Some(goal).filter(|goal| goal.revision > compacted.max(1))
     }
 
-    fn excess(&mut self, IndexMemory { live_bytes, history_bytes }: IndexMemory) -> Option<Excess> {
-        self.peak_live_bytes = self.peak_live_bytes.max(live_bytes);
-        if history_bytes <= SMALL_HISTORY_BYTES {
-            return None;
-        }
-
-        let limit_bytes = (self.limit)()?;
-        let is_over = live_bytes + history_bytes > Memory::index_bytes(limit_bytes, self.peak_live_bytes);
-        is_over.then_some(Excess { history_bytes, limit_bytes })
-    }
-
-    /// Says why the history is shortened, but not each time.
-    pub fn log(&mut self, Excess { history_bytes, limit_bytes }: Excess, goal: Goal) {
-        let logged_at = if goal.is_young { &mut self.young_logged_at } else { &mut self.old_logged_at };
-        if logged_at.is_some_and(|at| at.elapsed() < PRESSURE_WARNING_INTERVAL) {
-            return;
-        }
-        *logged_at = Some(Instant::now());
-
+    fn log(self, goal: Goal) {
         let why = format!(
-            "deleted keys and old versions take {} of memory, and this node has only {} in all. With more memory, it would keep more history",
-            size(history_bytes),
-            size(limit_bytes)
+            "deleted keys and old versions take about {} of memory, and this node can spare only {} of its {} for them. With more memory, it would keep more history",
+            size(self.history_bytes),
+            size(self.allowed_bytes),
+            size(self.limit_bytes)
         );
         match goal.is_young {
             true => tracing::warn!("Compacting history that is younger than an hour, because {why}"),
@@ -79,30 +84,54 @@ impl MemoryBudget {
     }
 }
 
-/// A compaction that frees memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Goal {
-    pub revision: Revision,
-    /// It discards changes of the last hour.
-    is_young: bool,
-}
+/// Keeps the index within its budget. The leader compacts, and every node hurries its own sweep.
+pub async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
+    let DiskSpace { config, store, consensus, workers, .. } = &*space;
+    // A simulated node must not look at the real machine.
+    if !Retention::new(config).is_default || !matches!(workers, Workers::Threads) {
+        return;
+    }
 
-impl History<'_> {
-    /// The older half of the history, or less if that would reach from older changes into the last hour.
-    pub(super) fn older_half(&self) -> Option<Goal> {
-        let half = self.times.last_bytes(self.times.bytes_since(self.compacted) / 2);
-        let goal = match self.older_than(MIN_AGE) {
-            // Nothing can be compacted at or before revision 1.
-            old if old > self.compacted.max(1) => Goal { revision: half.min(old), is_young: false },
-            _ => Goal { revision: half, is_young: true },
+    let mut ticks = consensus.ticks(CHECK_INTERVAL);
+    let (mut limit_bytes, mut read_at) = (process::usable_memory(), Instant::now());
+    let mut logged: Option<(Goal, Instant)> = None;
+    loop {
+        ticks.tick().await;
+        // Until a sweep has ended, the index does not show what the last compaction has gained.
+        let is_sweeping = store.is_sweeping();
+        let index = store.index_memory();
+
+        // A container's limit can change while the node runs.
+        if index.history_bytes > SMALL_HISTORY_BYTES && read_at.elapsed() >= POLL_INTERVAL {
+            limit_bytes = process::usable_memory();
+            read_at = Instant::now();
+        }
+        let excess = limit_bytes.and_then(|limit_bytes| Excess::of(index, limit_bytes));
+        store.set_short_of_memory(excess.is_some());
+        let Some(excess) = excess.filter(|_| !is_sweeping && consensus.role() == Role::Leader) else {
+            continue;
         };
-        Some(goal).filter(|goal| goal.revision > self.compacted.max(1))
+
+        let (now_ms, free_bytes) = (clock.now_ms(), space.free_bytes());
+        let (revision, compacted) = store.revisions();
+        let goal = store
+            .with_times(|times| excess.goal(&History { now_ms, revision, compacted, times, free_bytes }));
+        let Some(goal) = goal else { continue };
+
+        // The step from older changes into the last hour is logged at once.
+        let is_news = |(last, at): (Goal, Instant)| {
+            (goal.is_young && !last.is_young) || at.elapsed() >= PRESSURE_WARNING_INTERVAL
+        };
+        if logged.is_none_or(is_news) {
+            excess.log(goal);
+            logged = Some((goal, Instant::now()));
+        }
+        propose(&writes, config, goal.revision).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Retention;
     use super::*;
     use bellwether_store::Times;
 
@@ -116,7 +145,6 @@ mod tests {
 
     /// A leader with default settings and the least memory that the sizing guide prescribes.
     struct Leader {
-        budget: MemoryBudget,
         times: Times,
         /// The time of each revision from 2 on, and the number of keys deleted up to it.
         revisions: Vec<(u64, u64)>,
@@ -126,8 +154,7 @@ mod tests {
 
     impl Leader {
         fn new() -> Self {
-            let budget = MemoryBudget::new(|| Some(256 * MIB));
-            Self { budget, times: Times::default(), revisions: Vec::new(), compacted: 0, now_ms: 0 }
+            Self { times: Times::default(), revisions: Vec::new(), compacted: 0, now_ms: 0 }
         }
 
         /// The time of the oldest readable revision, and the deletions up to it.
@@ -145,7 +172,8 @@ mod tests {
 
             let history_bytes = (deleted - self.oldest().1) * KEY_BYTES;
             assert!(history_bytes < 100 * MIB, "{history_bytes} bytes of history");
-            let excess = self.budget.excess(IndexMemory { live_bytes: MIB, history_bytes });
+            let excess =
+                Excess::of(IndexMemory { live_bytes: MIB, history_bytes, peak_live_bytes: MIB }, 256 * MIB);
             let history = History {
                 now_ms,
                 revision,
@@ -154,7 +182,7 @@ mod tests {
                 free_bytes: u64::MAX,
             };
             let usual = Retention { age: None, revisions: 1_000_000, is_default: true }.goal(&history);
-            let goal = excess.and_then(|_| history.older_half());
+            let goal = excess.and_then(|excess| excess.goal(&history));
 
             self.compacted = usual.max(goal.map(|goal| goal.revision)).unwrap_or(self.compacted);
             goal
@@ -198,10 +226,18 @@ mod tests {
     }
 
     #[test]
+    fn a_second_that_is_too_large_by_itself_is_divided() {
+        let mut leader = Leader::new();
+        let goal = (0..1_000).find_map(|_| leader.step(1, 1_000)).expect("a compaction");
+        assert!(goal.revision.abs_diff(leader.revisions.len() as Revision / 2) <= 3, "{goal:?}");
+    }
+
+    #[test]
     fn a_large_deletion_can_be_undone_in_the_memory_that_its_keys_had() {
-        let mut budget = MemoryBudget::new(|| Some(256 * MIB));
-        let mut is_over =
-            |live_bytes, history_bytes| budget.excess(IndexMemory { live_bytes, history_bytes }).is_some();
+        let is_over = |live_bytes, history_bytes| {
+            Excess::of(IndexMemory { live_bytes, history_bytes, peak_live_bytes: 150 * MIB }, 256 * MIB)
+                .is_some()
+        };
         assert!(!is_over(150 * MIB, 0));
         assert!(!is_over(0, 150 * MIB));
         assert!(!is_over(150 * MIB, 25 * MIB), "the keys are back, with two old versions each");
