@@ -105,7 +105,7 @@ impl Memory {
     #[doc(hidden)]
     pub fn index_bytes(limit: u64, peak_live_bytes: u64) -> u64 {
         // Logins and full buffers need more than an idle node. And one that installs a snapshot has two indexes.
-        let share = limit.saturating_sub(MIN_LIMIT_BYTES as u64) / 5 * 2;
+        let share = limit.saturating_sub(MIN_LIMIT_BYTES as u64) / 3;
         // However many keys there are, they may have their `history_revisions`. Deleting them takes no memory, and
         // so must not cost the history that can undo it.
         share.max(peak_live_bytes + limit.saturating_sub(OWN_BYTES as u64) / 7)

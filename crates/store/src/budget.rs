@@ -39,6 +39,9 @@ impl Store {
     /// Whether further changes must wait for the disk, if so many bytes are on their way to the store already.
     #[doc(hidden)]
     pub fn is_over_budget(&self, coming_bytes: u64) -> bool {
-        self.tail_bytes() + coming_bytes > self.inner.shared.tail_budget.load(Ordering::Relaxed)
+        let shared = &self.inner.shared;
+        // The keys of the tail are in the index, too, and no sweep can remove them before their flush.
+        let divisor = if shared.is_short_of_memory.load(Ordering::Relaxed) { 4 } else { 1 };
+        self.tail_bytes() + coming_bytes > shared.tail_budget.load(Ordering::Relaxed) / divisor
     }
 }

@@ -64,6 +64,8 @@ pub(super) struct Leases {
     kept: VecDeque<i64>,
     /// The number of those for which the node has memory, if it has said so.
     affordable: Option<usize>,
+    /// The most keys that had a lease at the same time. Their leases fit the memory then, and so can stay.
+    peak_keys: usize,
     pub queues: Queues,
     /// The changes since the last log entry ended.
     changes: Vec<LeaseChange>,
@@ -185,6 +187,7 @@ impl Leases {
             // memory.
             _ => self.of_key.insert(Bytes::copy_from_slice(key), lease),
         };
+        self.peak_keys = self.peak_keys.max(self.of_key.len());
         if before == Some(lease) {
             return;
         }
@@ -218,7 +221,7 @@ impl Leases {
             return;
         }
         self.kept.push_back(id);
-        if self.kept.len() > self.affordable.unwrap_or(usize::MAX).min(KEPT_FOR_REVERT)
+        if self.kept.len() > self.affordable.unwrap_or(usize::MAX).max(self.peak_keys).min(KEPT_FOR_REVERT)
             && let Some(oldest) = self.kept.pop_front()
             && self.implicit.contains(&oldest)
             && self.key_count(oldest) == 0

@@ -63,7 +63,7 @@ impl LoadedKeys {
 
     /// Makes the index and the leases, once all rows of the view are added.
     pub fn finish(self, view: &View) -> io::Result<(KeyIndex, Leases)> {
-        let index = self.index.in_order();
+        let index = self.index.in_order(view.meta.compacted..=view.meta.revision);
 
         // Each version is a row of the database. So nearly any mistake makes the two counts differ.
         let (versions, rows) = (index.size().1, view.row_count()?);

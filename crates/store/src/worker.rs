@@ -45,9 +45,10 @@ const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 pub(super) const MIN_OUTDATED_ROWS: u64 = if cfg!(test) { 1_000 } else { 40_000 };
 /// A sweep looks at this many rows for each row that is flushed, so that it catches up whatever the load...
 const SWEPT_PER_FLUSHED_ROW: u64 = 4;
-/// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes. A node
-/// that is short of memory has no such limit: its tail fills instead, and so the writers wait.
+/// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes.
 const MAX_PACED_FLUSH: Duration = Duration::from_millis(500);
+/// A node that is short of memory takes as long as these need. Its tail fills meanwhile, and so the writers wait.
+const URGENTLY_SWEPT_PER_FLUSHED_ROW: u64 = 16;
 
 type Done = oneshot::Sender<io::Result<()>>;
 
@@ -146,10 +147,9 @@ impl Flusher {
                 state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
 
-        // The sweep waits for the checkpoint, so that comes first.
         let rows = self.new_rows - rows_before;
-        self.pace_checkpoint(rows);
         self.pace_sweep(rows, started)?;
+        self.pace_checkpoint(rows);
         if is_behind {
             self.shared.schedule.skip_pause();
             return Ok(());
@@ -161,21 +161,36 @@ impl Flusher {
     /// writes would fill the index faster than compactions empty it.
     fn pace_sweep(&mut self, rows: u64, started: Instant) -> io::Result<()> {
         let is_urgent = self.shared.is_short_of_memory.load(Ordering::Relaxed);
-        if is_urgent && self.rebuilding.is_some() && self.shared.state.read().view.meta.needs_sweep() {
-            // The sweep would wait for the smaller file, which makes no progress under a heavy load.
-            self.rebuilding = None;
-            self.shared.rebuilding.store(false, Ordering::Release);
-            self.shared.disk.remove(NEW_STATE_FILE)?;
+        if is_urgent {
+            self.make_way_for_sweep()?;
         }
 
+        let per_row = if is_urgent { URGENTLY_SWEPT_PER_FLUSHED_ROW } else { SWEPT_PER_FLUSHED_ROW };
         let step_rows = sweep::step_rows(self.shared.state.read().index.size().1) as u64;
-        for _ in 1..rows * SWEPT_PER_FLUSHED_ROW / step_rows {
+        for _ in 1..rows * per_row / step_rows {
             let meta = self.shared.state.read().view.meta.clone();
             let is_out_of_time = !is_urgent && started.elapsed() >= MAX_PACED_FLUSH;
             if is_out_of_time || self.sweep_goal(&meta).is_none() {
                 break;
             }
             self.commit(Vec::new(), meta)?;
+        }
+        Ok(())
+    }
+
+    /// Gives up a checkpoint or a smaller file for which a sweep is waiting. Both are begun again when they are due.
+    fn make_way_for_sweep(&mut self) -> io::Result<()> {
+        if self.shared.sweep_goal(&self.shared.state.read().view.meta).is_none() {
+            return Ok(());
+        }
+
+        if self.checkpoint_writer.take().is_some() {
+            self.shared.checkpointing.store(false, Ordering::Release);
+            self.shared.disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
+        }
+        if self.rebuilding.take().is_some() {
+            self.shared.rebuilding.store(false, Ordering::Release);
+            self.shared.disk.remove(NEW_STATE_FILE)?;
         }
         Ok(())
     }

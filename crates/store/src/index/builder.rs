@@ -1,15 +1,13 @@
 //! Builds an index from all its versions, which is cheaper than adding them to a finished index one by one.
 
 use std::io;
+use std::ops::RangeInclusive;
 
-use super::totals::{Totals, memory_of};
+use super::totals::{LiveTimeline, Totals};
 use super::{History, Key, KeyIndex, Latest, Updated, update};
 use crate::histories::{Histories, HistoriesBuilder, SlottedKey};
 use crate::order::KeyOrder;
 use bellwether_base::types::Revision;
-
-/// A deletion of fewer keys takes too little memory to be worth another pass over the index.
-const LARGE_DELETION_KEYS: u32 = if cfg!(test) { 100 } else { 1_000 };
 
 /// The keys of a checkpoint, which come in ascending order and with their whole histories.
 #[derive(Default)]
@@ -103,35 +101,21 @@ impl IndexBuilder {
         Ok(kept.into())
     }
 
-    pub fn in_order(mut self) -> KeyIndex {
+    /// `revisions` are those that can be read.
+    pub fn in_order(mut self, revisions: RangeInclusive<Revision>) -> KeyIndex {
         // The keys are usually sorted, or consist of long sorted runs. For such input, a stable
         // sort is faster than an unstable one.
         self.keys.sort();
 
         let mut totals = Totals::default();
-        // The tombstones of a deletion are numbered, so the highest number marks the largest one.
-        let mut largest_deletion: Option<(u32, Revision)> = None;
+        let mut timeline = LiveTimeline::over(revisions);
         let order = KeyOrder::from_sorted(self.keys.into_iter().map(|key| {
             let history = &mut self.histories[key.slot];
             history.sort();
             totals.add_history(key.as_slice(), history);
-
-            let latest = history.latest();
-            if !latest.is_live() && latest.id.sub >= LARGE_DELETION_KEYS {
-                largest_deletion = largest_deletion.max(Some((latest.id.sub, latest.id.revision)));
-            }
-            (key, latest.is_live())
+            timeline.add(key.as_slice(), history);
+            (key, history.latest().is_live())
         }));
-
-        // A restart after a mistaken deletion must not shrink the budget of the history that can undo it.
-        let index = KeyIndex { histories: self.histories, order, totals, peak_live_bytes: 0 };
-        let before_deletion =
-            largest_deletion.map_or(0, |(_, revision)| live_bytes_at(&index, revision.saturating_sub(1)));
-        KeyIndex { peak_live_bytes: totals.live_key_bytes.max(before_deletion), ..index }
+        KeyIndex { histories: self.histories, order, totals, peak_live_bytes: timeline.peak() }
     }
-}
-
-fn live_bytes_at(index: &KeyIndex, revision: Revision) -> u64 {
-    let live = index.after(None).filter(|(_, history)| history.find(Some(revision)).is_some());
-    live.map(|(key, _)| memory_of(key)).sum()
 }

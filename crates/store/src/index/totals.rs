@@ -1,7 +1,10 @@
 //! Sums over the whole index, which are kept current so that nobody has to visit all keys for them.
 
-use super::History;
+use std::ops::RangeInclusive;
+
+use super::{History, Older};
 use crate::tombstones::cost;
+use bellwether_base::types::Revision;
 
 /// The memory of a key with up to two versions: its slot, its place in the order, and its share of a hash table.
 const KEY_BYTES: u64 = 130;
@@ -20,7 +23,7 @@ pub struct IndexMemory {
     pub live_bytes: u64,
     /// Deleted keys and old versions, which a compaction frees. A deletion only moves a key's bytes here.
     pub history_bytes: u64,
-    /// The highest `live_bytes` since the index was loaded, or before the largest deletion that it had then.
+    /// The highest `live_bytes` since the index was loaded, or in the history that it had then.
     pub peak_live_bytes: u64,
 }
 
@@ -37,7 +40,7 @@ pub(crate) struct Totals {
     deleted_key_bytes: u64,
 }
 
-pub(super) fn memory_of(key: &[u8]) -> u64 {
+fn memory_of(key: &[u8]) -> u64 {
     KEY_BYTES + if key.len() > MAX_INLINE_KEY_BYTES { ALLOCATION_BYTES + key.len() as u64 } else { 0 }
 }
 
@@ -98,5 +101,46 @@ impl Totals {
             history_bytes: self.deleted_key_bytes + further_versions * VERSION_BYTES,
             peak_live_bytes,
         }
+    }
+}
+
+/// The memory of the existing keys over the course of the history. A restart after a mistaken deletion needs its peak,
+/// or the history that can undo the deletion would exceed its budget.
+pub(super) struct LiveTimeline {
+    oldest: Revision,
+    /// A period has two to the power of this many revisions.
+    shift: u32,
+    /// The growth in each period. A key that comes and goes within one period does not count.
+    growth: Vec<i64>,
+}
+
+impl LiveTimeline {
+    const PERIODS: u64 = 4096;
+
+    pub fn over(revisions: RangeInclusive<Revision>) -> Self {
+        let (oldest, newest) = revisions.into_inner();
+        let shift = (newest.saturating_sub(oldest) / Self::PERIODS + 1).next_power_of_two().ilog2();
+        Self { oldest, shift, growth: vec![0; Self::PERIODS as usize] }
+    }
+
+    pub fn add(&mut self, key: &[u8], history: &History) {
+        let (bytes, latest) = (memory_of(key).cast_signed(), history.latest());
+        let mut is_live = false;
+        for version in history.older().chain([Older::new(latest.id, latest.is_live())]) {
+            if version.is_live() != is_live {
+                is_live = version.is_live();
+                let period = version.id().revision.saturating_sub(self.oldest) >> self.shift;
+                self.growth[period.min(Self::PERIODS - 1) as usize] += if is_live { bytes } else { -bytes };
+            }
+        }
+    }
+
+    pub fn peak(&self) -> u64 {
+        let (mut live, mut peak) = (0, 0);
+        for growth in &self.growth {
+            live += growth;
+            peak = peak.max(live);
+        }
+        peak.cast_unsigned()
     }
 }

@@ -54,7 +54,8 @@ async fn a_deletion_turns_the_memory_of_keys_into_history() {
     add_jobs(&mut fixture, 0..1_000);
     assert_eq!(fixture.store.index_memory(), memory(240_000, 0));
 
-    fixture.apply_one(delete(job(250), "jobs0"));
+    fixture.apply_one(delete(job(600), "jobs0"));
+    fixture.apply((250..600).map(|number| delete(job(number), "")).collect());
     assert_eq!(fixture.store.index_memory(), memory(60_000, 180_000));
     fixture.flush_all().await;
     let mut fixture = fixture.kill();
@@ -66,14 +67,18 @@ async fn a_deletion_turns_the_memory_of_keys_into_history() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_little_memory_keeps_fewer_leases_of_deleted_keys() {
-    for (budget, unused) in [(u64::MAX, 0), (300, 1)] {
+    for (budget, is_one_deletion, unused) in [(u64::MAX, false, 0), (300, false, 1), (300, true, 0)] {
         let mut fixture = Fixture::new();
         fixture.store.set_budget(budget);
         for key in ["a", "b"].map(Bytes::from) {
             let lease = implicit_lease_id(&key, 1 << 40);
             let write = Put { key: key.clone(), lease, ..Put::default() };
-            fixture.apply(vec![grant(lease, 3600), Command::from(Op::Put(write)), delete(key, "")]);
+            fixture.apply(vec![grant(lease, 3600), Command::from(Op::Put(write))]);
+            if !is_one_deletion {
+                fixture.apply_one(delete(key, ""));
+            }
         }
+        fixture.apply_one(delete("a", "c"));
         assert_eq!(fixture.store.unused_leases(10).len(), unused);
     }
 }

@@ -4,8 +4,8 @@
 //! keeps its place in the key index until a compaction. So the index has a budget ([`Memory::index_bytes`]), beyond
 //! which the older half of the history goes. The last hour is touched only once nothing older is left.
 //!
-//! Example: a node with 128 MiB has a budget of 26 MiB. If it holds 10,000 keys of 64 bytes, that leaves room for
-//! 100,000 deleted ones, which is an hour of 28 deletions a second.
+//! Example: a node with 128 MiB has a budget of 21 MiB. If it holds 10,000 keys of 64 bytes, that leaves room for
+//! 83,000 deleted ones, which is an hour of 23 deletions a second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -222,7 +222,7 @@ mod tests {
         let first = (0..100).find_map(|_| leader.step(SECOND_MS, 5_000)).expect("a compaction");
         assert_eq!(first, Goal { revision: 21, is_young: false });
         let second = leader.step(SECOND_MS, 5_000).expect("the weeks were not enough");
-        assert!(second.is_young && leader.kept_ms() > 30 * SECOND_MS, "half of the burst stays");
+        assert!(second.is_young && leader.kept_ms() > 25 * SECOND_MS, "half of the burst stays");
     }
 
     #[test]
