@@ -19,8 +19,8 @@ from ._steps import Begin, Signal, Steps, T, wait_for
 # A client still reaches 1,000 calls a second at a round trip of 100 ms. Even during a failover, when it has connections
 # to two nodes, it stays within the 256 descriptors of a Mac's shell.
 MAX_RUNNING = 100
-# Local reads need no quorum, so they must not wait behind calls that do. This many fit into the remaining descriptors,
-# and more run while the other calls leave room.
+# Local reads need no quorum, so they must not wait behind calls that do. This many always run, and more while
+# the other calls leave room. Those that have begun go on when the other calls arrive.
 MIN_LOCAL_READS = 20
 
 
