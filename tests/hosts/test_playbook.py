@@ -206,7 +206,9 @@ def test_the_archive_with_certificates_of_a_company(site):
 
 def test_the_role_alone_is_refused(site):
     admin = site["admin"]
-    admin.run("dpkg-deb --extract /files/current.deb unpacked; cp unpacked/usr/share/bellwether/ansible/inventory.yml .")
+    admin.run(
+        "dpkg-deb --extract /files/current.deb unpacked; cp unpacked/usr/share/bellwether/ansible/inventory.yml ."
+    )
     admin.run("echo '[{hosts: bellwether, gather_facts: false, roles: [bellwether]}]' > site.yml")
     roles = "ANSIBLE_ROLES_PATH=unpacked/usr/share/bellwether/ansible/roles"
     output = admin.run(f"{roles} ansible-playbook -i inventory.yml site.yml 2>&1 || echo refused")
