@@ -24,7 +24,7 @@ use bellwether_base::types::Revision;
 /// The number of rows that one step reads from the database while the previous step fills the index.
 const VERSIONS_PER_STEP: usize = 500;
 
-/// What the index needs of a row.
+/// The parts of a row that the index needs.
 pub(super) struct LoadedRow {
     key: Key,
     version: Latest,

@@ -36,7 +36,7 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MachineMemory {
     pub total_bytes: u64,
-    /// What programs can still get without swapping, including the page cache.
+    /// The memory that programs can still get without swapping, including the page cache.
     pub available_bytes: u64,
 }
 
