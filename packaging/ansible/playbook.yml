@@ -1,11 +1,14 @@
 # Sets up a Bellwether cluster, or changes one that it has set up. docs/guides/deployment.md is its manual.
+#
+# The ./ makes Ansible load the role by its path, even inside a collection, where it would ignore the role's plugins.
 - name: Check the hosts, and start the nodes that are not running
   hosts: bellwether:bellwether_backup
   become: true
   gather_facts: false
   any_errors_fatal: true
-  vars: {bellwether_has_all_plays: true}
-  roles: [bellwether]
+  tasks:
+    - name: Prepare the hosts
+      ansible.builtin.import_role: {name: ./bellwether, tasks_from: prepare.yml}
 
 - name: Restart one node at a time
   hosts: bellwether:&bellwether_reached
@@ -15,7 +18,7 @@
   serial: 1
   tasks:
     - name: Apply a new package or setting
-      ansible.builtin.include_role: {name: bellwether, tasks_from: restart.yml}
+      ansible.builtin.include_role: {name: ./bellwether, tasks_from: restart.yml}
       when: bellwether_needs_restart and not ansible_check_mode
 
 - name: Secure the cluster
@@ -25,7 +28,7 @@
   any_errors_fatal: true
   tasks:
     - name: Require logins  # noqa: run-once[task]
-      ansible.builtin.import_role: {name: bellwether, tasks_from: auth.yml}
+      ansible.builtin.import_role: {name: ./bellwether, tasks_from: auth.yml}
       environment: "{{ bellwether_client }}"
       run_once: true
 
@@ -35,20 +38,12 @@
   gather_facts: false
   tasks:
     - name: Set up the backup
-      ansible.builtin.import_role: {name: bellwether, tasks_from: backup.yml}
+      ansible.builtin.import_role: {name: ./bellwether, tasks_from: backup.yml}
 
 - name: Report what is left to do
   hosts: bellwether:bellwether_backup
+  become: true
   gather_facts: false
   tasks:
-    - name: Require that every host was reached
-      ansible.builtin.assert:
-        that: inventory_hostname in bellwether_hosts
-        fail_msg: This host was not reached, or its inspection failed at the beginning of the run. It is unchanged.
-        quiet: true
-
-    - name: Require a certificate that lasts
-      ansible.builtin.assert:
-        that: ('expiring ' ~ inventory_hostname ~ '.crt') not in bellwether_made.stdout_lines
-        fail_msg: This node's certificate expires within 14 days. Put a new one, or ca.key, beside ca.crt, and run again.
-        quiet: true
+    - name: Check the result
+      ansible.builtin.import_role: {name: ./bellwether, tasks_from: report.yml}

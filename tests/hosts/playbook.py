@@ -1,10 +1,15 @@
 """Runs the Ansible playbook on `admin`."""
 
+import base64
 import re
 
 from guides import NODES
 
-PLAYBOOK = "ansible-playbook -i ~/inventory.yml ~/unpacked/usr/share/bellwether/ansible/playbook.yml"
+PLAYBOOK = "~/unpacked/usr/share/bellwether/ansible/playbook.yml"
+SHORTEN_CERTIFICATE = (
+    "openssl req -new -key node-1.key -subj /CN=node-1"
+    " | openssl x509 -req -extfile node-1.ext -days 9 -CA ca.crt -CAkey ca.key -CAcreateserial -out node-1.crt"
+)
 
 
 class Operator:
@@ -12,9 +17,15 @@ class Operator:
         self.site, self.admin = site, site["admin"]
         self.nodes, self.variables = list(NODES), {"bellwether_package": f"/files/{package}"}
         self.hosts = {}
+        self.playbook = PLAYBOOK
+        # Each line of the secrets that were ever seen in plain text, also as it travels to the hosts.
+        self.secrets = set()
         for host in [*NODES, "backup"]:
             assert site[host].is_running()
         self.admin.run("export ANSIBLE_PIPELINING=true; dpkg-deb --extract /files/current.deb unpacked")
+
+    def log_in(self):
+        self.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd ~/.secrets; . ./cluster.env")
 
     def play(self, flags="", fails_with=None, **variables):
         """Returns the number of changes on each host."""
@@ -25,13 +36,27 @@ class Operator:
             "all": {"vars": self.variables},
         }
         self.admin.run(f"cat > ~/inventory.yml <<'END'\n{inventory}\nEND")
-        self.output = self.admin.run(f"{PLAYBOOK} -v --diff {flags} 2>&1 && echo succeeded || echo failed")
+        self.output = self.admin.run(f"{self.command(flags)} 2>&1 && echo succeeded || echo failed")
         assert self.output.endswith("failed" if fails_with else "succeeded"), self.output
         assert not fails_with or fails_with in self.output, self.output
 
-        for secret in self.admin.run("cat ~/.secrets/{secret,*.password,*.key} 2>/dev/null || true").splitlines():
-            assert secret not in self.output
+        self.remember_secrets()
+        assert not [secret for secret in self.secrets if secret in self.output]
         return {host: int(count) for host, count in re.findall(r"(?m)^(\S+) +: ok=\d+ +changed=(\d+)", self.output)}
+
+    def command(self, flags=""):
+        return f"ansible-playbook -i ~/inventory.yml {self.playbook} -v --diff {flags}"
+
+    def remember_secrets(self):
+        for file in (self.admin.root / "home/ops/.secrets").glob("*"):
+            if file.name == "secret" or file.suffix in (".key", ".password"):
+                text = file.read_text()
+                if not text.startswith("$ANSIBLE_VAULT"):
+                    self.secrets |= {line for line in text.splitlines() if len(line) > 12 and "-----" not in line}
+                    self.secrets.add(base64.b64encode(text.encode()).decode())
+
+    def certificates(self):
+        return {node: self.site[node].run("openssl x509 -in /etc/bellwether/node.crt -text") for node in self.nodes}
 
     def changes_nothing(self, flags=""):
         before = self.processes()

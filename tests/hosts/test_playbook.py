@@ -1,19 +1,15 @@
 """The Ansible playbook through the life of a cluster, while a client writes."""
 
-import subprocess
 from pathlib import Path
 
 import pytest
 from guides import NODES, Reader
 from machines import ADDRESSES
-from playbook import Operator
+from playbook import SHORTEN_CERTIFICATE, Operator
 from test_life import restore
 from writer import Writer
 
 ROLE = Path("packaging/ansible/roles/bellwether")
-SHORTEN_CERTIFICATE = (
-    "openssl x509 -req -in node-1.csr -extfile node-1.ext -days 9 -CA ca.crt -CAkey ca.key -out node-1.crt"
-)
 
 
 def interrupt_the_first_run(operator):
@@ -33,7 +29,7 @@ def interrupt_the_first_run(operator):
     operator.play(fails_with="This node is not ready")
     operator.hosts = {}
     operator.play(wait_seconds=60)
-    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd .secrets; . ./cluster.env")
+    operator.log_in()
 
 
 def change_settings(operator):
@@ -133,7 +129,7 @@ def test_the_playbook_through_the_life_of_a_cluster(site):
 def test_the_playbook_after_changes_by_hand(site):
     operator = Operator(site, "current.deb")
     operator.play()
-    operator.admin.run("sudo apt-get install --quiet=2 --yes /files/current.deb; cd .secrets; . ./cluster.env")
+    operator.log_in()
     writer = Writer(operator.admin)
 
     operator.nodes[0], operator.hosts = "db-1", {"db-1": {"ansible_host": "node-1"}}
@@ -185,16 +181,22 @@ def test_the_guide_leads_to_a_first_write(site):
 def test_the_archive_with_certificates_of_a_company(site):
     [archive] = site["admin"].run("cd /files; ls *.tar.gz; cd").split()
     operator = Operator(site, archive)
-    operator.admin.run(
-        f"mkdir .secrets; bash ~/unpacked/usr/share/bellwether/ansible/roles/bellwether/files/make-secrets company False True {' '.join(f'{node}={node}' for node in NODES)}"
-    )
+    operator.admin.run(f"""
+        mkdir .secrets company; cd company
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=Company -keyout ca.key -out ca.crt
+        for node in {" ".join(NODES)}; do
+            openssl req -newkey rsa:2048 -nodes -subj /CN=$node -keyout $node.key | openssl x509 -req -days 90 \\
+                -extfile <(echo subjectAltName=DNS:$node) -CA ca.crt -CAkey ca.key -CAcreateserial -out $node.crt
+        done
+        cd
+    """)
     operator.admin.run("cp company/ca.crt company/node-?.{crt,key} .secrets; cp company/node-1.crt .secrets/node-2.crt")
     operator.play(fails_with="node-2.crt is not a valid certificate")
 
     operator.admin.run("cp company/node-2.crt .secrets")
     operator.play()
     operator.changes_nothing()
-    operator.admin.run("cd .secrets; test ! -e ca.key")
+    operator.admin.run("cd .secrets; test ! -e ca.key; grep -x '[*]' .gitignore")
     # The key of a former CA cannot sign, and must not cost the company's files.
     operator.admin.run("openssl genrsa -out ca.key; if sh issue-cert node-1; then exit 1; fi; rm ca.key")
     Reader(site).follow("security: Renew certificates")
@@ -230,15 +232,7 @@ def test_a_held_package_or_an_address_from_a_fact_changes_nothing(site):
     assert operator.processes() == before
 
 
-def test_git_ignores_the_secrets_in_a_directory_that_the_operator_made(tmp_path):
-    (tmp_path / ".secrets").mkdir()
-    subprocess.run(["bash", ROLE / "files/make-secrets", tmp_path / ".secrets", "False", "True", "a=a"], check=True)
-    assert (tmp_path / ".secrets/root.password").exists()
-    assert subprocess.check_output("git init --quiet && git status --porcelain", shell=True, cwd=tmp_path) == b""
-
-
 def test_the_playbook_leaves_the_script_of_the_guide():
-    assert (
-        f"cat > issue-cert <<'END'\n{(ROLE / 'files/issue-cert').read_text()}END\n"
-        in Path("docs/guides/security.md").read_text()
-    )
+    # The lines before this one refuse encrypted files, which only the playbook supports.
+    script = "".join((ROLE / "files/issue-cert").read_text().partition("set -eu\n")[1:])
+    assert f"cat > issue-cert <<'END'\n{script}END\n" in Path("docs/guides/security.md").read_text()

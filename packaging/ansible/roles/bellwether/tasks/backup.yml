@@ -31,12 +31,11 @@
   when: bellwether_login.rc != 0
 
 - name: Install the password of the backup
-  ansible.builtin.copy:
-    src: "{{ bellwether_dir }}/backup.password"
-    dest: /etc/bellwether/backup.password
+  bellwether_install_file:
+    base64: "{{ lookup('file', bellwether_dir ~ '/backup.password', rstrip=false) | b64encode }}"
+    path: /etc/bellwether/backup.password
     group: bellwether-backup
     mode: "0640"
-  diff: false
 
 - name: Write the settings of the backup
   ansible.builtin.template: {src: backup.env.j2, dest: /etc/bellwether/backup.env, mode: "0644"}
@@ -55,13 +54,24 @@
     state: "{{ 'restarted' if bellwether_backup_files.rc or bellwether_login is changed else 'started' }}"
   register: bellwether_backup_start
 
+# To the task above, a service that systemd keeps restarting counts as started.
+- name: Ask whether the backup has crashed
+  ansible.builtin.command: systemctl show --property NRestarts,SubState bellwether-backup  # noqa: command-instead-of-module
+  register: bellwether_backup_state
+  changed_when: false
+
 - name: Wait until the backup saves a new write
   ansible.builtin.shell: |
     rm -f /etc/bellwether/ansible.backup
     probe=$(date +%s)
     bellwether put backup-probe $probe --user backup --password-file /etc/bellwether/backup.password || exit
-    until [ "$(bellwether get backup-probe --from /var/lib/bellwether-backup 2>/dev/null)" = $probe ]; do
+    is_saved() { [ "$(bellwether get backup-probe --from /var/lib/bellwether-backup 2>/dev/null)" = $probe ]; }
+    # A backup can also save the write first, and crash then.
+    process() { systemctl show --property MainPID --value bellwether-backup; }
+    keeps_running() { before=$(process); sleep 5; [ $before != 0 ] && [ $before = $(process) ]; }
+    until is_saved && keeps_running; do
         if [ $SECONDS -gt {{ bellwether_wait_seconds | int }} ]; then
+            echo "The backup does not keep running, or does not save new writes." >&2
             bellwether get backup-probe --from /var/lib/bellwether-backup >&2
             journalctl --unit bellwether-backup --output cat --lines 10 >&2
             exit 1
@@ -72,5 +82,7 @@
     sha256sum /etc/bellwether/{ansible.state,ca.crt,backup.env,backup.password} >/etc/bellwether/ansible.backup
   args: {executable: /bin/bash}
   environment: "{{ bellwether_client }}"
-  changed_when: true
-  when: bellwether_backup_start is changed and not ansible_check_mode
+  changed_when: bellwether_backup_start is changed
+  when:
+    - not ansible_check_mode
+    - bellwether_backup_start is changed or bellwether_backup_state.stdout_lines | sort != ['NRestarts=0', 'SubState=running']

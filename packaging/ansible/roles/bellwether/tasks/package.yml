@@ -41,7 +41,7 @@
   block:
     - name: Record the cluster and the package on the host
       ansible.builtin.copy:
-        content: "secret={{ bellwether_secret_sum }}\npackage={{ bellwether_package_stat.stat.checksum }}\n"
+        content: "secret={{ bellwether_made.secret_sum }}\npackage={{ bellwether_package_stat.stat.checksum }}\n"
         dest: /etc/bellwether/ansible.state
         mode: "0600"
       diff: false

@@ -8,9 +8,9 @@
       as_root user list >/dev/null && as_root member list --output jsonl && as_root status --output jsonl
     executable: /bin/bash
     stdin: "{{ bellwether_root_password }}"
-  environment: "{{ bellwether_client | combine({'BELLWETHER_ENDPOINT': urls | join(',')}) }}"
+  environment: "{{ bellwether_client | combine({'BELLWETHER_ENDPOINT': _urls | join(',')}) }}"
   vars:
-    urls: "{{ bellwether_states | map(attribute='url') | select }}"
+    _urls: "{{ bellwether_states | map(attribute='url') | select }}"
   register: bellwether_status
   changed_when: false
   failed_when: false
@@ -18,19 +18,16 @@
 
 - name: Require a quorum without this node
   ansible.builtin.assert:
-    that: ready | length > voters | length / 2
+    that: _quorum.holds
     fail_msg: >-
-      {{ inventory_hostname }} was not restarted, because {% if voters %}the ready voters without it are no majority:
-      [{{ ready | join(', ') }}] of [{{ voters | join(', ') }}]. Bring the others back first, or use
+      {{ inventory_hostname }} was not restarted, because {% if _quorum.voters %}the ready voters without it are no majority:
+      [{{ _quorum.remaining | join(', ') }}] of [{{ _quorum.voters | join(', ') }}]. Bring the others back first, or use
       `bellwether member remove` for one that is gone for good.{% else %}the cluster could not be asked with
       {{ bellwether_dir }}/root.password: {{ bellwether_status.stderr }}.{% endif %} If you accept an outage, or if a
       node is broken, stop its service: the playbook then updates and starts it.
     quiet: true
   vars:
-    rows: "{{ bellwether_status.stdout_lines | map('from_json') | list }}"
-    voters: "{{ rows | selectattr('voter', 'defined') | selectattr('voter') | map(attribute='nodeId') | list }}"
-    all_ready: "{{ rows | selectattr('ready', 'defined') | selectattr('ready') | map(attribute='nodeId') | list }}"
-    ready: "{{ voters | select('in', all_ready) | reject('eq', inventory_hostname) | list }}"
+    _quorum: "{{ bellwether_status.stdout_lines | bellwether_quorum_without(inventory_hostname) }}"
 
 - name: Stop and update the node
   ansible.builtin.include_tasks: package.yml

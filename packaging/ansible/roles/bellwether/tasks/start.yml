@@ -1,10 +1,9 @@
-# A node of a cluster that has not formed may be waiting at a wrong address.
 - name: Update a node that no quorum needs
   ansible.builtin.include_tasks: package.yml
   vars: {bellwether_action: install, bellwether_with_settings: true}
   when:
     - bellwether_needs_restart and not ansible_check_mode
-    - not bellwether_host.runs or not (bellwether_exists or bellwether_states | selectattr('is_ready') | list)
+    - not bellwether_host | bellwether_needs_rolling_restart(bellwether_hosts, bellwether_exists)
 
 - name: Start the node
   ansible.builtin.systemd: {name: bellwether, state: started, enabled: true}

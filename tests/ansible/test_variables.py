@@ -1,0 +1,75 @@
+"""The check of the variables, through ansible-playbook. It comes before the first connection to a host."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+from bellwether_check_variables import ROLE, intended_name, read_options
+
+DEFAULTS = yaml.safe_load((ROLE / "defaults/main.yml").read_text())
+
+
+def check(tmp_path, variables):
+    """Returns the output of the check alone."""
+    task = {"bellwether_check_variables": None}
+    play = {"hosts": "all", "gather_facts": False, "vars": DEFAULTS | variables, "tasks": [task]}
+    (tmp_path / "site.yml").write_text(json.dumps([play]))
+    settings = {"ANSIBLE_HOME": str(tmp_path), "ANSIBLE_ACTION_PLUGINS": str(ROLE / "action_plugins")}
+    done = subprocess.run(
+        [Path(sys.executable).with_name("ansible-playbook"), "-i", "node,", tmp_path / "site.yml"],
+        env=os.environ | settings | {"LC_ALL": "C.UTF-8"},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_specification_has_the_role_s_defaults():
+    assert {name: option["default"] for name, option in read_options().items() if "default" in option} == DEFAULTS
+
+
+@pytest.mark.parametrize(
+    ("name", "intended"),
+    [
+        ("setings", "settings"),
+        ("Settings", "settings"),
+        ("adress", "address"),
+        ("pakcage", "package"),
+        ("secret", "secrets"),
+        ("backupkeep", "backup_keep"),
+        ("certificate_name", "certificate_names"),
+        ("package_url", None),
+        ("version", None),
+        ("backup_dir", None),
+    ],
+)
+def test_a_name_is_misspelt_if_it_is_close_to_a_known_one(name, intended):
+    assert intended_name(f"bellwether_{name}", DEFAULTS) == (intended and f"bellwether_{intended}")
+
+
+def test_all_faults_are_reported_at_once(tmp_path):
+    code, output = check(tmp_path, {"bellwether_setings": {}, "bellwether_backup_keep": "many"})
+    assert code != 0
+    for words in ["misspelling of bellwether_settings", "'bellwether_backup_keep'", "required arguments: bellwether_p"]:
+        assert words in output
+
+
+def test_an_operator_s_own_variables_are_accepted(tmp_path):
+    variables = {
+        "bellwether_package": "a.deb",
+        "bellwether_packages": ["curl"],
+        "bellwether_secret": "kept",
+        "bellwether_secrets": "{{ '.secrets' if bellwether_secret else '' }}",
+        "bellwether_address": "{{ only_nodes_have_this }}",
+        "bellwether_settings": None,
+        "bellwether_backup_keep": "12",
+    }
+    code, output = check(tmp_path, variables)
+    assert code == 0, output
+    assert "no variable bellwether_packages" in output and "no variable bellwether_secret" not in output
