@@ -37,7 +37,7 @@ jobs:
           - {name: hosts, steps: hosts}
           - {name: upgrade, steps: upgrade}
           - {name: platforms, steps: platforms}
-          - {name: packages, steps: packages chart wheel}
+          - {name: packages, steps: packages chart collection wheel}
     name: ${{ matrix.name }}
     steps:
       - uses: actions/checkout@v5

@@ -40,6 +40,7 @@ jobs:
           - {name: macos-x86_64, runner: macos-15-intel, script: packaging/build-release, files: target/files/x86_64-apple-darwin}
           - {name: macos-aarch64, runner: macos-15, script: packaging/build-release, files: target/files/aarch64-apple-darwin}
           - {name: chart, runner: ubuntu-24.04, script: packaging/build-chart, files: target/chart}
+          - {name: collection, runner: ubuntu-24.04, script: packaging/build-collection, files: target/collection}
           - {name: client, runner: ubuntu-24.04, script: packaging/build-wheel, files: target/wheel}
     steps:
       - uses: actions/checkout@v5
