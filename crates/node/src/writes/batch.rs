@@ -9,7 +9,7 @@ use crate::lease_clock::LeaseClock;
 use bellwether_base::env::Clock;
 use bellwether_base::proto::log::{Command, CommandBatch};
 
-use super::formats::format_of;
+use super::command_format::format_of;
 
 /// The clocks whose time goes into every log entry. Apply reads no clock: all replicas must get the
 /// same result.

@@ -14,7 +14,7 @@
 //! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
 //! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
 //! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to
-//! format 6. A new cluster has no earlier version to go back to, and uses the format of its initial members from
+//! formats 6 and 7. A new cluster has no earlier version to go back to, and uses the format of its initial members from
 //! its first write on.
 
 use std::collections::BTreeMap;
@@ -26,39 +26,19 @@ use tokio::time::{Instant, sleep};
 
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
-use bellwether_base::proto::log::command::Op;
-use bellwether_base::proto::log::{Caller, Command, caller};
+use bellwether_base::proto::log::Command;
 use bellwether_base::proto::{FIRST_FORMAT, peer as pb};
 use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
 use bellwether_store::Store;
 
-/// The oldest format that this version writes.
-const OLDEST: u32 = 3;
-/// The first format whose commands can have idempotency keys.
-const WITH_IDEMPOTENCY: u32 = 5;
+use super::command_format::{OLDEST, WITH_IDEMPOTENCY, format_of};
+
 /// For this time after boot, a node expects the reports of silent members. It asks them again every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A report may need a new connection: TCP, TLS, the handshake between members, and the call.
 const REPORT_ROUND_TRIPS: u32 = 4;
 const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Returns the oldest format that has all of these commands.
-pub fn format_of(commands: &[Command]) -> u32 {
-    commands.iter().map(needed_by).max().unwrap_or(OLDEST)
-}
-
-/// The formats are documented in `log.proto`.
-fn needed_by(command: &Command) -> u32 {
-    let names_user = |caller: &Caller| matches!(caller.who, Some(caller::Who::User(_)));
-    match &command.op {
-        _ if command.idempotency.is_some() => WITH_IDEMPOTENCY,
-        Some(Op::Increment(_)) => 5,
-        Some(Op::SetAlarm(_) | Op::ChangeUsers(_)) => 4,
-        _ if command.caller.as_ref().is_some_and(names_user) => 4,
-        _ => OLDEST,
-    }
-}
 
 /// The formats of log entries, as one member sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,27 +207,5 @@ impl Versions {
             return Err(Error::NotReady { why });
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bellwether_base::proto::log::{ChangeUsers, Increment, Put};
-
-    #[test]
-    fn a_batch_has_the_oldest_format_that_all_its_commands_know() {
-        let command = |op| Command { op: Some(op), ..Command::default() };
-        let put = command(Op::Put(Put::default()));
-        let users = command(Op::ChangeUsers(ChangeUsers::default()));
-        let who = Some(caller::Who::User("joe".to_owned()));
-        let by_joe = Command { caller: Some(Caller { who, auth_revision: 1 }), ..put.clone() };
-        assert_eq!(format_of(&[]), 3);
-        assert_eq!(format_of(std::slice::from_ref(&put)), 3);
-        assert_eq!(format_of(&[put.clone(), users]), 4);
-        assert_eq!(format_of(&[by_joe.clone(), put]), 4);
-        assert_eq!(format_of(&[command(Op::Increment(Increment::default()))]), 5);
-        let idempotency = Some(Box::default());
-        assert_eq!(format_of(&[Command { idempotency, ..by_joe }]), 5);
     }
 }

@@ -23,7 +23,7 @@ use bellwether_raft::network::pool::{Lane, Peer};
 use bellwether_raft::network::{refusal_kind, was_never_sent};
 
 use super::Writes;
-use super::formats::format_of;
+use super::command_format::format_of;
 use super::queue::RETRY_AFTER;
 use super::request::{WriteOptions, WriteRequest, WritesDone};
 

@@ -10,6 +10,7 @@
 //! *unknown*, and the write is never repeated. `formats` keeps entries out of the log that a member could not read.
 
 pub mod batch;
+pub mod command_format;
 mod deletions;
 pub mod formats;
 mod forward;

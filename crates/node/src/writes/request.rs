@@ -12,7 +12,7 @@ use bellwether_base::proto::log::{Command, command};
 use bellwether_base::types::{Ack, LogId, MemberName};
 use bellwether_store::{Deletion, KeyRange, Reply, grows};
 
-use super::formats::format_of;
+use super::command_format::format_of;
 
 /// Options of a write.
 #[derive(Clone, Copy, Debug)]

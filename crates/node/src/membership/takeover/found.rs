@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::membership::directory::identity::{Identity, Membership, Origin};
-use crate::writes::formats::format_of;
+use crate::writes::command_format::format_of;
 use bellwether_base::proto::log::{Command, CommandBatch, EtcdData, VoterSet};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId};
 use bellwether_bolt::ReadAt;
