@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
-"""Measures `history --prefix` for a quiet folder and for the whole store, among a million other changes.
+"""Measures `history --prefix` for a quiet folder and for the whole store, among a million other changes, and the time
+that it takes to skip ended locks.
 
 Usage: bench/history.py PROGRAM
 """
 
+import base64
 import contextlib
 import http.client
 import json
@@ -13,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests/testkit/python"))
@@ -22,6 +25,7 @@ FOLDER_KEYS = 1000
 # Each other change has a key of its own, which is the slowest case for the whole store.
 OTHER_KEYS = 1_000_000
 ROUNDS = 21
+LOCKS_PER_TXN = 125
 
 
 def run(node: Launcher, *words: str, text: str = "") -> str:
@@ -45,6 +49,30 @@ def put_ms(connection: http.client.HTTPConnection) -> float:
     connection.request("PUT", "/key/probe", "1")
     assert json.load(connection.getresponse())["success"]
     return 1000 * (time.perf_counter() - began)
+
+
+def add_ended_locks(connection: http.client.HTTPConnection, prefix: str, count: int) -> None:
+    def post(path: str, body: object) -> dict[str, str]:
+        connection.request("POST", f"/v3/{path}", json.dumps(body))
+        response = connection.getresponse()
+        assert response.status == 200
+        return dict(json.load(response))
+
+    for _ in range(count // LOCKS_PER_TXN):
+        lease = post("lease/grant", {"TTL": 60})["ID"]
+        keys = (base64.b64encode(f"{prefix}{uuid.uuid4().hex}".encode()).decode() for _ in range(LOCKS_PER_TXN))
+        post("kv/txn", {"success": [{"request_put": {"key": key, "lease": lease}} for key in keys]})
+        post("lease/revoke", {"ID": lease})
+
+
+def measure_skipping(node: Launcher) -> None:
+    connection = http.client.HTTPConnection(node.urls[1].removeprefix("http://"))
+    for count in [100_000, 1_000_000]:
+        prefix = f"locks-{count}/"
+        add_ended_locks(connection, prefix, count)
+        began = time.perf_counter()
+        assert not run(node, "history", "--prefix", prefix, "--skip-leased", "--output", "jsonl")
+        print(f"skipping {count} ended locks: {time.perf_counter() - began:.2f} s")
 
 
 def measure(node: Launcher) -> None:
@@ -73,3 +101,4 @@ if __name__ == "__main__":
         with contextlib.closing(launcher):
             launcher.start()
             measure(launcher)
+            measure_skipping(launcher)

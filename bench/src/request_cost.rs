@@ -12,9 +12,10 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::http::{Body, HttpTarget};
-use bellwether_load::target::{Freshness, Route, Session, Swap, Target};
+use bellwether_load::target::{Access, Address, Freshness, Route, Session, Swap, Target};
 use bellwether_testkit::{Cluster, NODES};
 use bytes::Bytes;
+use serde_json::{Value, json};
 
 use crate::compare::accepted;
 use crate::number::{count, number};
@@ -110,8 +111,33 @@ async fn measure(program: &Path, dir: &Path) -> Result<Costs> {
     let mut costs = measure_session("gRPC", etcd.session(Route::Leader).await?, &mut callgrind).await?;
     costs.extend(measure_session("gRPC, follower", etcd.session(follower).await?, &mut callgrind).await?);
     costs.extend(measure_session("HTTP", http.session(Route::Leader).await?, &mut callgrind).await?);
+
+    let access = log_in(&cluster, etcd.leader().await?).await?;
+    let secured = EtcdTarget::of(Address::parse_all_for(&cluster.urls(), &access)?, None);
+    costs
+        .extend(measure_session("gRPC, login", secured.session(Route::Leader).await?, &mut callgrind).await?);
     cluster.check()?;
     Ok(costs)
+}
+
+/// Turns authentication on, and logs in as an application would.
+async fn log_in(cluster: &Cluster, node: usize) -> Result<Access> {
+    let user = "billing-service";
+    let mut reply = Value::Null;
+    for (path, body) in [
+        ("user/add", json!({"name": "root", "options": {"no_password": true}})),
+        ("user/grant", json!({"user": "root", "role": "root"})),
+        ("user/add", json!({"name": user, "password": user})),
+        ("user/grant", json!({"user": user, "role": "root"})),
+        ("enable", json!({})),
+        ("authenticate", json!({"name": user, "password": user})),
+    ] {
+        let response = cluster.post(node, &format!("/v3/auth/{path}"), &body.to_string()).await;
+        ensure!(response.status == 200, "{path}: {}", response.text());
+        reply = response.json();
+    }
+    let token = reply["token"].as_str().context("the login has no token")?;
+    Ok(Access { tls: None, token: Some(token.parse()?) })
 }
 
 async fn measure_session(title: &str, mut session: impl Session, callgrind: &mut Callgrind) -> Result<Costs> {

@@ -4,6 +4,7 @@
 pub struct CommandBatch {
     /// The format of this message. A reader refuses formats that are newer than it knows.
     /// Format 6 adds no command: its first entry allows each member to compress the rows of its database.
+    /// Format 7 adds no command either: from its first entry on, each row names its author.
     #[prost(uint32, tag = "1")]
     pub format: u32,
     /// The leader's wall clock when it proposed the batch, in milliseconds since the

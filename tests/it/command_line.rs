@@ -11,6 +11,7 @@ mod messages;
 mod password_rotation;
 mod plain_text;
 mod temporary;
+mod undo;
 pub mod user;
 
 use std::fs::File;

@@ -131,7 +131,7 @@ class Jobs:
 
 
 def visit(client, number):
-    """A new user logs in from a new address, watches a new key, and takes a new lock."""
+    """A new user logs in from a new address, watches a new key, writes one, and takes a new lock."""
     name, address = f"visitor-{number}", f"127.1.{number // 250 % 250}.{1 + number % 250}"
     # After a retry, the user exists already, or is gone.
     client.ask("POST", "/v3/auth/user/add", {"name": name, "password": name}, also=[400, 412])
@@ -144,6 +144,10 @@ def visit(client, number):
         request = {"create_request": {"key": encoded(f"locks/{name}/"), "range_end": encoded(f"locks/{name}0")}}
         watch.request("POST", "/v3/watch", json.dumps(request), {"Authorization": token})
         token = b"created" in watch.getresponse().readline() and token
+    if token:
+        # Each version stores the name of its author.
+        login.request("PUT", f"/key/visits/{name}?ttl=2s&forward=true", "1", {"Authorization": token})
+        token = json.loads(login.getresponse().read()).get("success")
 
     lease = client.write("POST", "/v1/leases?ttl=60s")["lease"]
     client.write("POST", f"/v1/locks/{name}?lease={lease}")
@@ -158,7 +162,7 @@ def host_visitors(client, stopping):
     served = []
     while not stopping.wait(0.2):
         served.append(visit(client, len(served)))
-    assert sum(served) > 0.9 * len(served), f"only {sum(served)} of {len(served)} visitors could watch"
+    assert sum(served) > 0.9 * len(served), f"only {sum(served)} of {len(served)} visitors could watch and write"
     return f"{len(served)} visitors"
 
 

@@ -8,8 +8,9 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
 use bellwether_base::env::Workers;
 use bellwether_base::types::Revision;
+use bellwether_client::internal::Authorship;
 use bellwether_client::{History, KeyValue, KeyVersion, LeaseId, Page, Value};
-use bellwether_store::Change;
+use bellwether_store::{Author, Change};
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
 
@@ -77,6 +78,11 @@ pub(super) fn version_of(change: Change, time_ms: Option<u64>) -> KeyVersion {
     KeyVersion { revision, time: time_ms.map(time), value, version, create_revision }
 }
 
+pub(super) fn authorship(author: Option<&Author>) -> Authorship {
+    let user = if let Some(Author::User(name)) = author { Some(name.clone()) } else { None };
+    Authorship { user, expired: author == Some(&Author::Expiry) }
+}
+
 impl Backup {
     pub fn keys(self, wanted: KeyFilter<'_>) -> Result<Keys, Problem> {
         let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, KeyMetadata>::new(), 0);
@@ -116,18 +122,30 @@ impl Backup {
 
     /// Like [`bellwether_client::Client::history`].
     pub fn history(self, key: &str, limit: usize, before: Option<u64>) -> Result<Option<History>, Problem> {
+        Ok(self.authored_history(key, limit, before)?.map(|(history, _)| history))
+    }
+
+    /// Like [`Backup::history`], with the author of each version.
+    #[doc(hidden)]
+    pub fn authored_history(
+        self,
+        key: &str,
+        limit: usize,
+        before: Option<u64>,
+    ) -> Result<Option<(History, Vec<Authorship>)>, Problem> {
         let (mut versions, mut more) = (VecDeque::new(), false);
-        let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms| {
+        let read = self.file.for_each_authored_change(&Workers::Threads, &mut |change, time_ms, author| {
             if change.key() == key && before.is_none_or(|before| change.revision() < before) {
-                versions.push_front(version_of(change, time_ms));
+                versions.push_front((version_of(change, time_ms), authorship(author)));
                 more |= versions.len() > limit;
                 versions.truncate(limit);
             }
             Ok(())
         });
         let revision = read.map_err(cannot("read", &self.path))?;
-        let versions = Vec::from(versions);
-        Ok((!versions.is_empty()).then_some(History { revision, oldest_revision: 0, more, versions }))
+        let (versions, authors): (Vec<_>, _) = versions.into_iter().unzip();
+        Ok((!versions.is_empty())
+            .then_some((History { revision, oldest_revision: 0, more, versions }, authors)))
     }
 }
 

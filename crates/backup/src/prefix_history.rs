@@ -10,11 +10,11 @@ use bellwether_base::history::{ChangeId, is_leased};
 use bellwether_base::problem::{Problem, cannot};
 use bellwether_client::LeaseId;
 use bellwether_client::internal::{KeyChange, PrefixHistory};
-use bellwether_store::Change;
+use bellwether_store::{Author, Change};
 use bytes::Bytes;
 
 use super::Backup;
-use super::keys::version_of;
+use super::keys::{authorship, version_of};
 
 /// A change, without its value.
 #[derive(Clone, Copy)]
@@ -85,13 +85,13 @@ impl Backup {
             existing: HashMap::new(),
             newest: BTreeMap::new(),
         };
-        self.for_each_below(prefix, |id, change, _| selection.add(id, &change))?;
+        self.for_each_below(prefix, |id, change, _, _| selection.add(id, &change))?;
         selection.end_revision();
 
         let newest = selection.newest;
         let mut replaced: BTreeMap<_, _> = newest.values().flatten().map(|id| (*id, None)).collect();
         let mut changes = Vec::new();
-        self.for_each_below(prefix, |id, change, time_ms| {
+        self.for_each_below(prefix, |id, change, time_ms, author| {
             if let Some(value) = replaced.get_mut(&id) {
                 *value = version_of(change.clone(), time_ms).value;
             }
@@ -101,6 +101,7 @@ impl Backup {
                     cursor: id.to_string(),
                     lease: lease_of(&change).and_then(LeaseId::new),
                     version: version_of(change, time_ms),
+                    author: authorship(author),
                     previous: old.and_then(|old| replaced.remove(&old)?),
                 });
             }
@@ -115,14 +116,14 @@ impl Backup {
     fn for_each_below(
         &self,
         prefix: &str,
-        mut each: impl FnMut(ChangeId, Change, Option<u64>),
+        mut each: impl FnMut(ChangeId, Change, Option<u64>, Option<&Author>),
     ) -> Result<(), Problem> {
         let mut id = ChangeId::first_of(0);
-        let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms| {
+        let read = self.file.for_each_authored_change(&Workers::Threads, &mut |change, time_ms, author| {
             let revision = change.revision();
             id = ChangeId { revision, sub: if revision == id.revision { id.sub + 1 } else { 0 } };
             if change.key().starts_with(prefix.as_bytes()) {
-                each(id, change, time_ms);
+                each(id, change, time_ms, author);
             }
             Ok(())
         });

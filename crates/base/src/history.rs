@@ -1,12 +1,8 @@
-//! How nodes and commands name and describe one change of the history.
+//! How nodes and commands name and classify one change of the history.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;
 
-use serde_json::value::RawValue;
-
-use crate::text::{cell, truncated};
 use crate::types::Revision;
 
 /// A position in the history, which is the same on all members. `42.7` is the eighth change of revision 42. The first
@@ -48,29 +44,4 @@ impl FromStr for ChangeId {
 /// old and the new value, where these exist. Giving a permanent key a lease is an edit, because the key will vanish.
 pub fn is_leased(old_lease: Option<i64>, new_lease: Option<i64>) -> bool {
     old_lease.or(new_lease).is_some() && old_lease != Some(0) && new_lease != Some(0)
-}
-
-/// The difference between two JSON objects in one line: `a 1 → 2, +b 3, -c`. Returns `None` if one of the values is no
-/// object, or if all fields are the same.
-pub fn changed_fields(old: &[u8], new: &[u8]) -> Option<String> {
-    let old: BTreeMap<String, &RawValue> = serde_json::from_slice(old).ok()?;
-    let new: BTreeMap<String, &RawValue> = serde_json::from_slice(new).ok()?;
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-
-    let changes = names.into_iter().filter_map(|name| {
-        let shown = cell(name);
-        match (old.get(name), new.get(name)) {
-            (None, Some(new)) => Some(format!("+{shown} {}", excerpt(new))),
-            (Some(_), None) => Some(format!("-{shown}")),
-            (Some(old), Some(new)) if old.get() != new.get() => {
-                Some(format!("{shown} {} → {}", excerpt(old), excerpt(new)))
-            }
-            _ => None,
-        }
-    });
-    Some(changes.collect::<Vec<_>>().join(", ")).filter(|changes| !changes.is_empty())
-}
-
-fn excerpt(json: &RawValue) -> String {
-    truncated(&cell(&json.get().replace(['\n', '\r'], " "))).into_owned()
 }

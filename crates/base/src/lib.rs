@@ -18,6 +18,8 @@
 pub mod advice;
 pub mod at;
 pub mod clients;
+#[doc(hidden)]
+pub mod diff;
 pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;

@@ -33,7 +33,7 @@ pub use bellwether::log::v1 as log;
 pub use bellwether::peer::v1 as peer;
 
 /// The newest format of a `CommandBatch` that this version reads. `log.proto` says what each format added.
-pub const BATCH_FORMAT: u32 = 6;
+pub const BATCH_FORMAT: u32 = 7;
 /// The newest format that a member is assumed to read if it has not reported its version. Development builds between
 /// 0.1.0 and 0.2.0 read this format before members reported versions. The release 0.1.0 reads only up to format 2.
 pub const FIRST_FORMAT: u32 = 4;

@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 /// The characters of an excerpt: as many as fit into a line beside a key.
 pub const EXCERPT_CHARS: usize = 60;
+/// The part of an excerpt that comes before a difference.
+const CONTEXT_BYTES: usize = EXCERPT_CHARS / 4;
 
 /// Byte-order marks: of UTF-8, and of both forms of UTF-16.
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
@@ -42,29 +44,46 @@ pub fn excerpt(bytes: &[u8]) -> String {
     truncated(text).replace(['\n', '\r'], " ")
 }
 
+/// Whether the beginnings of two different values show their first difference, and enough of what follows it.
+#[doc(hidden)]
+pub fn differ_early(one: &[u8], other: &[u8]) -> bool {
+    let is_whole = |value: &[u8]| !excerpt(value).ends_with('…');
+    let is_early =
+        same_bytes(one, other) <= EXCERPT_CHARS - CONTEXT_BYTES || (is_whole(one) && is_whole(other));
+    is_early && excerpt(one) != excerpt(other)
+}
+
+fn same_bytes(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
+}
+
 /// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
 /// would hide it.
 pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
-    let usual = [one, other].map(excerpt);
-    if usual[0] != usual[1] {
-        return usual;
+    if differ_early(one, other) {
+        return [one, other].map(excerpt);
     }
+    let same_bytes = same_bytes(one, other);
+    [one, other].map(|value| excerpt_around(value, same_bytes))
+}
 
-    let same_bytes = one.iter().zip(other).take_while(|(one, other)| one == other).count();
-    let start = same_bytes.saturating_sub(EXCERPT_CHARS / 4);
-    // A backslash before a quote would look like a part of the value.
-    let escape = |letter: char| letter.escape_debug().skip(usize::from(matches!(letter, '"' | '\'')));
-    [one, other].map(|bytes| {
-        let letters: Box<dyn Iterator<Item = char>> = match std::str::from_utf8(bytes) {
-            Ok(text) => Box::new(text[text.floor_char_boundary(start)..].chars().flat_map(escape)),
-            Err(_) => Box::new(bytes[start..].escape_ascii().map(char::from)),
-        };
-        // An escape has up to six letters for each byte.
-        let mut letters = letters.peekable();
-        let shown: String = letters.by_ref().take(2 * EXCERPT_CHARS).collect();
-        let dots = |is_cut| if is_cut { "…" } else { "" };
-        format!("{}{shown}{}", dots(start > 0), dots(letters.peek().is_some()))
-    })
+/// The difference may be a line break or a byte that is no text, so these are escaped.
+fn excerpt_around(value: &[u8], at: usize) -> String {
+    let mut start = at.saturating_sub(CONTEXT_BYTES);
+    let mut end = value.len().min(at + EXCERPT_CHARS - CONTEXT_BYTES);
+    let shown = match std::str::from_utf8(value) {
+        Ok(text) => {
+            start = text.floor_char_boundary(start);
+            end = text.ceil_char_boundary(end);
+            // Another backslash before a quote or a backslash would look like a part of the value.
+            let escape =
+                |letter: char| letter.escape_debug().skip(usize::from(matches!(letter, '"' | '\'' | '\\')));
+            text[start..end].chars().flat_map(escape).collect()
+        }
+        Err(_) => value[start..end].escape_ascii().to_string(),
+    };
+    let dots = |is_cut| if is_cut { "…" } else { "" };
+    format!("{}{shown}{}", dots(start > 0), dots(end < value.len()))
 }
 
 /// The beginning of a long string.
@@ -111,6 +130,15 @@ mod tests {
         let [old, new] = ["10", "1"].map(|size| format!(r#""{}?pool={size}""#, "x".repeat(100)));
         let [old, new] = excerpts(old.as_bytes(), new.as_bytes());
         assert!(old.ends_with(r#"x?pool=10""#) && new.ends_with(r#"x?pool=1""#), "{old} → {new}");
+    }
+
+    #[test]
+    fn excerpts_show_a_difference_wherever_it_is() {
+        for (filler, length) in ["x", "é", "\n"].into_iter().flat_map(|it| (0..130).map(move |n| (it, n))) {
+            let value = |word| format!("{}{word}{}", filler.repeat(length), "y".repeat(100));
+            let [old, new] = excerpts(value("old word").as_bytes(), value("new word").as_bytes());
+            assert!(old.contains("old word") && new.contains("new word"), "{old} → {new}");
+        }
     }
 
     #[test]

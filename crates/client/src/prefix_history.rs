@@ -1,11 +1,14 @@
 //! The recent changes of all keys with a prefix.
 
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use http::Response;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::kv::VersionRow;
+use crate::kv::{Authorship, VersionRow};
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::Read;
@@ -27,6 +30,7 @@ pub struct KeyChange {
     /// The position of the change in the history.
     pub cursor: String,
     pub version: KeyVersion,
+    pub author: Authorship,
     pub lease: Option<LeaseId>,
     /// The value that the change replaced, unless there was none or it is compacted.
     pub previous: Option<Value>,
@@ -70,9 +74,7 @@ impl PrefixHistory {
         mut cursor: Option<String>,
         skips_leased: bool,
     ) -> Result<Self, Error> {
-        let path =
-            if prefix.is_empty() { Target::new("/v1/history/") } else { Target::of("/v1/history", prefix)? };
-        let first = client.with_consistency(path.with("prefix", true).with("skip_leased", skips_leased));
+        let first = client.with_consistency(history_of(prefix)?.with("skip_leased", skips_leased));
         let mut history = Self::default();
         // A later page may come from another node, which must have the history of the first.
         let mut cluster = Cluster::default();
@@ -98,6 +100,42 @@ impl PrefixHistory {
     }
 }
 
+/// Those of the revisions that have changed a key with this prefix. Fails if some of them are compacted.
+pub async fn revisions_with_changes(
+    client: &Client,
+    prefix: &str,
+    revisions: RangeInclusive<u64>,
+) -> Result<BTreeSet<u64>, Error> {
+    let (first, last) = revisions.into_inner();
+    let target = history_of(prefix)?.with("group", true).with("excerpts", true).with("limit", 1000);
+    let target = target.with("since", first - 1).with("min_revision", last);
+    let mut cursor = Some((last + 1).to_string());
+    let mut cluster = Cluster::default();
+    let mut changed = BTreeSet::new();
+
+    while let Some(before) = cursor {
+        let response = ask_a_newer_node(client, &target.clone().with("cursor", before), &cluster).await?;
+        cluster.learn(response.headers());
+
+        let page: PageBody = parse(&response)?;
+        if page.oldest_revision > first {
+            return Err(unexpected_reply(&response, format!("revision {first} is compacted")));
+        }
+        for row in page.versions {
+            changed
+                .insert(read_change(row).map_err(|why| unexpected_reply(&response, why))?.version.revision);
+        }
+        cursor = page.cursor;
+    }
+    Ok(changed)
+}
+
+fn history_of(prefix: &str) -> Result<Target, Error> {
+    let path =
+        if prefix.is_empty() { Target::new("/v1/history/") } else { Target::of("/v1/history", prefix)? };
+    Ok(path.with("prefix", true))
+}
+
 fn read_change(json: &RawValue) -> Result<KeyChange, String> {
     let version: VersionRow = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
     let row: ChangeRow = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
@@ -105,6 +143,7 @@ fn read_change(json: &RawValue) -> Result<KeyChange, String> {
         key: rows::key(row.key, row.key_encoding)?,
         cursor: row.cursor,
         lease: row.lease,
+        author: version.author(),
         version: version.read()?,
         previous: row.previous.map(|old| Value::from_fields(old.value, old.encoding)).transpose()?,
     })

@@ -1,5 +1,6 @@
 //! Earlier states: the revision of a time, and reverting a prefix to it.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use http::Method;
@@ -62,21 +63,27 @@ pub struct Revert {
     prefix: String,
     revision: u64,
     since: Option<u64>,
+    /// Whether only the revisions up to `since` are undone, which may lie far back.
+    is_undo: bool,
     writes: bool,
     /// The position at which the next part begins.
     cursor: Option<String>,
     has_ended: bool,
     cluster: Cluster,
     places: u64,
+    already_reverted: u64,
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct PartBody {
     since: u64,
     next: Option<String>,
     changes: Vec<DifferenceRow>,
     #[serde(default)]
     places: u64,
+    #[serde(default)]
+    already_reverted: u64,
 }
 
 #[derive(Deserialize)]
@@ -107,12 +114,21 @@ impl Client {
             prefix,
             revision,
             since,
+            is_undo: false,
             writes: false,
             cursor: None,
             has_ended: false,
             cluster: Cluster::default(),
             places: 0,
+            already_reverted: 0,
         }
+    }
+
+    /// Like [`Client::preview_revert`], but undoes only these revisions. Keys that were changed after them are conflicts
+    /// even in the preview.
+    pub fn preview_undo(&self, prefix: &str, revisions: RangeInclusive<u64>) -> Revert {
+        let (first, last) = revisions.into_inner();
+        Revert { is_undo: true, ..self.preview_revert(prefix, first.saturating_sub(1), Some(last)) }
     }
 }
 
@@ -127,9 +143,14 @@ impl Revert {
         self.places
     }
 
+    /// The number of keys that an undo has left out so far, because they are in their earlier state again.
+    pub fn already_reverted(&self) -> u64 {
+        self.already_reverted
+    }
+
     /// Begins again at the first part, and from now on writes each part. The preview must have begun.
     pub fn confirm(self) -> Self {
-        Self { writes: true, cursor: None, has_ended: false, ..self }
+        Self { writes: true, cursor: None, has_ended: false, already_reverted: 0, ..self }
     }
 
     /// Returns the next part, or `None` at the end. After an error, even [`Error::Unknown`], call this function
@@ -140,6 +161,7 @@ impl Revert {
         }
         let target = Target::new("/v1/revert").with("prefix", &self.prefix).with("revision", self.revision);
         let target = target.with_some("since", self.since).with_some("cursor", self.cursor.as_ref());
+        let target = target.with_some("only", self.is_undo.then_some(true));
         // In another cluster, the revisions of the preview would select other states.
         let headers = self.cluster.headers();
         let response = found(if self.writes {
@@ -150,7 +172,7 @@ impl Revert {
         })?;
 
         self.cluster.learn(response.headers());
-        let PartBody { since, next, changes, places } = parse(&response)?;
+        let PartBody { since, next, changes, places, already_reverted } = parse(&response)?;
         let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
             let key = rows::key(key, key_encoding).map_err(|why| unexpected_reply(&response, why))?;
             Ok(Difference { key, action, from, to, lease })
@@ -158,6 +180,7 @@ impl Revert {
         let differences = changes.into_iter().map(read).collect::<Result<_, Error>>()?;
         (self.since, self.has_ended, self.cursor) = (Some(since), next.is_none(), next);
         self.places += places;
+        self.already_reverted += already_reverted;
         Ok(Some(differences))
     }
 }

@@ -15,6 +15,7 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
+use super::author::SharedAuthor;
 use super::database::invalid;
 use super::index::{Key, Latest, value_len};
 use super::queues::BatchWrites;
@@ -132,7 +133,7 @@ impl<'a> Applier<'a> {
     /// Executes a command that has passed the checks for permissions and alarms.
     pub fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
-        let builder = &mut RevisionBuilder::after(self.revision);
+        let builder = &mut RevisionBuilder::after(self.revision, self.author_of_command(command));
         match &command.op {
             Some(Op::Put(put)) => self.standalone_put(put, condition, builder),
             Some(Op::Delete(delete)) if delete.range_end.is_empty() => {
@@ -148,8 +149,8 @@ impl<'a> Applier<'a> {
             Some(Op::Txn(txn)) => self.txn(txn, builder),
             Some(Op::LeaseGrant(grant)) => Ok(self.grant(grant)),
             Some(Op::LeaseRenew(renew)) => Ok(self.renew(renew.id)),
-            Some(Op::LeaseRevoke(revoke)) => self.revoke(revoke.id),
-            Some(Op::LeaseExpire(expire)) => self.expire(expire),
+            Some(Op::LeaseRevoke(revoke)) => self.revoke(revoke.id, &builder.author),
+            Some(Op::LeaseExpire(expire)) => self.expire(expire, &builder.author),
             Some(Op::LeaseTick(_)) => Ok(Reply::Ticked { revision: self.revision }),
             Some(Op::SetAlarm(alarm)) => Ok(Reply::AlarmSet(AlarmSet {
                 changed: self.applied.alarms.set(alarm),
@@ -219,6 +220,7 @@ impl<'a> Applier<'a> {
             version: next.version,
             lease,
             value,
+            author: builder.author.clone(),
         };
 
         debug_assert!(id.revision > self.visible, "readers must not see half an entry");
@@ -303,7 +305,10 @@ impl<'a> Applier<'a> {
                 }
                 let id = builder.next_row()?;
                 leases.detach(&key);
-                tail.push(id, TailRow::Tombstone { key, previous: latest.id });
+                tail.push(
+                    id,
+                    TailRow::Tombstone { key, previous: latest.id, author: builder.author.clone() },
+                );
                 *revision = id.revision;
                 io::Result::Ok(id)
             })?;
@@ -335,7 +340,8 @@ impl<'a> Applier<'a> {
             let id = builder.next_row()?;
             self.index.record(&key, Latest::tombstone(id));
             self.leases.detach(&key);
-            self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id });
+            let author = builder.author.clone();
+            self.tail.push(id, TailRow::Tombstone { key: Key::from(&key[..]), previous: old_id, author });
             self.revision = id.revision;
             self.count_and_yield(1);
         }
@@ -373,27 +379,27 @@ impl<'a> Applier<'a> {
         Reply::Lease(Granted { revision: self.revision, ttl_s })
     }
 
-    fn revoke(&mut self, id: i64) -> io::Result<Reply> {
+    fn revoke(&mut self, id: i64, author: &SharedAuthor) -> io::Result<Reply> {
         if self.leases.get(id).is_none() {
             return Ok(Reply::Refused { why: Refusal::LeaseNotFound });
         }
-        self.end_lease(id)?;
+        self.end_lease(id, author)?;
         Ok(Reply::LeasesEnded { revision: self.revision })
     }
 
-    fn expire(&mut self, expire: &LeaseExpire) -> io::Result<Reply> {
+    fn expire(&mut self, expire: &LeaseExpire, author: &SharedAuthor) -> io::Result<Reply> {
         for id in expire.ids.iter().copied() {
             // The deadline is checked again, because a renewal may have been applied since this command was proposed.
             if self.leases.get(id).is_some_and(|lease| lease.deadline_ms <= expire.until_ms) {
-                self.end_lease(id)?;
+                self.end_lease(id, author)?;
             }
         }
         Ok(Reply::LeasesEnded { revision: self.revision })
     }
 
     /// Deletes the lease's keys, all at one revision and in order. Then removes the lease.
-    fn end_lease(&mut self, id: i64) -> io::Result<()> {
-        let builder = &mut RevisionBuilder::after(self.revision);
+    fn end_lease(&mut self, id: i64, author: &SharedAuthor) -> io::Result<()> {
+        let builder = &mut RevisionBuilder::after(self.revision, author.clone());
         let key_count = self.leases.key_count(id);
         self.tail.reserve(key_count);
 
@@ -497,15 +503,16 @@ fn stops_at_limit(range: &Range) -> bool {
     range.limit > 0 && range.sort.is_none() && range.revision.is_none()
 }
 
-/// Numbers the rows of one command. All rows get the next revision.
+/// Numbers the rows of one command. All rows get the next revision, and the same author.
 pub(super) struct RevisionBuilder {
     revision: Revision,
     subs: u32,
+    author: SharedAuthor,
 }
 
 impl RevisionBuilder {
-    fn after(revision: Revision) -> Self {
-        Self { revision: revision + 1, subs: 0 }
+    fn after(revision: Revision, author: SharedAuthor) -> Self {
+        Self { revision: revision + 1, subs: 0, author }
     }
 
     fn next_row(&mut self) -> io::Result<RowId> {

@@ -5,6 +5,10 @@ use std::sync::atomic::Ordering;
 
 use super::{IndexMemory, Store};
 
+/// While memory is short, the tail gets this fraction of its budget. Its keys are in the index, too, and no sweep can
+/// remove them before their flush.
+const SHORT_OF_MEMORY_DIVISOR: u64 = 4;
+
 impl Store {
     #[doc(hidden)]
     pub fn index_memory(&self) -> IndexMemory {
@@ -40,8 +44,8 @@ impl Store {
     #[doc(hidden)]
     pub fn is_over_budget(&self, coming_bytes: u64) -> bool {
         let shared = &self.inner.shared;
-        // The keys of the tail are in the index, too, and no sweep can remove them before their flush.
-        let divisor = if shared.is_short_of_memory.load(Ordering::Relaxed) { 4 } else { 1 };
+        let divisor =
+            if shared.is_short_of_memory.load(Ordering::Relaxed) { SHORT_OF_MEMORY_DIVISOR } else { 1 };
         self.tail_bytes() + coming_bytes > shared.tail_budget.load(Ordering::Relaxed) / divisor
     }
 }

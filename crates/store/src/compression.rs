@@ -178,7 +178,8 @@ mod tests {
 
     fn encode(value: &[u8]) -> Vec<u8> {
         let mut encoded = Vec::new();
-        RowRef { previous: None, key: b"k", create_revision: 2, version: 1, lease: 0, value }
+        let author = Some(crate::Author::User("alice"));
+        RowRef { previous: None, key: b"k", create_revision: 2, version: 1, lease: 0, value, author }
             .encode(&mut encoded);
         encoded
     }

@@ -31,7 +31,7 @@ use bellwether_base::types::{LogId, MemberId, Revision};
 pub type StateHash = [u8; 32];
 
 /// The version of the hash. Only hashes of the same version can be compared. A program version must
-/// raise this number if it adds a redb table, or encodes rows or memberships in another way.
+/// raise this number if it adds a redb table, or encodes the same rows or memberships in another way.
 pub const STATE_HASH_FORMAT: u32 = 3;
 
 /// The most that one step of a [`StateHasher`] reads, in rows and in bytes: one or two milliseconds

@@ -53,6 +53,7 @@
 
 mod alarms;
 mod apply;
+mod author;
 mod backend;
 mod backup;
 mod budget;
@@ -122,6 +123,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 pub use alarms::{RaisedAlarm, grows};
+#[doc(hidden)]
+pub use author::Author;
 pub use backup::{
     BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored,
     RevisionTime,
@@ -152,7 +155,6 @@ pub use users::{Access, Principal, ROOT, Users};
 use apply::Applier;
 use bellwether_base::env::workers::Worker;
 use bellwether_base::env::{Disk, Workers};
-use bellwether_base::history::ChangeId;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{Command, CommandBatch, Txn, command::Op};
@@ -382,12 +384,6 @@ impl Store {
         limit: PageLimit,
     ) -> Result<KeyHistory, ReadError> {
         self.inner.shared.key_history(key, before, limit)
-    }
-
-    /// Begins to read the changes of a range after the revision `since`, newest first.
-    #[doc(hidden)]
-    pub fn range_history(&self, range: KeyRange, since: Revision, before: Option<ChangeId>) -> RangeHistory {
-        RangeHistory::begin(&self.inner.shared, range, since, before)
     }
 
     /// The leader's time when the revision was made, in milliseconds since 1970. `None` if there is no

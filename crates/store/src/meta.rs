@@ -7,6 +7,7 @@ use prost::Message;
 use rand::Rng as _;
 
 use super::alarms::{Alarms, StoredAlarm};
+use super::author;
 use super::compression::{self, RowBytes};
 use super::row::RowId;
 use super::sweep::Sweep;
@@ -21,6 +22,7 @@ use bellwether_base::types::{LogId, Revision};
 const FORMAT_WITHOUT_LEASES: u32 = 1;
 pub(super) const FORMAT: u32 = 2;
 const FORMAT_WITH_COMPRESSION: u32 = 3;
+const FORMAT_WITH_AUTHORS: u32 = 4;
 
 /// Describes the state that the rows belong to. This record is also the header of a snapshot.
 #[derive(Clone, PartialEq, Message)]
@@ -100,7 +102,11 @@ impl Meta {
     ) -> Self {
         let stored = |id: LogId| StoredLogId { term: id.term, index: id.index };
         let mut meta = Self {
-            format: if compression::is_allowed(applied.format) { FORMAT_WITH_COMPRESSION } else { FORMAT },
+            format: match applied.format {
+                entry_format if author::is_recorded(entry_format) => FORMAT_WITH_AUTHORS,
+                entry_format if compression::is_allowed(entry_format) => FORMAT_WITH_COMPRESSION,
+                _ => FORMAT,
+            },
             applied: applied.last.map(stored),
             membership_at: applied.membership.at.map(stored),
             membership: applied.membership.bytes.clone(),
@@ -190,10 +196,10 @@ impl Meta {
     /// Decodes the record. Fails if a newer version wrote it.
     pub fn read(bytes: &[u8]) -> io::Result<Self> {
         let meta = Self::decode(bytes).map_err(invalid)?;
-        if !(FORMAT_WITHOUT_LEASES..=FORMAT_WITH_COMPRESSION).contains(&meta.format) {
+        if !(FORMAT_WITHOUT_LEASES..=FORMAT_WITH_AUTHORS).contains(&meta.format) {
             let found = meta.format;
             let why = format!(
-                "the state has format {found}, this version reads {FORMAT_WITH_COMPRESSION}: use the version that wrote it"
+                "the state has format {found}, this version reads {FORMAT_WITH_AUTHORS}: use the version that wrote it"
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }

@@ -1,11 +1,12 @@
 //! Reads the changes of a range of keys, newest first.
 //!
-//! The database has its rows in the order of their revisions, so reading it backwards would pass over the changes of
-//! all other keys. Instead, a *pass* visits the range's keys in the index, and keeps the newest of their versions.
-//! For example, with `a` at the revisions 2 and 900, and `b` at 5 and 7, a pass for two changes finds 900 and 7. If the
-//! reader wants more, another pass continues below 7, with a larger batch.
+//! The rows are in the order of their revisions, so a *scan* reads them backwards, and picks those of the range. That
+//! is quickest for as long as enough of them belong to the range, but for a quiet folder it would read the changes of
+//! all other keys. So once a scan has missed too often, a *pass* visits the range's keys in the index, and keeps the
+//! newest of their versions. For example, with `a` at the revisions 2 and 900, and `b` at 5 and 7, a pass for two changes
+//! finds 900 and 7. If the reader wants more, the search continues below 7, and the next pass has a larger batch.
 //!
-//! A pass works in short steps, like a range query. The reader pins the compacted revision, so that all steps see the
+//! Both work in short steps, like a range query. The reader pins the compacted revision, so that all steps see the
 //! same history.
 
 use std::collections::BTreeMap;
@@ -14,6 +15,9 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLockReadGuard;
 
+use super::Store;
+use super::compression::StoredRow;
+use super::database::redb_error;
 use super::index::{History, Older};
 use super::pins::Pin;
 use super::range::Pace;
@@ -36,6 +40,12 @@ const LATER_BATCH: usize = if cfg!(test) { 5 } else { 16_384 };
 /// In a large range, a later pass finds one change for this many keys. With a fixed batch, reading the deletion of
 /// all keys would take quadratic time.
 const KEYS_PER_CHANGE: usize = 8;
+/// The rows that a scan reads in one step, which is also how many it may miss before its first hit.
+const SCAN_ROWS: usize = if cfg!(test) { 3 } else { 64 };
+/// Each hit pays for this many rows, because a pass would have to visit about as many keys for it.
+const ROWS_PER_HIT: usize = if cfg!(test) { 2 } else { 16 };
+/// A long value counts as one more row for each so many bytes, because the database reads it with its key.
+const BYTES_PER_ROW: usize = STEP_BYTES / 64;
 
 /// A change whose rows have not been read yet.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +56,11 @@ pub struct FoundChange {
 }
 
 impl FoundChange {
+    fn new(history: &History, version: Older, compacted: Revision) -> Self {
+        let revision = version.id().revision;
+        Self { version, previous: if revision > compacted { history.find(Some(revision - 1)) } else { None } }
+    }
+
     pub fn id(&self) -> ChangeId {
         let RowId { revision, sub } = self.version.id();
         ChangeId { revision, sub }
@@ -62,11 +77,14 @@ pub struct RangeHistory {
     range: KeyRange,
     /// Only changes after this revision are wanted.
     since: Revision,
-    /// The next pass finds changes before this row. `None` if there are no more.
+    /// The search continues before this row. `None` if there are no more.
     before: Option<RowId>,
-    /// The result of the last pass, less what was returned. It never has more than `batch` changes.
+    /// The result of the last pass or step of a scan, less what was returned.
     found: BTreeMap<RowId, FoundChange>,
+    /// The most changes that the next pass finds.
     batch: usize,
+    /// The rows that the scan may still read without a hit. At 0, a pass takes over.
+    scan_credit: usize,
     /// The work since the last pause.
     step_changes: usize,
     step_bytes: usize,
@@ -88,13 +106,38 @@ struct Pass {
     keys: usize,
 }
 
+/// One step of a scan.
+#[derive(Default)]
+struct ScanStep {
+    /// The rows that belong to the range, with their keys.
+    hits: Vec<(RowId, Vec<u8>)>,
+    /// The number of rows, with long ones counted several times.
+    cost: usize,
+    oldest: Option<RowId>,
+}
+
+impl ScanStep {
+    /// Returns whether the step has room for another row.
+    fn add(&mut self, range: &KeyRange, id: RowId, key: &[u8], value_bytes: usize) -> bool {
+        if range.contains(key) {
+            self.hits.push((id, key.to_vec()));
+        }
+        self.cost += 1 + value_bytes / BYTES_PER_ROW;
+        self.oldest = Some(id);
+        self.cost < SCAN_ROWS
+    }
+}
+
+impl Store {
+    /// Begins to read the changes of a range after the revision `since`, newest first.
+    #[doc(hidden)]
+    pub fn range_history(&self, range: KeyRange, since: Revision, before: Option<ChangeId>) -> RangeHistory {
+        RangeHistory::begin(&self.inner.shared, range, since, before)
+    }
+}
+
 impl RangeHistory {
-    pub(super) fn begin(
-        shared: &Arc<SharedStore>,
-        range: KeyRange,
-        since: Revision,
-        before: Option<ChangeId>,
-    ) -> Self {
+    fn begin(shared: &Arc<SharedStore>, range: KeyRange, since: Revision, before: Option<ChangeId>) -> Self {
         let state = shared.state.read();
         // The index may already have versions that readers must not see yet.
         let end = ChangeId::first_of(state.visible + 1);
@@ -106,6 +149,7 @@ impl RangeHistory {
             before: Some(RowId { revision, sub }),
             found: BTreeMap::new(),
             batch: FIRST_BATCH,
+            scan_credit: SCAN_ROWS,
             step_changes: 0,
             step_bytes: 0,
             revision: state.visible,
@@ -132,6 +176,12 @@ impl RangeHistory {
         self.compacted
     }
 
+    /// The number of changes that pay for a pass over this range. A reader that begins anew after fewer of them takes
+    /// quadratic time.
+    pub fn batch(&self) -> usize {
+        self.batch
+    }
+
     /// Finds the next older change.
     pub async fn next(&mut self, pace: &impl Pace) -> Result<Option<FoundChange>, ReadError> {
         self.step_changes += 1;
@@ -141,17 +191,69 @@ impl RangeHistory {
             pace.next_step().await;
         }
 
-        if let Some(before) = self.before.filter(|_| self.found.is_empty()) {
-            let mut pass = Pass { before, left: Some(self.range.clone()), unfinished: None, keys: 0 };
-            while let Some(range) = pass.left.take() {
+        while let Some(before) = self.before.filter(|_| self.found.is_empty()) {
+            if self.scan_credit > 0 {
                 pace.next_step().await;
-                self.search_index(&range, &mut pass)?;
+                self.scan(before)?;
+            } else {
+                self.pass(before, pace).await?;
             }
-
-            self.before = self.oldest_of_full_batch();
-            self.batch = LATER_BATCH.max(pass.keys / KEYS_PER_CHANGE);
         }
         Ok(self.found.pop_last().map(|(_, change)| change))
+    }
+
+    fn scan(&mut self, before: RowId) -> Result<(), ReadError> {
+        let step = self.read_rows(before)?;
+        self.before = step.oldest.filter(|oldest| oldest.revision > self.since);
+
+        let shared = self.shared.clone();
+        let state = self.lock(&shared)?;
+        for (id, key) in step.hits {
+            // A sweep may have removed a compacted row meanwhile, and a transaction may have changed the key again.
+            let Some(history) = state.index.history(&key) else { continue };
+            let version = history.newest_before(id.revision + 1).next().filter(|last| last.id() == id);
+            if let Some(version) = version.filter(|_| self.is_readable(history, id)) {
+                self.found.insert(id, FoundChange::new(history, version, self.compacted));
+            }
+        }
+        self.scan_credit = (self.scan_credit + ROWS_PER_HIT * self.found.len()).saturating_sub(step.cost);
+        Ok(())
+    }
+
+    /// Reads the keys of the next older rows. The step is empty if there are none.
+    fn read_rows(&self, before: RowId) -> Result<ScanStep, ReadError> {
+        let mut step = ScanStep::default();
+        let state = self.lock(&self.shared)?;
+        for (id, row) in state.tail.rows_before(before) {
+            if !step.add(&self.range, *id, row.as_ref().key, 0) {
+                return Ok(step);
+            }
+        }
+
+        let view = state.view.clone();
+        drop(state);
+        for entry in view.rows_between(RowId::default(), before)?.rev() {
+            let (id, stored) = entry.map_err(redb_error)?;
+            let (id, stored) = (RowId::from_key(id.value()), stored.value());
+            let key = StoredRow::decode(stored)?.without_value().key;
+            if id < before && !step.add(&self.range, id, key, stored.len()) {
+                break;
+            }
+        }
+        Ok(step)
+    }
+
+    async fn pass(&mut self, before: RowId, pace: &impl Pace) -> Result<(), ReadError> {
+        let mut pass = Pass { before, left: Some(self.range.clone()), unfinished: None, keys: 0 };
+        while let Some(range) = pass.left.take() {
+            pace.next_step().await;
+            self.search_index(&range, &mut pass)?;
+        }
+
+        self.before = self.oldest_of_full_batch();
+        self.batch = LATER_BATCH.max(pass.keys / KEYS_PER_CHANGE);
+        self.scan_credit = SCAN_ROWS;
+        Ok(())
     }
 
     fn search_index(&mut self, range: &KeyRange, pass: &mut Pass) -> Result<(), ReadError> {
@@ -188,16 +290,17 @@ impl RangeHistory {
     /// If a version is not wanted, then no older version of its key is.
     fn is_wanted(&self, history: &History, version: Older) -> bool {
         let id = version.id();
+        self.oldest_of_full_batch().is_none_or(|oldest| id > oldest) && self.is_readable(history, id)
+    }
+
+    fn is_readable(&self, history: &History, id: RowId) -> bool {
         // The index has compacted versions until the sweep comes to them.
         id.revision > self.since
-            && self.oldest_of_full_batch().is_none_or(|oldest| id > oldest)
             && (id.revision >= self.compacted || history.find(Some(self.compacted)) == Some(id))
     }
 
     fn keep(&mut self, history: &History, version: Older) {
-        let revision = version.id().revision;
-        let previous = if revision > self.compacted { history.find(Some(revision - 1)) } else { None };
-        let known = self.found.insert(version.id(), FoundChange { version, previous });
+        let known = self.found.insert(version.id(), FoundChange::new(history, version, self.compacted));
         debug_assert!(known.is_none(), "a pass visits each version once");
 
         if self.found.len() > self.batch {

@@ -38,7 +38,7 @@ impl Relinker {
             self.leased.insert(Bytes::copy_from_slice(&row.key), row.lease);
         }
         Some(match before {
-            Some(before) if is_tombstone => Row::tombstone(row.key, before.id),
+            Some(before) if is_tombstone => Row::tombstone(row.key, before.id, row.author),
             before => Row { previous: before.map(|before| before.id), ..row },
         })
     }

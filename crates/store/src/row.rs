@@ -4,13 +4,20 @@
 //! state hash and, before `compression`, the database. `docs/internals/format.md` has the layout.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::author::{Author, SharedAuthor};
 use super::index::Key;
 use super::types::{Change, HistoryRow, KeyValue};
 use bellwether_base::types::Revision;
+
+/// A row with an author begins with one of these marks. No other row does, because a row without a previous revision
+/// has no previous sub-number. `00 01` is the mark of `compression`.
+const BY_USER: [u8; 2] = [0, 2];
+const BY_EXPIRY: [u8; 2] = [0, 3];
 
 /// The id of a row: its revision, and its number among the changes that one command made at that
 /// revision.
@@ -57,12 +64,13 @@ pub(super) struct Row {
     pub version: u64,
     pub lease: i64,
     pub value: Bytes,
+    pub author: SharedAuthor,
 }
 
 impl Row {
-    pub fn tombstone(key: Bytes, previous: RowId) -> Self {
+    pub fn tombstone(key: Bytes, previous: RowId, author: SharedAuthor) -> Self {
         let (create_revision, version, lease) = (0, 0, 0);
-        Self { previous: Some(previous), key, create_revision, version, lease, value: Bytes::new() }
+        Self { previous: Some(previous), key, create_revision, version, lease, value: Bytes::new(), author }
     }
 
     pub fn as_ref(&self) -> RowRef<'_> {
@@ -73,6 +81,7 @@ impl Row {
             version: self.version,
             lease: self.lease,
             value: &self.value,
+            author: self.author.as_deref().map(Author::as_ref),
         }
     }
 
@@ -96,7 +105,7 @@ impl Row {
     }
 
     pub fn to_history(&self, id: RowId) -> HistoryRow {
-        HistoryRow { change: self.to_change(id), replaced: self.previous }
+        HistoryRow { change: self.to_change(id), replaced: self.previous, author: self.author.clone() }
     }
 }
 
@@ -104,20 +113,21 @@ impl Row {
 /// fresh memory for the tombstones. So a tombstone is small, and shares its key with the index.
 pub(super) enum TailRow {
     Value(Box<Row>),
-    Tombstone { key: Key, previous: RowId },
+    Tombstone { key: Key, previous: RowId, author: SharedAuthor },
 }
 
 impl TailRow {
     pub fn as_ref(&self) -> RowRef<'_> {
         match self {
             Self::Value(row) => Row::as_ref(row),
-            Self::Tombstone { key, previous } => RowRef {
+            Self::Tombstone { key, previous, author } => RowRef {
                 previous: Some(*previous),
                 key,
                 create_revision: 0,
                 version: 0,
                 lease: 0,
                 value: &[],
+                author: author.as_deref().map(Author::as_ref),
             },
         }
     }
@@ -132,7 +142,9 @@ impl TailRow {
     pub fn to_history(&self, id: RowId) -> HistoryRow {
         match self {
             Self::Value(row) => row.to_history(id),
-            Self::Tombstone { .. } => self.as_ref().to_row().to_history(id),
+            Self::Tombstone { key, previous, author } => {
+                Row::tombstone(Bytes::copy_from_slice(key), *previous, author.clone()).to_history(id)
+            }
         }
     }
 }
@@ -146,6 +158,7 @@ pub(super) struct RowRef<'a> {
     pub version: u64,
     pub lease: i64,
     pub value: &'a [u8],
+    pub author: Option<Author<&'a str>>,
 }
 
 impl<'a> RowRef<'a> {
@@ -155,6 +168,16 @@ impl<'a> RowRef<'a> {
 
     /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        match self.author {
+            Some(Author::User(name)) => {
+                out.extend_from_slice(&BY_USER);
+                encode_varint(name.len() as u64, out);
+                out.extend_from_slice(name.as_bytes());
+            }
+            Some(Author::Expiry) => out.extend_from_slice(&BY_EXPIRY),
+            None => {}
+        }
+
         // Revision 0 stands for "none", because no row has that revision.
         let previous = self.previous.unwrap_or_default();
         encode_varint(previous.revision, out);
@@ -168,7 +191,7 @@ impl<'a> RowRef<'a> {
     }
 
     pub fn decode(encoded: &'a [u8]) -> io::Result<Self> {
-        let mut rest = encoded;
+        let (author, mut rest) = split_author(encoded)?;
         let mut number = || decode_varint(&mut rest).map_err(|_| corrupt());
         let previous = RowId { revision: number()?, sub: u32::try_from(number()?).map_err(|_| corrupt())? };
         let (create_revision, version, lease) = (number()?, number()?, number()?.cast_signed());
@@ -180,7 +203,7 @@ impl<'a> RowRef<'a> {
             RowId { revision: 0, .. } => return Err(corrupt()),
             previous => Some(previous),
         };
-        Ok(Self { previous, key, create_revision, version, lease, value })
+        Ok(Self { previous, key, create_revision, version, lease, value, author })
     }
 
     /// Copies the row. Key and value share one allocation.
@@ -204,7 +227,21 @@ impl<'a> RowRef<'a> {
             version: self.version,
             lease: self.lease,
             value: Bytes::copy_from_slice(self.value),
+            author: self.author.map(|author| Arc::new(author.into_owned())),
         }
+    }
+}
+
+/// The author at the beginning of an encoded row, and the rest of the row.
+fn split_author(encoded: &[u8]) -> io::Result<(Option<Author<&str>>, &[u8])> {
+    match encoded.split_first_chunk() {
+        Some((&BY_EXPIRY, rest)) => Ok((Some(Author::Expiry), rest)),
+        Some((&BY_USER, mut rest)) => {
+            let len = decode_varint(&mut rest).ok().and_then(|len| usize::try_from(len).ok());
+            let (name, rest) = len.and_then(|len| rest.split_at_checked(len)).ok_or_else(corrupt)?;
+            Ok((Some(Author::User(str::from_utf8(name).map_err(|_| corrupt())?)), rest))
+        }
+        _ => Ok((None, encoded)),
     }
 }
 
@@ -235,6 +272,7 @@ mod tests {
             numbers in any::<(u64, u64, i64)>(),
             key in proptest::collection::vec(any::<u8>(), 0..40),
             value in proptest::collection::vec(any::<u8>(), 0..40),
+            author in proptest::option::of(prop_oneof![Just(Author::Expiry), ".{0,200}".prop_map(Author::User)]),
         ) {
             let row = Row {
                 previous: previous.map(RowId::from_key),
@@ -243,6 +281,7 @@ mod tests {
                 version: numbers.1,
                 lease: numbers.2,
                 value: value.into(),
+                author: author.map(Arc::new),
             };
             let mut encoded = Vec::new();
             row.as_ref().encode(&mut encoded);

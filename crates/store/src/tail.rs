@@ -154,6 +154,14 @@ impl Tail {
         rows.get(place).map(|(_, row)| row)
     }
 
+    /// The rows of whole entries before `end`, newest first.
+    pub fn rows_before(&self, end: RowId) -> impl Iterator<Item = &(RowId, TailRow)> {
+        let entries = self.entries.partition_point(|entry| entry.revision < end.revision) + 1;
+        let newest_first = self.entries.range(..entries.min(self.entries.len())).rev();
+        newest_first
+            .flat_map(move |entry| entry.rows[..entry.rows.partition_point(|(id, _)| *id < end)].iter().rev())
+    }
+
     /// The stored response with this number.
     pub fn response(&self, number: u64) -> Option<&Bytes> {
         let place = self.entries.partition_point(|entry| entry.responses.next <= number);

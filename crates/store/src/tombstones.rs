@@ -55,17 +55,22 @@ impl Deletion {
     }
 }
 
-/// The space of one tombstone, including its share of the page's unused end.
+/// The space of one tombstone without its author, which the index does not know.
 pub(super) fn cost(key: &[u8]) -> u64 {
-    let bytes = key.len() as u64 + OVERHEAD_BYTES;
+    cost_with_author(key, 0)
+}
+
+/// The space of one tombstone, including its share of the page's unused end.
+fn cost_with_author(key: &[u8], author_bytes: u64) -> u64 {
+    let bytes = key.len() as u64 + author_bytes + OVERHEAD_BYTES;
     PAGE_BYTES.checked_div(PAGE_BYTES / bytes).unwrap_or(bytes.next_power_of_two())
 }
 
 /// The cost of the first keys, and the last of them if more may follow.
-fn step<'a>(keys: impl Iterator<Item = &'a [u8]>) -> (u64, Option<&'a [u8]>) {
+fn step<'a>(keys: impl Iterator<Item = &'a [u8]>, author_bytes: u64) -> (u64, Option<&'a [u8]>) {
     let (mut bytes, mut last) = (0, None);
     for (number, key) in (1..=KEYS_PER_STEP).zip(keys) {
-        bytes += cost(key);
+        bytes += cost_with_author(key, author_bytes);
         last = (number == KEYS_PER_STEP).then_some(key);
     }
     (bytes, last)
@@ -76,7 +81,8 @@ impl Store {
     #[doc(hidden)]
     pub fn max_tombstone_bytes(&self) -> u64 {
         let stats = self.stats();
-        2 * (stats.row_bytes + stats.keys * OVERHEAD_BYTES)
+        let author_bytes = self.inner.shared.state.read().max_author_bytes();
+        2 * (stats.row_bytes + stats.keys * (OVERHEAD_BYTES + author_bytes))
     }
 
     /// The space of the tombstones that no compaction has removed yet.
@@ -107,10 +113,11 @@ impl Store {
         let shared = &self.inner.shared;
         let progress = || {
             let state = shared.state.read();
-            let sweep = state.view.meta.sweep();
-            (state.tail.is_empty(), sweep.reached, sweep.is_behind(state.compacted))
+            (state.tail.is_empty(), state.view.meta.sweep().reached, state.compacted)
         };
-        let Some(mut free) = progress().2.then(|| shared.disk.free_bytes()).flatten() else { return Ok(()) };
+        let Some(mut free) = self.is_sweeping().then(|| shared.disk.free_bytes()).flatten() else {
+            return Ok(());
+        };
         let needed = |bytes: u64| free_space::SWEEP_BYTES + 2 * (bytes + self.stats().tail_bytes);
         if free >= needed(self.max_tombstone_bytes()) {
             return Ok(());
@@ -134,13 +141,16 @@ impl Store {
 
     fn measure_keys(&self, deletion: &Deletion, after: Option<&Bytes>) -> (u64, Option<Bytes>) {
         let state = self.inner.shared.state.read();
+        let author_bytes = state.max_author_bytes();
         let owned = |(bytes, last): (u64, Option<&[u8]>)| (bytes, last.map(Bytes::copy_from_slice));
         match deletion {
-            Deletion::Lease(id) => owned(step(state.leases.keys_after(*id, after).map(|key| &key[..]))),
+            Deletion::Lease(id) => {
+                owned(step(state.leases.keys_after(*id, after).map(|key| &key[..]), author_bytes))
+            }
             Deletion::Range(range) => {
                 let (first, end) = range.clone().into_request();
                 let next = after.map_or(first, |key| [key, &[0][..]].concat().into());
-                owned(step(state.index.live_keys(&KeyRange::of_request(&next, &end))))
+                owned(step(state.index.live_keys(&KeyRange::of_request(&next, &end)), author_bytes))
             }
         }
     }

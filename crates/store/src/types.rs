@@ -5,6 +5,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::alarms::Alarms;
+use super::author::SharedAuthor;
 use super::row::RowId;
 use super::users::Users;
 use bellwether_base::error::Error;
@@ -182,6 +183,7 @@ impl Change {
 pub struct HistoryRow {
     pub change: Change,
     pub(super) replaced: Option<RowId>,
+    pub(super) author: SharedAuthor,
 }
 
 impl HistoryRow {

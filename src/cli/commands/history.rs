@@ -1,13 +1,16 @@
-//! `bellwether history`: shows the versions of a key or of all keys with a prefix, and what each of them changed.
+//! `bellwether history`: shows the versions of a key or of all keys with a prefix, what each of them changed,
+//! and who made it.
 
 mod prefix;
+mod table;
 
 use std::time::SystemTime;
 
-use bellwether_base::history::{ChangeId, changed_fields};
-use bellwether_client::internal::PrefixHistory;
-use bellwether_client::{Client, KeyVersion, ReadOptions, Value};
+use bellwether_base::history::ChangeId;
+use bellwether_client::internal::{Authorship, PrefixHistory};
+use bellwether_client::{Client, KeyVersion, ReadOptions};
 
+use self::table::Line;
 use crate::cli::Failure;
 use crate::cli::connect::at::AtArgs;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, LocalArgs};
@@ -24,8 +27,8 @@ Examples:
   bellwether history --prefix '' --skip-leased
                                             the same for all keys, without locks and registrations
 
-If the value is a JSON object, the table shows which fields were changed (a 1 → 2), added (+b 3) and \
-removed (-c). `bellwether get --revision` prints an old version, and `bellwether revert` brings it back.";
+If the value is a JSON object, the table shows which fields were changed (db.port 1 → 2), added (+b 3) and \
+removed (-c). With authentication, it names the user who made each change. `bellwether get --revision` prints an old version, and `bellwether revert` brings it back.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -77,15 +80,17 @@ impl History {
         }
 
         // One version more than the table has, to show what the last line changed.
-        let found = self.read(limit + 1)?.ok_or_else(|| self.not_found())?;
+        let (found, authors) = self.read(limit + 1)?.ok_or_else(|| self.not_found())?;
         let shown = &found.versions[..limit.min(found.versions.len())];
         let format = self.format.format();
         if format != Format::Table {
             let mut list = List::new(format);
-            list.add(shown.iter().filter_map(|version| item(version, format)))?;
+            list.add(
+                shown.iter().zip(&authors).filter_map(|(version, author)| item(version, author, format)),
+            )?;
             return list.end();
         }
-        output::print(table(&found.versions, limit))?;
+        output::print(table(&found.versions, &authors, limit))?;
         if let Some(last) = shown.last().filter(|_| found.more || found.versions.len() > limit) {
             output::note(format_args!("For older versions, add --before {}", last.revision));
         }
@@ -94,22 +99,28 @@ impl History {
 
     fn not_found(&self) -> Failure {
         let failure = Failure::key_not_found(&self.key);
-        if !self.key.ends_with('/') {
-            return failure.hint("it had no such versions, or a compaction has deleted them");
-        }
         let prefix = output::shell::word(&self.key);
-        failure
-            .hint(format!("`bellwether history --prefix -- {prefix}` lists the changes of the keys below it"))
+        let command = format!("`bellwether history --prefix -- {prefix}` lists the changes of the keys");
+        failure.hint(match self.key.ends_with('/') {
+            true => format!("{command} below it"),
+            false => format!(
+                "it had no such versions, or a compaction has deleted them. {command} that begin with it"
+            ),
+        })
     }
 
-    fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
+    fn read(&self, limit: usize) -> Result<Option<(bellwether_client::History, Vec<Authorship>)>, Failure> {
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
-            return Ok(backup.history(&self.key, limit, self.before.map(|before| before.revision))?);
+            return Ok(backup.authored_history(
+                &self.key,
+                limit,
+                self.before.map(|before| before.revision),
+            )?);
         }
         let client = self.local.client(&self.endpoints)?;
         endpoints::run(Call::Read, async {
             let before = self.end(&client).await?.map(|before| before.revision);
-            Ok(client.history(&self.key, limit, before).await?)
+            Ok(client.authored_history(&self.key, limit, before).await?)
         })
     }
 
@@ -131,24 +142,27 @@ impl History {
     }
 }
 
-fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
+fn item(version: &KeyVersion, author: &Authorship, format: Format) -> Option<Vec<u8>> {
     match format {
         // A deletion has no value.
         Format::Raw => version.value.as_ref().map(|value| value.plain().into_owned()),
-        _ => Some(format!("{{{}}}", json_fields(version)).into_bytes()),
+        _ => Some(format!("{{{}}}", json_fields(version, author)).into_bytes()),
     }
 }
 
 /// The fields of the version as the HTTP API shows them, in one line.
-fn json_fields(version: &KeyVersion) -> String {
+fn json_fields(version: &KeyVersion, author: &Authorship) -> String {
     let KeyVersion { revision, create_revision, version: number, .. } = version;
     let time = version.time.map(|time| format!(",\"time\":\"{}\"", format_time(time))).unwrap_or_default();
+    let user = author.user.as_deref().map(|user| format!(",\"user\":{}", serde_json::Value::from(user)));
+    let author =
+        [user.as_deref().unwrap_or_default(), if author.expired { ",\"expired\":true" } else { "" }].concat();
     match &version.value {
-        None => format!("\"revision\":{revision}{time},\"deleted\":true"),
+        None => format!("\"revision\":{revision}{time},\"deleted\":true{author}"),
         Some(value) => {
             let value = output::one_line(&value.to_fields());
             format!(
-                "\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}"
+                "\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}{author}"
             )
         }
     }
@@ -158,29 +172,22 @@ fn format_time(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-fn time_cell(version: &KeyVersion) -> String {
-    version.time.map_or_else(|| "-".to_owned(), format_time)
-}
-
 /// Versions beyond the limit serve only for comparison.
-fn table(versions: &[KeyVersion], limit: usize) -> String {
-    let line = |(index, version): (usize, &KeyVersion)| {
+fn table(versions: &[KeyVersion], authors: &[Authorship], limit: usize) -> String {
+    let lines = versions.iter().zip(authors).enumerate().take(limit).map(|(index, (version, author))| {
         let previous = versions.get(index + 1).and_then(|older| older.value.as_ref());
-        [version.revision.to_string(), time_cell(version), change(version, previous)]
-    };
-    output::table(["REVISION", "TIME", "CHANGE"], versions.iter().enumerate().take(limit).map(line))
-}
-
-/// The changed fields of an object, or else the new value.
-fn change(version: &KeyVersion, previous: Option<&Value>) -> String {
-    let Some(value) = &version.value else { return "deleted".to_owned() };
-    let fields = previous.and_then(|previous| changed_fields(previous.as_bytes(), value.as_bytes()));
-    fields.unwrap_or_else(|| output::listed_value(value))
+        let change =
+            table::changed_part(version, previous).unwrap_or_else(|| table::new_value(version, author));
+        Line { version, author, cells: [change] }
+    });
+    table::of(["CHANGE"], lines.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
+
+    use bellwether_client::Value;
 
     use super::*;
 
@@ -210,13 +217,16 @@ REVISION  TIME                  CHANGE
 7         1970-01-01T00:00:07Z  {\"a\":1,\"b\":2,\"c\":\"x\"}
 6         1970-01-01T00:00:06Z  deleted
 ";
-        assert_eq!(table(&versions, 4), expected);
+        assert_eq!(table(&versions, &vec![Authorship::default(); 5], 4), expected);
     }
 
     #[test]
     fn programs_get_each_version_in_a_line() {
-        let shown =
-            |value, format| item(&version(9, value), format).map(String::from_utf8).and_then(Result::ok);
+        let shown = |value, format| {
+            item(&version(9, value), &Authorship::default(), format)
+                .map(String::from_utf8)
+                .and_then(Result::ok)
+        };
         assert_eq!(
             shown(Some("[1,\n2]"), Format::Jsonl).as_deref(),
             Some(

@@ -4,6 +4,7 @@ mod etcd;
 mod existing;
 mod quotes;
 mod source;
+mod undo;
 mod writes;
 
 use std::cell::RefCell;
@@ -17,6 +18,7 @@ use indicatif::ProgressBar;
 
 use self::etcd::Mirror;
 use self::source::{Names, Source};
+use self::undo::WrittenRevisions;
 use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
@@ -47,7 +49,7 @@ which is then replaced as a whole. An array is one \
 value. In a .env file, DB_PORT stands for db/port if that key exists. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
-it is, and the exit code is 4.
+it is, and the exit code is 4. At its end, an import prints the command that undoes it.
 
 A value that you have not edited since an export keeps its bytes, and a key with plain text gets plain text again. \
 Other strings become JSON strings. With --raw, every string in the file becomes plain text. The dates of TOML become strings.
@@ -147,7 +149,21 @@ impl Import {
         let mut source =
             Source::open(&self.file, self.format, objects, self.document.map(usize::from), self.prefix())?;
         let call = if self.dry_run { Call::Read } else { Call::Write };
-        let tally = endpoints::run(call, self.import(&client, &mut source));
+        let written = RefCell::default();
+        let tally = endpoints::block_on(async {
+            let signals = &mut Signals::ending()?;
+            let tally =
+                endpoints::until_signal_with(signals, call, self.import(&client, &mut source, &written))
+                    .await;
+            // An import that has failed halfway may need its undo most.
+            let written = written.take();
+            let _ = endpoints::until_signal_with(signals, Call::Read, async {
+                written.note(&client, self.prefix()).await;
+                Ok(())
+            })
+            .await;
+            tally
+        });
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         if tally.ephemeral > 0 {
             output::note(format_args!(
@@ -213,7 +229,12 @@ impl Import {
         self.into.as_deref().unwrap_or_default()
     }
 
-    async fn import(&self, client: &Client, source: &mut Source) -> Result<Tally, Failure> {
+    async fn import(
+        &self,
+        client: &Client,
+        source: &mut Source,
+        written: &RefCell<WrittenRevisions>,
+    ) -> Result<Tally, Failure> {
         source.match_existing(client).await?;
         let names = &source.names()?;
         if self.delete && names.count() == 0 {
@@ -232,17 +253,18 @@ impl Import {
             variables: &source.variables,
             quotes: RefCell::default(),
             includes_leased: self.permanent,
+            written,
             bar,
         };
         let mut tally = Tally::default();
         let put = |batch: Result<_, Failure>| async { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
         let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
-        let mut written = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
-        while let Some(written) = written.next().await {
-            tally.add(written?);
+        let mut batches = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
+        while let Some(batch) = batches.next().await {
+            tally.add(batch?);
         }
-        drop(written);
+        drop(batches);
         if self.delete {
             tally.add(self.delete_others(&writes, names).await?);
         }

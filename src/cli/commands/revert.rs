@@ -3,6 +3,7 @@
 
 mod from_backup;
 mod lease;
+mod only;
 mod prefix;
 
 use base64::Engine;
@@ -14,7 +15,9 @@ use bellwether_client::{Client, Condition, Entry, KeyValue, LeaseId, ReadOptions
 use serde_json::json;
 
 use self::from_backup::BackupRevert;
-use self::prefix::PrefixRevert;
+pub(super) use self::only::Revisions;
+use self::only::Undo;
+use self::prefix::{Goal, PrefixRevert};
 use crate::cli::child::Signals;
 use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
@@ -30,6 +33,8 @@ Examples:
   bellwether revert config/color            undo the last change, also a deletion
   bellwether history config/color           find the revision with the value
   bellwether revert config/color 7          write the value of revision 7 again
+  bellwether revert --prefix config/ --only 106
+                                            undo only that change, and keep later ones
   bellwether revert --prefix config/ --at '10 minutes ago'
                                             undo all changes below config/ since then
   bellwether revert --prefix config/ --from backup.db
@@ -40,7 +45,7 @@ is written, and the exit code is 4. A key with a time to live keeps it, and a de
 
 With --prefix, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
-somebody changes it after the preview; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
+somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
 transaction (from a backup, 100 or 512 KiB), and the preview says if there are more.";
 
 #[derive(Debug, clap::Args)]
@@ -63,6 +68,10 @@ pub struct Revert {
     /// Revert all keys that begin with KEY
     #[arg(long)]
     prefix: bool,
+
+    /// Undo only these revisions, such as 106, 106..108 or 106,108. Keys that were changed again stay as they are
+    #[arg(long, value_name = "REVISIONS", requires = "prefix", conflicts_with_all = ["at", "revision", "since", "from"])]
+    only: Option<Revisions>,
 
     /// Revert every key of the store: --prefix '' --all
     #[arg(long, requires = "prefix")]
@@ -135,9 +144,9 @@ impl Revert {
     }
 
     fn revert_prefix(&self) -> Result<(), Failure> {
-        if self.at().is_none() && self.from.from.is_none() {
+        if self.at().is_none() && self.from.from.is_none() && self.only.is_none() {
             return Err(Failure::usage("--prefix needs a time or a revision")
-                .hint("add --at '10 minutes ago', or --from BACKUP"));
+                .hint("add --only REVISION, --at '10 minutes ago', or --from BACKUP"));
         }
         // An empty prefix may come from a variable that a script has forgotten to set.
         if self.key.is_empty() != self.all {
@@ -150,28 +159,28 @@ impl Revert {
 
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::prefix(&self.key))?;
-        let reverting = |revision| PrefixRevert {
-            revision,
-            is_dry: self.dry_run,
-            is_confirmed: self.yes,
-            format: self.format,
-        };
+        let reverting =
+            |goal| PrefixRevert { goal, is_dry: self.dry_run, is_confirmed: self.yes, format: self.format };
         endpoints::block_on(async {
             let mut signals = Signals::ending()?;
+            if let Some(revisions) = &self.only {
+                let undo = Undo::new(&client, &self.key, revisions);
+                return reverting(Goal::Undo(revisions.clone())).run(undo, &mut signals).await;
+            }
             if let Some(old) = backup {
                 if old.count() == 0 {
                     output::note(
                         "warning: the backup has no key with this prefix. Is it the right one, and the right time?",
                     );
                 }
-                return reverting(old.revision)
+                return reverting(Goal::State(old.revision))
                     .run(BackupRevert::new(client, &self.key, old, self.since), &mut signals)
                     .await;
             }
             let finding =
                 at::find(&client, self.at().expect("checked above"), ReadOptions::default().timeout);
             let revision = endpoints::until_signal_with(&mut signals, Call::Read, finding).await?;
-            reverting(revision)
+            reverting(Goal::State(revision))
                 .run(client.preview_revert(&self.key, revision, self.since), &mut signals)
                 .await
         })

@@ -3,7 +3,8 @@
 use bellwether_client::LogFormat;
 
 /// The first release that reads each log format. 0.1.0 reads none that this version writes.
-const OLDEST_READERS: [(u32, &str); 4] = [(3, "0.2.0"), (4, "0.2.0"), (5, "0.2.0 (c134f28)"), (6, "0.5.0")];
+const OLDEST_READERS: [(u32, &str); 5] =
+    [(3, "0.2.0"), (4, "0.2.0"), (5, "0.2.0 (c134f28)"), (6, "0.5.0"), (7, "0.10.0")];
 
 /// `None` if the format is newer than this program.
 pub fn oldest_reader(format: u32) -> Option<&'static str> {

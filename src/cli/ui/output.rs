@@ -162,15 +162,21 @@ fn stop_on_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
 
 /// A table with aligned columns. The last line has a line end, too.
 pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let lines: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let widths: [usize; N] = std::array::from_fn(|column| {
+    align(&std::iter::once(head.map(str::to_owned)).chain(rows).collect::<Vec<_>>())
+}
+
+/// Like [`table`], for lines whose columns are not known in advance. The first line is the head.
+pub fn align(lines: &[impl AsRef<[String]>]) -> String {
+    let lines: Vec<&[String]> = lines.iter().map(AsRef::as_ref).collect();
+    let widths = (0..lines[0].len()).map(|column| {
         let cells = lines.iter().map(|line| line[column].chars().count());
         cells.filter(|chars| *chars <= MAX_COLUMN_CHARS).max().unwrap_or_default()
     });
+    let widths: Vec<usize> = widths.collect();
 
     let mut text = String::new();
     for line in &lines {
-        for (cell, width) in line.iter().zip(widths) {
+        for (cell, width) in line.iter().zip(&widths) {
             text.push_str(&format!("{cell:<width$}  "));
         }
         text.truncate(text.trim_end().len());
@@ -208,7 +214,7 @@ pub fn listed_value(value: &Value) -> String {
 /// Excerpts of two different values, which differ, too.
 pub fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
     let usual = [one, other].map(value_excerpt);
-    if usual[0] != usual[1] {
+    if usual[0] != usual[1] && text::differ_early(one.as_bytes(), other.as_bytes()) {
         return usual;
     }
     text::excerpts(one.as_bytes(), other.as_bytes()).map(|excerpt| cell(&excerpt).into_owned())

@@ -181,6 +181,8 @@ fn command(op: Op, header: Option<Header>, member: u64) -> Command {
     let Header { user, auth_revision } = header.unwrap_or_default();
     let who = match op {
         Op::Compact(_) | Op::SetAlarm(_) | Op::LeaseGrant(_) => Some(caller::Who::Member(member)),
+        // etcd ends an expired lease in the name of root, who must not become the author of its deletions.
+        Op::LeaseRevoke(_) if user == "root" => Some(caller::Who::Member(member)),
         _ => (!user.is_empty()).then_some(caller::Who::User(user)),
     };
 
@@ -335,6 +337,9 @@ mod tests {
         let compact = translated(Kind::Compact(log::Compact { revision: 3 }), "joe").expect("known");
         let caller = compact.and_then(|command| command.caller).expect("a caller");
         assert_eq!(caller.who, Some(caller::Who::Member(5)));
+
+        let expiry = translated(Kind::Revoke(log::LeaseRevoke { id: 3 }), "root").expect("known");
+        assert_eq!(expiry.and_then(|command| command.caller?.who), Some(caller::Who::Member(5)));
     }
 
     #[test]

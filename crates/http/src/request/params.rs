@@ -123,6 +123,11 @@ pub const MEMBERS: Param =
     param("members", ParamType::OneOf(&["self", "all"]), "the nodes whose events are sent");
 pub const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
+pub(crate) const ONLY: Param = param(
+    "only",
+    ParamType::Flag,
+    "undo only the changes after `revision` up to `since`: keys that were changed later are conflicts, also in a preview",
+);
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
 pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");

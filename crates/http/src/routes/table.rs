@@ -245,7 +245,7 @@ routes! { |request, body, scrape|
         json::<revision::RevisionReply>().fails(&[TOO_OLD]).example("?at=1", ""),
         Box::pin(revision::get(request)).await;
 
-    PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, COMPARED_REVISION, CURSOR, TIMEOUT, KEY],
+    PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, COMPARED_REVISION, CURSOR, TIMEOUT, KEY, ONLY],
         read("how the keys with a prefix differ from their state at a revision"),
         READ,
         json::<revert::RevertReply>().requires(&[REVISION]).example("?prefix=a&revision=1", ""),
@@ -253,7 +253,7 @@ routes! { |request, body, scrape|
 
     Revert: POST "/v1/revert"
         [PREFIX, ALL, OLD_REVISION, SINCE.meaning("the `since` of the preview"), CURSOR, ACK, FORWARD,
-         REDIRECT, TIMEOUT, KEY],
+         REDIRECT, TIMEOUT, KEY, ONLY],
         write("restores the keys with a prefix to their state at a revision"),
         HARMLESS,
         json::<revert::RevertReply>().requires(&[REVISION, SINCE]).example("?prefix=a&revision=1&since=1", ""),

@@ -10,9 +10,9 @@ use bellwether_base::types::Revision;
 use bellwether_store::{Access, Reply};
 
 use super::ops::{
-    Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment, Incremented,
-    KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeHistory, RangeQuery,
-    RangeRead, ReadError, Txn, TxnDone,
+    Author, Condition, Delete, Deleted, Done, HistoryPage, HistoryQuery, HistoryReader, Increment,
+    Incremented, KeyHistory, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, PutDone, RangeHistory,
+    RangeQuery, RangeRead, ReadError, Txn, TxnDone,
 };
 use super::requests::{Tracked, start_of};
 use super::{ReadOptions, Session, WriteOptions, Written};
@@ -251,6 +251,13 @@ impl Session {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Returns the author of the key's change at this revision, if that is known. Whoever may read a key may see it.
+    #[doc(hidden)]
+    pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>> {
+        self.read_authorized("history", Access::ReadKey(key), |node| node.store.author_of(key, revision))?
+            .map_err(|error| error.at(None))
     }
 
     /// Returns the leader's time when the revision was made, in milliseconds since 1970. `None` if there

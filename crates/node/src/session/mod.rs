@@ -73,7 +73,7 @@ pub use crate::writes::{WriteOptions, Written};
 #[doc(hidden)]
 pub use bellwether_store::is_implicit_lease;
 #[doc(hidden)]
-pub use revert::TTL_VERSIONS;
+pub use revert::{RevertedPart, TTL_VERSIONS};
 
 // The names in released versions.
 #[deprecated(since = "0.5.0", note = "renamed to `Acquisition`")]

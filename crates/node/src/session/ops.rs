@@ -17,7 +17,7 @@ pub use bellwether_store::{
     TxnDone, TxnReply,
 };
 #[doc(hidden)]
-pub use bellwether_store::{FoundChange, RangeHistory};
+pub use bellwether_store::{Author, FoundChange, RangeHistory};
 
 #[derive(Clone, Debug)]
 pub struct Delete {

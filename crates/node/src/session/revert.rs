@@ -9,6 +9,9 @@
 //! stays and is reported as a conflict. If it has 1 already, an earlier attempt has done the work. So a part can be
 //! repeated after an unknown outcome.
 //!
+//! An *undo* is a revert whose `since` is the last of the revisions to undo, so their keys may have changed long ago. It
+//! looks for such keys in the history beforehand, and its preview is therefore what the write will do.
+//!
 //! The queue entries of locks and elections are excluded from a difference. They record which clients are active
 //! now, and neither a holder nor a client that has left would know that a revert had changed them.
 
@@ -22,8 +25,8 @@ use bellwether_base::types::Revision;
 use bellwether_store::{Access, is_implicit_lease, queue_of};
 
 use super::ops::{
-    Compare, Comparison, Delete, KeyRange, KeyValue, Pace, PageLimit, Put, RangeQuery, RangeRead, Txn,
-    TxnDone, TxnOp, TxnReply, With,
+    Compare, Comparison, Delete, KeyRange, KeyValue, KeyVersion, Pace, PageLimit, Put, RangeQuery, RangeRead,
+    Txn, TxnDone, TxnOp, TxnReply, With,
 };
 use super::{ReadOptions, Session, WriteOptions, Written};
 
@@ -58,6 +61,15 @@ pub struct RevertPart {
     pub differences: Vec<Difference>,
     /// The first key of the next part, if there is one.
     pub next: Option<Bytes>,
+}
+
+#[doc(hidden)]
+pub struct RevertedPart {
+    pub part: RevertPart,
+    /// The store's revision after the part.
+    pub revision: Revision,
+    /// See [`Session::mark_later_changes`].
+    pub already_reverted: u64,
 }
 
 /// A key whose value or lease differs between the two revisions. `None` means that it did not exist.
@@ -194,6 +206,43 @@ impl Session {
         }
     }
 
+    /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are in their
+    /// target state. Those leave the part, and their number is returned.
+    #[doc(hidden)]
+    pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<u64> {
+        let mut already_reverted = 0;
+        for mut difference in std::mem::take(&mut part.differences) {
+            if let Some(later) = self.change_after(part.since, &difference.key)? {
+                // Its value was read, and may be long.
+                pace.next_step().await;
+                if is_same(later.kv.as_ref(), difference.at_target.as_ref()) {
+                    already_reverted += 1;
+                    continue;
+                }
+                difference.action = RevertAction::Conflict;
+            }
+            part.differences.push(difference);
+        }
+        self.require_history_after(part.since).map(|()| already_reverted)
+    }
+
+    /// The key's last change, if that came after this revision.
+    fn change_after(&self, revision: Revision, key: &[u8]) -> Result<Option<KeyVersion>> {
+        let newest = PageLimit { rows: 1, bytes: 0 };
+        let history = self.read_authorized("revert", Access::ReadKey(key), |node| {
+            node.store.key_history(key, None, newest)
+        })?;
+        Ok(history.map_err(|error| error.at(None))?.versions.pop().filter(|last| last.revision > revision))
+    }
+
+    /// Compaction forgets deletions, so it must not have passed `since` during a search for later changes.
+    fn require_history_after(&self, since: Revision) -> Result<()> {
+        match self.store().revisions() {
+            (_, oldest) if oldest > since => Err(Error::Compacted { asked: since, oldest }),
+            _ => Ok(()),
+        }
+    }
+
     /// Writes one part in one transaction. Returns the part, and the store's revision after it.
     pub async fn revert(
         &self,
@@ -201,15 +250,29 @@ impl Session {
         pace: &impl Pace,
         options: WriteOptions,
     ) -> Result<(RevertPart, Revision)> {
+        let RevertedPart { part, revision, .. } = self.revert_or_undo(query, false, pace, options).await?;
+        Ok((part, revision))
+    }
+
+    /// Like [`Session::revert`], and for an undo with [`Session::mark_later_changes`].
+    #[doc(hidden)]
+    pub async fn revert_or_undo(
+        &self,
+        query: RevertQuery,
+        is_undo: bool,
+        pace: &impl Pace,
+        options: WriteOptions,
+    ) -> Result<RevertedPart> {
         for _ in 0..ATTEMPTS {
             let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
+            let already_reverted = if is_undo { self.mark_later_changes(&mut part, pace).await? } else { 0 };
             // A caller who may write only some of the keys is refused before the first part, not halfway.
             self.read_authorized("revert", Access::Write(&query.range), |_| {
                 self.mark_deleted_again(&mut part)
             })??;
             let success: Vec<TxnOp> = part.writes().map(|difference| difference.write()).collect();
             if success.is_empty() {
-                return Ok((part, self.revision()));
+                return Ok(RevertedPart { part, revision: self.revision(), already_reverted });
             }
 
             match self.txn(Txn { success, ..Txn::default() }, options).await.and_then(Written::applied) {
@@ -221,7 +284,7 @@ impl Session {
                     marked.map_err(|error| Error::Unknown {
                         why: format!("cannot check for conflicts: {error}"),
                     })?;
-                    return Ok((part, done.revision));
+                    return Ok(RevertedPart { part, revision: done.revision, already_reverted });
                 }
             }
         }
@@ -232,19 +295,14 @@ impl Session {
     }
 
     fn mark_deleted_again(&self, part: &mut RevertPart) -> Result<()> {
-        let (since, newest) = (part.since, PageLimit { rows: 1, bytes: 0 });
+        let since = part.since;
         for difference in part.writes().filter(|difference| difference.at_since.is_none()) {
-            let history = self.store().key_history(&difference.key, None, newest);
-            let last = history.map_err(|error| error.at(None))?.versions.pop();
-            let is_deleted_after_since = last.is_some_and(|last| last.revision > since && last.kv.is_none());
+            let is_deleted_after_since =
+                self.change_after(since, &difference.key)?.is_some_and(|it| it.kv.is_none());
             let facts = self.revert_facts(difference.at_target.as_ref(), None);
             difference.action = RevertFacts { is_deleted_after_since, ..facts }.action();
         }
-        // Compaction forgets deletions, so it must not have passed `since` meanwhile.
-        match self.store().revisions() {
-            (_, oldest) if oldest > since => Err(Error::Compacted { asked: since, oldest }),
-            _ => Ok(()),
-        }
+        self.require_history_after(since)
     }
 
     /// A key whose condition failed is a conflict, unless it is already in its target state.

@@ -5,12 +5,12 @@ use std::io;
 
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
-use bellwether_etcd_api::mvccpb::KeyValue;
 use prost::Message;
 
 use super::EtcdLease;
+use super::record::ChangeRecord;
 use crate::Store;
-use crate::types::{Change, HistoryPage};
+use crate::types::HistoryPage;
 
 /// All changes of some consecutive revisions. Continuous backups store this message, so its tags never change.
 #[derive(Clone, PartialEq, Message)]
@@ -29,7 +29,7 @@ pub struct ChangePage {
     pub times: Vec<RevisionTime>,
     /// A deletion has the version 0.
     #[prost(message, repeated, tag = "5")]
-    pub(super) changes: Vec<KeyValue>,
+    pub(super) changes: Vec<ChangeRecord>,
     /// The leases of these changes, unless they have ended.
     #[prost(message, repeated, tag = "6")]
     pub(super) leases: Vec<EtcdLease>,
@@ -65,12 +65,7 @@ impl ChangePage {
     pub fn add(&mut self, page: HistoryPage) -> usize {
         let known = self.changes.len();
         self.last = self.last.max(page.upto);
-        self.changes.extend(page.rows.into_iter().map(|row| match row.change {
-            Change::Put(kv) => kv.into(),
-            Change::Delete { key, revision } => {
-                KeyValue { key, mod_revision: revision.cast_signed(), ..KeyValue::default() }
-            }
-        }));
+        self.changes.extend(page.rows.into_iter().map(ChangeRecord::from));
         self.changes[known..].iter().map(Message::encoded_len).sum()
     }
 

@@ -5,6 +5,7 @@
 //! bucket `key` has each change of a key at its revision, like our database. The buckets `lease`,
 //! `meta`, `auth`, `authUsers` and `authRoles` have the rest. etcd's format has no place for our
 //! password hashes, or for the times of revisions. Both are extra items in `meta`, which etcd ignores.
+//! The author of a change is an extra field of its `record`.
 //!
 //! A backup can also be read without a restore, cut off at an earlier revision, and continued to a later one
 //! ([`read`], [`changes`]).
@@ -12,6 +13,7 @@
 mod changes;
 mod load;
 mod read;
+mod record;
 mod renumber;
 mod save;
 

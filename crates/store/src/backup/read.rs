@@ -5,14 +5,15 @@ use std::io;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::types::Revision;
 use bellwether_bolt::ReadAt;
-use bellwether_etcd_api::mvccpb::KeyValue;
 use prost::Message;
 
 use super::load::{BackupFile, corrupt};
+use super::record::ChangeRecord;
 use super::{
     ChangePage, IncrementalChanges, KEYS, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
     RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
+use crate::author::Author;
 use crate::database::invalid;
 use crate::row::{Row, RowId};
 use crate::types::Change;
@@ -69,11 +70,20 @@ impl<R: ReadAt> BackupFile<R> {
     where
         R: Sync,
     {
+        self.for_each_authored_change(workers, &mut |change, time_ms, _| each(change, time_ms))
+    }
+
+    /// Like [`BackupFile::for_each_change`], with the author of each change.
+    #[doc(hidden)]
+    pub fn for_each_authored_change(&self, workers: &Workers, each: EachChange<'_>) -> io::Result<Revision>
+    where
+        R: Sync,
+    {
         self.with_hash_check(workers, || {
             let times = self.times()?;
             self.for_each_row(&mut |id, row, page| {
                 let times = page.map_or(&times, |page| &page.times);
-                each(row.to_change(id), RevisionTime::find(times, id.revision))
+                each(row.to_change(id), RevisionTime::find(times, id.revision), row.author.as_deref())
             })
         })
     }
@@ -92,12 +102,12 @@ impl<R: ReadAt> BackupFile<R> {
             last = id;
             reached = reached.max(id.revision);
 
-            let change = KeyValue::decode(value).map_err(invalid)?;
+            let change = ChangeRecord::decode(value).map_err(invalid)?;
             // A change without a key only raises the revision.
             if change.key.is_empty() || id.revision > until {
                 return Ok(());
             }
-            each(id, row_of(change, at.get(REVISION_BYTES) == Some(&TOMBSTONE))?, None)
+            each(id, change.into_row(at.get(REVISION_BYTES) == Some(&TOMBSTONE))?, None)
         })?;
 
         if let Some(later) = &self.later {
@@ -112,6 +122,7 @@ impl<R: ReadAt> BackupFile<R> {
     }
 }
 
+type EachChange<'a> = &'a mut dyn FnMut(Change, Option<u64>, Option<&Author>) -> io::Result<()>;
 pub(super) type EachRow<'a> = &'a mut dyn FnMut(RowId, Row, Option<&ChangePage>) -> io::Result<()>;
 
 /// Continues a file whose last change has the revision `reached`. Returns the revision at which the pages end.
@@ -143,22 +154,11 @@ fn for_each_later_row(
             // Pages may overlap the file and each other, so changes up to `reached` are skipped.
             if revision > reached && revision <= until {
                 let is_tombstone = change.version == 0;
-                each(last, row_of(change, is_tombstone)?, Some(&page))?;
+                each(last, change.into_row(is_tombstone)?, Some(&page))?;
             }
         }
         reached = reached.max(page.last);
         Ok(())
     })?;
     Ok(reached)
-}
-
-fn row_of(change: KeyValue, is_tombstone: bool) -> io::Result<Row> {
-    let (Ok(create_revision), Ok(version)) =
-        (u64::try_from(change.create_revision), u64::try_from(change.version))
-    else {
-        return Err(corrupt("a key has a negative revision or version"));
-    };
-    let (create_revision, version) = if is_tombstone { (0, 0) } else { (create_revision, version.max(1)) };
-    let KeyValue { key, lease, value, .. } = change;
-    Ok(Row { previous: None, key, create_revision, version, lease, value })
 }

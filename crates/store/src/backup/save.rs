@@ -9,6 +9,7 @@ use bellwether_bolt::{Items, Leaves, SmallBucket, Writer};
 use bytes::{Buf, Bytes};
 use prost::{Message, length_delimiter_len};
 
+use super::record::ChangeRecord;
 use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
     HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
@@ -21,7 +22,6 @@ use crate::times::Times;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
-use bellwether_etcd_api::mvccpb::KeyValue;
 
 /// The database as of its last flush, while writes continue. All backups from the same source have the
 /// same bytes.
@@ -93,10 +93,11 @@ impl Items for Rows {
 }
 
 /// The change in etcd's format. A tombstone only names its key.
-fn change(id: RowId, row: &RowRef<'_>, key: Bytes, value: Bytes) -> KeyValue {
+fn change(id: RowId, row: &RowRef<'_>, key: Bytes, value: Bytes) -> ChangeRecord {
     let mod_revision = if row.is_tombstone() { 0 } else { id.revision.cast_signed() };
     let (create_revision, version) = (row.create_revision.cast_signed(), row.version.cast_signed());
-    KeyValue { key, create_revision, mod_revision, version, value, lease: row.lease }
+    let authored = ChangeRecord::by(row.author);
+    ChangeRecord { key, create_revision, mod_revision, version, value, lease: row.lease, ..authored }
 }
 
 /// The size of a protobuf field with so many bytes. Valid for field numbers up to 15, which take one

@@ -19,7 +19,7 @@ fn backed_up(store: &Store) -> Vec<u8> {
 
 /// A store restored from the backup. Its history begins `ahead` revisions after the end of the
 /// backup.
-fn restored(file: &[u8], ahead: Revision) -> Fixture {
+pub fn restored(file: &[u8], ahead: Revision) -> Fixture {
     let disk = FakeDisk::new();
     let backup = BackupFile::open(file, false).expect("whole");
     let target: Arc<dyn Disk> = Arc::new(disk.boot());

@@ -33,7 +33,7 @@ async fn upgraded() -> Fixture {
 
     fixture.apply_one(Op::LeaseTick(LeaseTick {}).into());
     fixture.flush_all().await;
-    assert_eq!((database_format(&fixture.store), fixture.store.saved_bytes()), (3, 0));
+    assert_eq!((database_format(&fixture.store), fixture.store.saved_bytes()), (4, 0));
     fixture
 }
 

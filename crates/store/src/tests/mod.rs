@@ -1,6 +1,7 @@
 //! Tests of the whole store: against a model, across crashes, and through snapshots.
 
 mod authorization;
+mod authors;
 mod backups;
 pub(crate) mod check;
 mod checkpoints;
@@ -34,6 +35,7 @@ use rand::rngs::SmallRng;
 use super::*;
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::error::Refusal;
+use bellwether_base::history::ChangeId;
 use bellwether_base::proto::BATCH_FORMAT;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::compare::With;

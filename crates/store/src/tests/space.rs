@@ -59,8 +59,8 @@ async fn each_way_to_delete_keys_is_measured() {
         let [deletion] = &Deletion::all_of(&[op.clone().into()])[..] else {
             panic!("not one deletion: {op:?}")
         };
-        assert_eq!(fixture.store.tombstone_bytes(deletion, u64::MAX).await, 10 * 64, "{op:?}");
-        assert_eq!(fixture.store.tombstone_bytes(deletion, 100).await, 3 * 64, "the count ends early");
+        assert_eq!(fixture.store.tombstone_bytes(deletion, u64::MAX).await, 10 * 68, "{op:?}");
+        assert_eq!(fixture.store.tombstone_bytes(deletion, 100).await, 3 * 68, "the count ends early");
     }
 }
 

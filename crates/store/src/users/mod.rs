@@ -39,6 +39,7 @@ struct UsersState {
     all: log::Users,
     /// The permissions of each user, computed from the user's roles.
     permissions: BTreeMap<String, UserPermissions>,
+    longest_name_bytes: usize,
 }
 
 impl Debug for Users {
@@ -78,7 +79,12 @@ impl Users {
             let shared = by_roles.entry(&user.roles).or_insert_with(|| UserPermissions::of(user, &all.roles));
             permissions.insert(user.name.clone(), UserPermissions { since: user.since, ..shared.clone() });
         }
-        Self(Some(Arc::new(UsersState { all, permissions })))
+        let longest_name_bytes = all.users.iter().map(|user| user.name.len()).max().unwrap_or(0);
+        Self(Some(Arc::new(UsersState { all, permissions, longest_name_bytes })))
+    }
+
+    pub(super) fn longest_name_bytes(&self) -> usize {
+        self.0.as_deref().map_or(0, |known| known.longest_name_bytes)
     }
 
     pub(super) fn all(&self) -> Option<&log::Users> {

@@ -2,10 +2,10 @@
 
 use std::io::{self, IsTerminal};
 
-use bellwether_base::history::changed_fields;
 use bellwether_client::internal::{KeyChange, PrefixHistory};
 
-use super::{change, item, json_fields, time_cell};
+use super::table::{self, Line};
+use super::{item, json_fields};
 use crate::cli::Failure;
 use crate::cli::ui::output::{self, Format, List};
 
@@ -13,11 +13,11 @@ use crate::cli::ui::output::{self, Format, List};
 pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Result<(), Failure> {
     let (shown, older) = history.changes.split_at(limit.min(history.changes.len()));
     if format == Format::Table {
-        output::print(output::table(["REVISION", "TIME", "KEY", "CHANGE"], shown.iter().map(line)))?;
+        output::print(table::of(["KEY", "CHANGE"], shown.iter().map(line).collect()))?;
     } else {
         let mut list = List::new(format);
         list.add(shown.iter().filter_map(|shown| match format {
-            Format::Raw => item(&shown.version, format),
+            Format::Raw => item(&shown.version, &shown.author, format),
             _ => Some(as_json(shown).into_bytes()),
         }))?;
         list.end()?;
@@ -46,12 +46,15 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
     Ok(())
 }
 
-fn line(KeyChange { key, version, previous, lease, .. }: &KeyChange) -> [String; 4] {
-    let mut what = change(version, previous.as_ref());
+fn line(KeyChange { key, version, author, previous, lease, .. }: &KeyChange) -> Line<'_, 2> {
+    let part = table::changed_part(version, previous.as_ref());
+    let shows_old_value = part.is_some();
+    let mut what = part.unwrap_or_else(|| table::new_value(version, author));
+
     // Unlike in the history of one key, a person cannot find the old value in the next line.
     if let Some(new) = version.value.as_ref().filter(|_| io::stdout().is_terminal()) {
         match previous {
-            Some(old) if old != new && changed_fields(old.as_bytes(), new.as_bytes()).is_none() => {
+            Some(old) if old != new && !shows_old_value => {
                 let [old, new] = output::value_excerpts(old, new);
                 what = format!("{new} (was {old})");
             }
@@ -62,11 +65,11 @@ fn line(KeyChange { key, version, previous, lease, .. }: &KeyChange) -> [String;
             what += " (expires with its lease)";
         }
     }
-    [version.revision.to_string(), time_cell(version), output::cell(&key.to_string()).into_owned(), what]
+    Line { version, author, cells: [output::cell(&key.to_string()).into_owned(), what] }
 }
 
-fn as_json(KeyChange { key, cursor, version, lease, previous }: &KeyChange) -> String {
-    let mut fields = vec![key.to_fields(), json_fields(version)];
+fn as_json(KeyChange { key, cursor, version, author, lease, previous }: &KeyChange) -> String {
+    let mut fields = vec![key.to_fields(), json_fields(version, author)];
     fields.extend(lease.map(|lease| format!("\"lease\":\"{lease}\"")));
     fields.extend(
         previous.as_ref().map(|old| format!("\"previous\":{{{}}}", output::one_line(&old.to_fields()))),

@@ -15,6 +15,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::quotes::AddedQuotes;
+use super::undo::WrittenRevisions;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 use crate::cli::ui::preview::{Difference, Preview};
@@ -159,6 +160,7 @@ pub struct Writes<'a> {
     pub variables: &'a BTreeMap<String, String>,
     pub quotes: RefCell<AddedQuotes>,
     pub includes_leased: bool,
+    pub written: &'a RefCell<WrittenRevisions>,
     pub bar: ProgressBar,
 }
 
@@ -246,22 +248,29 @@ impl Writes<'_> {
             let txn = changes.iter().fold(Txn::new(), add);
             match self.client.txn(&txn, &self.options).await {
                 Ok(reply) if reply.succeeded => {
-                    changes.iter().for_each(|change| tally.count(change));
+                    for change in &changes {
+                        tally.count(change);
+                        reply
+                            .revision
+                            .inspect(|revision| self.written.borrow_mut().add(*revision, &change.key));
+                    }
                     return Ok(());
                 }
                 Ok(_) => {}
                 Err(error) if error.is_temporary() && retries > 0 => retries -= 1,
                 Err(error) => return Err(error.into()),
             }
-            changes = self.without_conflicts(changes, tally).await?;
+            changes = self.without_conflicts(changes, retries < RETRIES, tally).await?;
         }
         Ok(())
     }
 
-    /// Returns the changes that are neither applied nor in conflict.
+    /// Returns the changes that are neither applied nor in conflict. Unless an attempt `may_be_applied`, a key that has
+    /// its value by now got it from somebody else.
     async fn without_conflicts(
         &self,
         changes: Vec<Change>,
+        may_be_applied: bool,
         tally: &mut Tally,
     ) -> Result<Vec<Change>, Failure> {
         let now = self.read(changes.iter().map(|change| change.key.as_str())).await?;
@@ -270,6 +279,9 @@ impl Writes<'_> {
             let revision = now.as_ref().map(|now| now.revision);
             if change.is_applied(now.as_ref()) {
                 tally.count(&change);
+                if let Some(revision) = revision.filter(|_| may_be_applied) {
+                    self.written.borrow_mut().add(revision, &change.key);
+                }
             } else if revision == change.revision() {
                 rest.push(change);
             } else {

@@ -9,6 +9,7 @@ use bellwether_base::problem::Problem;
 use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
 use serde_json::json;
 
+use super::only::Revisions;
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::ui::input;
@@ -20,11 +21,58 @@ use crate::cli::{Exit, Failure};
 const PREVIEW_LINES: u64 = 20;
 
 pub struct PrefixRevert {
-    /// The revision to revert to.
-    pub revision: u64,
+    pub goal: Goal,
     pub is_dry: bool,
     pub is_confirmed: bool,
     pub format: FormatArgs,
+}
+
+pub enum Goal {
+    /// The keys return to their state at this revision.
+    State(u64),
+    /// Only these changes are undone.
+    Undo(Revisions),
+}
+
+impl Goal {
+    /// Completes "nothing to revert" and "Revert 3 keys".
+    fn describe(&self) -> String {
+        match self {
+            Self::State(revision) => format!("to revision {revision}"),
+            Self::Undo(revisions) => format!("of {}", revisions.describe()),
+        }
+    }
+
+    /// The flags that repeat this revert. A relative time would be another revision later, and a new preview would
+    /// include newer changes.
+    fn flags(&self, since: Option<u64>) -> String {
+        match self {
+            Self::State(revision) => format!("--at {revision} --since {}", since.unwrap_or_default()),
+            Self::Undo(revisions) => format!("--only {revisions}"),
+        }
+    }
+
+    /// Fails if keys were left because of later changes.
+    fn require_no_conflicts(&self, tally: &Tally) -> Result<(), Failure> {
+        if tally.conflicts.is_empty() {
+            return Ok(());
+        }
+        let hint = match self {
+            Self::State(revision) => {
+                format!(
+                    "to overwrite these changes, too, run the command with --at {revision} and without --since"
+                )
+            }
+            Self::Undo(_) => {
+                "`bellwether history KEY` shows the later changes, and `bellwether revert KEY REVISION` \
+                overwrites them"
+                    .to_owned()
+            }
+        };
+        let message =
+            format!("{} changed meanwhile, and not reverted", output::keys(tally.conflicts.len() as u64));
+        Err(Failure::new(Exit::PreconditionFailed, message).hint(hint))
+    }
 }
 
 /// A key that differs from its earlier state, with the fields of [`bellwether_client::Difference`].
@@ -44,6 +92,9 @@ pub trait Parts {
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError>;
     fn since(&self) -> Option<u64>;
     fn places(&self) -> u64;
+    fn already_reverted(&self) -> u64 {
+        0
+    }
     fn confirm(self) -> Self;
 }
 
@@ -99,8 +150,9 @@ struct Tally {
     restored: u64,
     changed: u64,
     deleted: u64,
-    conflicts: u64,
-    /// Each of these keys is named once, although both the preview and the writes meet it.
+    already_reverted: u64,
+    /// The keys that stay. Each is named once, although both the preview and the writes meet it.
+    conflicts: BTreeSet<Key>,
     without_lease: BTreeSet<Key>,
     transactions: u64,
 }
@@ -110,7 +162,7 @@ impl PrefixRevert {
         let mut listed = Preview::new(self.format.format());
         let planned =
             endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert, &mut listed)).await?;
-        let (revision, keys) = (self.revision, planned.writes());
+        let (goal, keys) = (self.goal.describe(), planned.writes());
         if revert.places() > 0 {
             output::note(format_args!(
                 "note: left out, as entries in the queue of a lock or an election: {}. Their names end with the id \
@@ -119,16 +171,15 @@ impl PrefixRevert {
             ));
         }
         if keys == 0 {
-            let summary = format!("nothing to revert to revision {revision}{}", planned.left_out());
-            return if self.is_dry {
-                listed.end(summary)
-            } else {
-                self.format.done(summary, planned.to_json())
-            };
+            let summary = format!("nothing to revert {goal}{}", planned.left_out());
+            if self.is_dry {
+                return listed.end(summary);
+            }
+            self.format.done(summary, planned.to_json())?;
+            return self.goal.require_no_conflicts(&planned);
         }
 
-        // A relative time would be another revision later, and a new preview would include newer changes.
-        let same = format!("--at {revision} --since {}", revert.since().unwrap_or_default());
+        let same = self.goal.flags(revert.since());
         let Tally { restored, changed, deleted, transactions, .. } = planned;
         let summary =
             format!("{restored} to restore, {changed} to change, {deleted} to delete{}", planned.left_out());
@@ -151,24 +202,17 @@ impl PrefixRevert {
             return Ok(());
         }
         if !self.is_confirmed && io::stdin().is_terminal() {
-            let question = format!("Revert {} to revision {revision}?", output::keys(keys));
+            let question = format!("Revert {} {goal}?", output::keys(keys));
             if !endpoints::until_signal_with(signals, Call::Read, input::confirm(&question)).await? {
                 return Err(Failure::error("nothing was reverted"));
             }
         }
 
         let done = write(revert.confirm(), planned, &same, signals).await?;
-        let Tally { restored, changed, deleted, conflicts, .. } = done;
+        let Tally { restored, changed, deleted, .. } = done;
         let summary = format!("{restored} restored, {changed} changed, {deleted} deleted{}", done.left_out());
         self.format.done(summary, done.to_json())?;
-        if conflicts > 0 {
-            let message = format!("{} changed meanwhile, and not reverted", output::keys(conflicts));
-            let hint = format!(
-                "to overwrite these changes, too, run the command with --at {revision} and without --since"
-            );
-            return Err(Failure::new(Exit::PreconditionFailed, message).hint(hint));
-        }
-        Ok(())
+        self.goal.require_no_conflicts(&done)
     }
 
     /// Prints a line about what the command is about to do. With JSON, standard output has only the result.
@@ -194,7 +238,7 @@ impl PrefixRevert {
         if tally.writes() > most {
             self.announce(format_args!("and {} more; --dry-run lists all", tally.writes() - most))?;
         }
-        Ok(tally)
+        Ok(Tally { already_reverted: revert.already_reverted(), ..tally })
     }
 }
 
@@ -206,18 +250,19 @@ async fn write<P: Parts>(
     signals: &mut Signals,
 ) -> Result<Tally, Failure> {
     let (keys, bar) = (planned.writes(), output::progress(planned.writes()));
-    let mut done = Tally { without_lease: planned.without_lease, ..Tally::default() };
+    let Tally { conflicts, without_lease, .. } = planned;
+    let mut done = Tally { conflicts, without_lease, ..Tally::default() };
     loop {
         let next =
             endpoints::until_signal_with(signals, Call::Write, async { Ok(revert.next().await) }).await;
         let (failure, is_compacted) = match next {
             Ok(Ok(None)) => {
                 bar.finish_and_clear();
-                return Ok(done);
+                return Ok(Tally { already_reverted: revert.already_reverted(), ..done });
             }
             Ok(Ok(Some(part))) => {
                 bar.suspend(|| done.add(&part));
-                bar.set_position(done.writes() + done.conflicts);
+                bar.set_position(done.writes());
                 continue;
             }
             Ok(Err(PartError { failure, has_lost_history })) => (failure, has_lost_history),
@@ -227,7 +272,7 @@ async fn write<P: Parts>(
         bar.finish_and_clear();
         let is_unknown = matches!(failure.exit(), Exit::Unknown | Exit::Interrupted | Exit::Terminated);
         // Without `--since`, another run would overwrite the conflicts.
-        if done.writes() + done.conflicts == 0 && !is_unknown {
+        if done.writes() == 0 && done.conflicts.is_empty() && !is_unknown {
             return Err(failure);
         }
         let uncertainty =
@@ -272,8 +317,9 @@ impl Tally {
                 RevertAction::Change => self.changed += 1,
                 RevertAction::Delete => self.deleted += 1,
                 RevertAction::Conflict => {
-                    self.conflicts += 1;
-                    stays("conflict", "was changed meanwhile");
+                    if self.conflicts.insert(key.clone()) {
+                        stays("conflict", "was changed meanwhile");
+                    }
                 }
                 RevertAction::LeaseGone => {
                     if self.without_lease.insert(key.clone()) {
@@ -290,16 +336,17 @@ impl Tally {
     }
 
     fn to_json(&self) -> serde_json::Value {
-        let Self { restored, changed, deleted, conflicts, .. } = self;
-        let lease_gone = self.without_lease.len();
+        let Self { restored, changed, deleted, .. } = self;
+        let (conflicts, lease_gone) = (self.conflicts.len(), self.without_lease.len());
         json!({"restored": restored, "changed": changed, "deleted": deleted, "conflicts": conflicts, "leaseGone": lease_gone})
     }
 
     /// The end of a summary.
     fn left_out(&self) -> String {
-        match self.without_lease.len() {
-            0 => String::new(),
-            keys => format!("; {keys} left out because the lease is gone"),
-        }
+        let reasons = [
+            (self.without_lease.len() as u64, "left out because the lease is gone"),
+            (self.already_reverted, "already reverted"),
+        ];
+        reasons.iter().filter(|(keys, _)| *keys > 0).map(|(keys, why)| format!("; {keys} {why}")).collect()
     }
 }

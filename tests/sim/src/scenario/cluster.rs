@@ -68,6 +68,11 @@ impl Cluster {
         0..self.plan.nodes()
     }
 
+    /// For the random choices of a script.
+    pub fn seed(&self) -> u64 {
+        self.plan.seed
+    }
+
     pub fn name(&self, i: usize) -> String {
         host(i)
     }

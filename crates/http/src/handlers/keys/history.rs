@@ -1,4 +1,4 @@
-//! `GET /v1/history/{key}`: the versions of a key, newest first, with the time of each.
+//! `GET /v1/history/{key}`: the versions of a key, newest first, with the time and the author of each.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,10 @@ use crate::reply::value::{self, ShownValue};
 use crate::request::Request;
 use crate::request::params::{BEFORE, CURSOR, EXCERPTS, GROUP, IS_PREFIX, SINCE, SKIP_LEASED};
 use bellwether_base::types::Revision;
-use bellwether_node::session::ops::{HistoryQuery, KeyValue, KeyVersion};
+use bellwether_node::session::ops::{Author, HistoryQuery, KeyValue, KeyVersion, Pace};
+
+/// The authors that are read in one step: about 100 µs.
+const STEP_AUTHORS: usize = 64;
 
 #[derive(Serialize, JsonSchema)]
 pub struct HistoryReply<'a> {
@@ -47,6 +50,12 @@ pub struct VersionRow<'a> {
     /// The time of the write on the leader's clock, such as `2026-01-31T12:00:00Z`.
     #[serde(skip_serializing_if = "Option::is_none")]
     time: Option<String>,
+    /// The user who made the change. Missing if authentication was off, or before `bellwether upgrade finish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    /// True if the key was deleted because its lease had expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<bool>,
     /// True if the key was deleted at this revision. Then the row has no value.
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
@@ -87,9 +96,25 @@ pub(super) struct ChangeFields<'a> {
     /// With `excerpts`, a description of the write for people, instead of both values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excerpt: Option<String>,
+    /// With `excerpts`, the parts of that description, if the write has changed a value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub differences: Option<Vec<ChangedPart>>,
     /// With `group`, the rest of this revision, including keys with a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub omitted: Option<Omitted>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ChangedPart {
+    /// The field of an object, such as `db.pool.max`. Missing for the whole value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// An excerpt of the old value, unless the field is new.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// An excerpt of the new value, unless the field was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -134,9 +159,15 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
         more: history.more,
         cursor: None,
     };
-    let versions =
-        history.versions.iter().map(|version| VersionRow::of(version, true, ChangeFields::default()));
-    Ok(request.reply(&HistoryReply { head, versions: versions.collect() }))
+    let mut versions = Vec::new();
+    for version in &history.versions {
+        let author = request.session.author_of(key.as_bytes(), version.revision)?;
+        versions.push(VersionRow::of(version, author, true, ChangeFields::default()));
+        if versions.len().is_multiple_of(STEP_AUTHORS) {
+            request.long_reads().next_step().await;
+        }
+    }
+    Ok(request.reply(&HistoryReply { head, versions }))
 }
 
 impl<'a> PreviousValue<'a> {
@@ -147,12 +178,19 @@ impl<'a> PreviousValue<'a> {
 }
 
 impl<'a> VersionRow<'a> {
-    pub(super) fn of(version: &'a KeyVersion, has_value: bool, change: ChangeFields<'a>) -> Self {
+    pub(super) fn of(
+        version: &'a KeyVersion,
+        author: Option<Author>,
+        has_value: bool,
+        change: ChangeFields<'a>,
+    ) -> Self {
         let kv = version.kv.as_ref();
         let (value, encoding) = kv.filter(|_| has_value).map(|kv| value::show(&kv.value)).unzip();
         Self {
             revision: version.revision,
             time: version.time_ms.map(reply::time),
+            expired: (author == Some(Author::Expiry)).then_some(true),
+            user: if let Some(Author::User(name)) = author { Some(name) } else { None },
             deleted: kv.is_none().then_some(true),
             value,
             encoding: encoding.flatten(),

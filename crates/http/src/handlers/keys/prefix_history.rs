@@ -4,18 +4,20 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::history::{ChangeFields, HistoryHead, Omitted, PreviousValue, VersionRow};
+use super::history::{ChangeFields, ChangedPart, HistoryHead, Omitted, PreviousValue, VersionRow};
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::rows::{DEFAULT_ROWS, Page};
 use crate::reply::{self, value};
 use crate::request::params::{BEFORE, CURSOR, EXCERPTS, GROUP, SINCE, SKIP_LEASED};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LONG_BYTES;
+use bellwether_base::diff::{ChangedField, ChangedFields, first_difference};
 use bellwether_base::error::Error;
-use bellwether_base::history::{ChangeId, changed_fields};
+use bellwether_base::history::ChangeId;
 use bellwether_node::session::ops::{FoundChange, KeyValue, KeyVersion, RangeHistory, ReadError};
 
-/// A page ends after this many changes, even if all were skipped. More could take longer than a second.
+/// A page ends after this many changes, even if all were skipped. More could take longer than a second. Only in a
+/// range with millions of keys it goes on, until the visit of those keys has paid off.
 const MAX_EXAMINED: usize = 100_000;
 /// The usual size of a row's other fields.
 const ROW_BYTES: usize = 100;
@@ -78,7 +80,7 @@ impl Listing<'_> {
         while let Some(change) = self.next
             && left > 0
             && !self.page.is_full()
-            && self.examined < MAX_EXAMINED
+            && self.examined < MAX_EXAMINED.max(self.history.batch())
         {
             self.advance().await?;
             if self.skips(change)? {
@@ -135,15 +137,19 @@ impl Listing<'_> {
 
         let (key, key_encoding) = value::show_key(&written.key);
         let has_values = !self.request.query.flag(EXCERPTS);
+        let described = version.kv.as_ref().filter(|_| !has_values).map(|kv| describe(previous.as_ref(), kv));
+        let (excerpt, differences) = described.unzip();
         let fields = ChangeFields {
             key: Some(key),
             key_encoding,
             cursor: Some(change.id().to_string()),
             previous: previous.as_ref().filter(|_| has_values).map(PreviousValue::of),
-            excerpt: version.kv.as_ref().filter(|_| !has_values).map(|kv| excerpt(previous.as_ref(), kv)),
+            excerpt,
+            differences: differences.flatten(),
             omitted,
         };
-        self.page.write(&VersionRow::of(&version, has_values, fields), bytes);
+        let author = self.request.session.author_of(&written.key, revision)?;
+        self.page.write(&VersionRow::of(&version, author, has_values, fields), bytes);
 
         // Only a long page takes one of the few permits, so that a long search does not keep lists waiting.
         self.unreserved_bytes += bytes + ROW_BYTES;
@@ -155,10 +161,23 @@ impl Listing<'_> {
     }
 }
 
-/// The changed fields of an object, or else the old and the new value.
-fn excerpt(old: Option<&KeyValue>, new: &KeyValue) -> String {
-    let Some(old) = old.filter(|old| old.value != new.value) else { return value::excerpt(&new.value) };
-    let is_short = old.value.len() + new.value.len() <= LONG_BYTES;
-    let fields = if is_short { changed_fields(&old.value, &new.value) } else { None };
-    fields.unwrap_or_else(|| value::excerpts(&old.value, &new.value).join(" → "))
+/// A write in one line, and the parts of that line: the changed fields of an object, or else the old and the new value.
+fn describe(old: Option<&KeyValue>, new: &KeyValue) -> (String, Option<Vec<ChangedPart>>) {
+    let Some(KeyValue { value: old, .. }) = old.filter(|old| old.value != new.value) else {
+        return (value::excerpt(&new.value), None);
+    };
+    // Parsing long values would keep other requests waiting.
+    let is_short = old.len() + new.value.len() <= LONG_BYTES;
+
+    if let Some(fields) = is_short.then(|| ChangedFields::between(old, &new.value)).flatten() {
+        let line = fields.to_string();
+        let parts = fields.listed.into_iter();
+        let parts = parts.map(|ChangedField { path, from, to }| ChangedPart { path: Some(path), from, to });
+        // The line says that there are more, and the parts could not.
+        return (line, (fields.omitted == 0).then(|| parts.collect()));
+    }
+
+    let [from, to] =
+        if is_short { first_difference(old, &new.value) } else { value::excerpts(old, &new.value) };
+    (format!("{from} → {to}"), Some(vec![ChangedPart { path: None, from: Some(from), to: Some(to) }]))
 }

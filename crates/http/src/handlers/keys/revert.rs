@@ -7,15 +7,16 @@ use serde::Serialize;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::lease::LeaseId;
 use crate::reply::value;
-use crate::request::params::{ALL, KEY, PREFIX, REVISION, SINCE};
+use crate::request::params::{ALL, KEY, ONLY, PREFIX, REVISION, SINCE};
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery};
+use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery, RevertedPart};
 
 #[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct RevertReply {
     /// The revision that the old state is compared with. Pass it in all further requests.
     since: Revision,
@@ -27,6 +28,9 @@ pub struct RevertReply {
     /// In a preview, the number of lock and election keys that differ but are not reverted.
     #[serde(skip_serializing_if = "Option::is_none")]
     places: Option<u64>,
+    /// With `only`, the number of keys that are not listed, because a later change has already reverted them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    already_reverted: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -54,20 +58,28 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let _entered = request.long_reads().enter()?;
     let query = parse_query(request).await?;
     let target = query.target;
-    let (part, places) =
-        request.session.preview_revert(query, request.long_reads(), request.timeout()).await?;
-    let reply = RevertReply::of(request, target, &part).await?;
+    let (session, pace) = (request.session, request.long_reads());
+    let (mut part, places) = session.preview_revert(query, pace, request.timeout()).await?;
+    let already_reverted =
+        if request.query.flag(ONLY) { session.mark_later_changes(&mut part, pace).await? } else { 0 };
+
+    let reply = RevertReply::of(request, target, &part, already_reverted).await?;
     Ok(request.reply(&RevertReply { places: (places > 0).then_some(places), ..reply }))
 }
 
-struct Revert<'a>(RevertQuery, &'a LongReadQueue);
+struct Revert<'a> {
+    query: RevertQuery,
+    is_undo: bool,
+    pace: &'a LongReadQueue,
+}
 
 impl Write for Revert<'_> {
-    type Result = RevertPart;
+    type Result = RevertedPart;
 
-    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<RevertPart>> {
-        let (part, revision) = writer.session().revert(self.0, self.1, writer.options).await?;
-        Ok(WriteOutcome::at(revision, part))
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<RevertedPart>> {
+        let done =
+            writer.session().revert_or_undo(self.query, self.is_undo, self.pace, writer.options).await?;
+        Ok(WriteOutcome::at(done.revision, done))
     }
 }
 
@@ -87,9 +99,13 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
     let _entered = request.long_reads().enter()?;
     let query = parse_query(request).await?;
     let target = query.target;
-    let written = request.write(Revert(query, request.long_reads())).await?;
+    let revert = Revert { query, is_undo: request.query.flag(ONLY), pace: request.long_reads() };
+    let written = request.write(revert).await?;
+
+    let RevertedPart { part, already_reverted, .. } = &written.result;
     // The part is written, so a failure to name the next one must not say that nothing has changed.
-    let reply = RevertReply::of(request, target, &written.result).await.map_err(ApiError::after_write)?;
+    let reply =
+        RevertReply::of(request, target, part, *already_reverted).await.map_err(ApiError::after_write)?;
     Ok(written.reply(&reply))
 }
 
@@ -106,7 +122,12 @@ async fn parse_query(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
 }
 
 impl RevertReply {
-    async fn of(request: &Request<'_>, target: Revision, part: &RevertPart) -> Result<Self, ApiError> {
+    async fn of(
+        request: &Request<'_>,
+        target: Revision,
+        part: &RevertPart,
+        already_reverted: u64,
+    ) -> Result<Self, ApiError> {
         let next = match &part.next {
             Some(key) => Some(request.cursor_of(key, &[part.since, target]).await?),
             None => None,
@@ -116,6 +137,7 @@ impl RevertReply {
             next,
             changes: part.differences.iter().map(RevertRow::of).collect(),
             places: None,
+            already_reverted: (already_reverted > 0).then_some(already_reverted),
         })
     }
 }

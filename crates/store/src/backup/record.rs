@@ -1,0 +1,76 @@
+//! One change as backups store it.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::load::corrupt;
+use crate::author::Author;
+use crate::row::Row;
+use crate::types::{Change, HistoryRow};
+
+/// etcd's message `mvccpb.KeyValue`, with two fields for the author. etcd and our older versions skip those.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ChangeRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    #[prost(int64, tag = "2")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub value: Bytes,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+    /// The tags are far from any that etcd will give to fields of its own.
+    #[prost(string, optional, tag = "2001")]
+    pub user: Option<String>,
+    #[prost(bool, tag = "2002")]
+    pub expired: bool,
+}
+
+impl ChangeRecord {
+    /// A record that has nothing but its author.
+    pub fn by(author: Option<Author<&str>>) -> Self {
+        match author {
+            Some(Author::User(name)) => Self { user: Some(name.to_owned()), ..Self::default() },
+            Some(Author::Expiry) => Self { expired: true, ..Self::default() },
+            None => Self::default(),
+        }
+    }
+
+    /// The row, without its `previous`.
+    pub fn into_row(self, is_tombstone: bool) -> io::Result<Row> {
+        let Self { key, create_revision, version, value, lease, user, expired, .. } = self;
+        let (Ok(create_revision), Ok(version)) = (u64::try_from(create_revision), u64::try_from(version))
+        else {
+            return Err(corrupt("a key has a negative revision or version"));
+        };
+        let (create_revision, version) =
+            if is_tombstone { (0, 0) } else { (create_revision, version.max(1)) };
+        let author = user.map(Author::User).or(expired.then_some(Author::Expiry)).map(Arc::new);
+        Ok(Row { previous: None, key, create_revision, version, lease, value, author })
+    }
+}
+
+impl From<HistoryRow> for ChangeRecord {
+    fn from(row: HistoryRow) -> Self {
+        let mod_revision = row.change.revision().cast_signed();
+        let record = Self { mod_revision, ..Self::by(row.author.as_deref().map(Author::as_ref)) };
+        match row.change {
+            Change::Delete { key, .. } => Self { key, ..record },
+            Change::Put(kv) => Self {
+                key: kv.key,
+                create_revision: kv.create_revision.cast_signed(),
+                version: kv.version.cast_signed(),
+                value: kv.value,
+                lease: kv.lease,
+                ..record
+            },
+        }
+    }
+}
