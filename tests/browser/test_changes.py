@@ -1,9 +1,11 @@
 """The recent changes of a folder lead to their keys, and to an undo."""
 
 import json
+import re
 
 import pytest
 from playwright.sync_api import expect
+from support import LOGIN_REQUEST, log_in
 from testkit import eventually
 
 HOSTILE = "<img src=x onerror=alert(1)>"
@@ -113,3 +115,46 @@ def test_a_key_at_the_top_is_reverted_without_those_that_begin_like_it(page, pla
     undo.click()
     page.get_by_role("dialog").get_by_role("button", name="Revert 1 key").click()
     eventually(lambda: [plain.get(key) for key in ("top", "top2", "topics/a")] == [1, 1, 1])
+
+
+def test_a_folder_opens_on_its_changes_with_old_and_new_values_apart(page, cluster):
+    page.set_viewport_size({"width": 1366, "height": 650})
+    page.context.new_cdp_session(page).send("Emulation.setTimezoneOverride", {"timezoneId": "America/St_Johns"})
+    for size in (50, 5):
+        cluster.put("opens/shop", {"db": {"host": "x" * 100, "pool": {"max": size}}})
+
+    page.goto(f"{cluster.url}/#keys?prefix=opens/")
+    entry = page.locator(".changes > ol > li").first
+    expect(entry).to_be_in_viewport(ratio=1)
+    expect(page.get_by_label("Value")).to_be_hidden()
+    expect(entry).to_contain_text("db.pool.max 50 → 5")
+    expect(entry.locator("del")).to_have_css("text-decoration-line", "line-through")
+    expect(entry.locator("time")).to_have_text(re.compile(r"^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d-0[23]:30$"))
+
+
+@pytest.mark.expects(LOGIN_REQUEST)
+def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
+    for user in (HOSTILE, "bob", "carol"):
+        plain.run("user", "add", user, text="rabbit")
+        plain.run("user", "grant-role", user, "root")
+    plain.run("auth", "enable", text="change-me")
+    try:
+        file = json.dumps({f"k{n:03}": n for n in range(300)})
+        plain.run("import", "-", "--into", "who/", "--user", f"{HOSTILE}:rabbit", text=file)
+        for key in ("k000", "new", "other"):
+            plain.run("put", f"who/{key}", "99", "--user", "bob:rabbit")
+
+        page.goto(f"{plain.url}/#keys?prefix=who/")
+        log_in(page, "carol", "rabbit")
+        entries = page.locator(".changes > ol > li")
+        expect(entries.locator(".author")).to_have_text(["by bob"] * 3 + [f"by {HOSTILE}"] * 3)
+        for number in range(3):
+            entries.filter(has_text=HOSTILE).nth(number).get_by_role("button", name="Undo only this").click()
+            page.get_by_role("dialog").get_by_role("button", name="Undo").click()
+            expect(entries.filter(has_text="by carol")).to_have_count(number + 1)
+            if page.get_by_role("dialog").is_visible():
+                expect(page.get_by_role("dialog")).to_contain_text("who/k000 stays")
+                page.get_by_role("button", name="Close").click()
+        assert plain.run("ls", "who/", "--user", "bob:rabbit") == "who/k000  99\nwho/new  99\nwho/other  99\n"
+    finally:
+        plain.run("auth", "disable", "--user", "root:change-me")

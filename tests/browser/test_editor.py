@@ -49,6 +49,7 @@ def test_the_editor_accepts_the_same_json_as_the_browser(page: Page, cluster: Cl
 
 def test_only_bare_words_are_offered_quotes(page: Page, cluster: Cluster) -> None:
     page.goto(f"{cluster.url}/#keys")
+    page.get_by_role("button", name="New key").click()
     page.get_by_label("Value").fill('{"a": 1,}')
     expect(page.get_by_role("button", name="convert it")).to_have_count(0)
     page.get_by_label("Value").fill("Hello {name}")
@@ -59,6 +60,7 @@ def test_only_bare_words_are_offered_quotes(page: Page, cluster: Cluster) -> Non
 def test_a_new_key_is_saved_in_the_open_folder(page: Page, cluster: Cluster) -> None:
     page.goto(f"{cluster.url}/#keys")
     page.get_by_label("Prefix").fill("inside/")
+    page.get_by_role("button", name="New key").click()
     expect(page.get_by_label("Key", exact=True)).to_have_value("inside/")
     store(page, "")
     expect(page.get_by_text("Enter a name for the key.")).to_be_visible()

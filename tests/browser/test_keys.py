@@ -46,6 +46,7 @@ def press(page, *keys):
 
 def test_a_new_key_is_stored_and_read_from_another_member(page, cluster):
     page.goto(f"{cluster.url}/#keys")
+    page.get_by_role("button", name="New key").click()
     page.get_by_label("Key", exact=True).fill("new/color")
     store(page, '"blue"')
     reply(page).to_contain_text("on the disk of")
@@ -111,6 +112,7 @@ def test_a_follower_that_is_asked_alone_refuses_to_write(page, cluster):
     page.get_by_text("Request options").click()
     page.get_by_role("combobox", name="Member").select_option(cluster.follower())
     page.get_by_label("do not forward writes").check()
+    page.get_by_role("button", name="New key").click()
     page.get_by_label("Key", exact=True).fill("alone")
     store(page, "1")
     expect(page.get_by_text("The key was not saved: Not the leader")).to_be_visible()
@@ -267,7 +269,7 @@ def test_a_folder_has_a_url(page, cluster):
     for listed in [["eu/", "us/"], ["paris"], ["paris"], ["eu/", "us/"]]:
         page.go_back()
         expect(names(page)).to_have_text(listed)
-    expect(page.get_by_role("heading", name="New key")).to_be_visible()
+    expect(page.get_by_role("heading", name="Recent changes")).to_be_in_viewport()
     page.go_forward()
     expect(names(page)).to_have_text(["paris"])
     expect(page.get_by_label("Prefix")).to_have_value("site/eu/")
@@ -400,6 +402,7 @@ def stored_bytes(cluster, key):
 
 def test_plain_text_is_created_and_keeps_its_bytes(page, cluster):
     page.goto(f"{cluster.url}/#keys")
+    page.get_by_role("button", name="New key").click()
     page.get_by_label("Key", exact=True).fill("plain/new")
     page.get_by_label("Plain text").check()
     store(page, "Host(`a`)")

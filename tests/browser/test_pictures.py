@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 from playwright.sync_api import expect
-from support import BELLWETHER
+from support import BELLWETHER, LOGIN_REQUEST, log_in
 
 PLACE = os.environ.get("PICTURES")
 pytestmark = pytest.mark.expects("net::ERR_")
@@ -64,3 +64,25 @@ def test_violation(page, cluster):
     expect(page.locator(".bars .impossible")).to_be_visible()
     expect(page.locator(".question")).to_be_visible()
     take(page, "violation")
+
+
+@pytest.mark.expects(LOGIN_REQUEST)
+def test_changes(page, plain):
+    for user in ("deploy", "ops"):
+        plain.run("user", "add", user, text="rabbit")
+        plain.run("user", "grant-role", user, "root")
+    plain.run("auth", "enable", text="change-me")
+    for user, *command in [
+        ("deploy", "put", "shop/db", '{"host":"db.internal","pool":{"min":5,"max":50}}'),
+        ("deploy", "put", "shop/currency", '"EUR"'),
+        ("ops", "put", "shop/db", '{"host":"db.internal","pool":{"min":5,"max":5}}'),
+        ("deploy", "put", "shop/banner", '"Winter sale"'),
+    ]:
+        plain.run(*command, "--user", f"{user}:rabbit")
+
+    page.set_viewport_size({"width": 1366, "height": 600})
+    page.goto(f"{plain.url}/#keys?prefix=shop/")
+    log_in(page, "ops", "rabbit")
+    expect(page.locator(".changes .author")).to_have_count(4)
+    expect(page.get_by_text("Healthy", exact=True)).to_be_visible()
+    take(page, "changes")

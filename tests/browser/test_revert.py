@@ -40,10 +40,10 @@ def test_a_folder_is_reverted_except_for_the_keys_that_are_named(page, cluster):
     dialog = preview(page, cluster, "back/", at)
     expect(dialog.locator(".diff span")).to_have_text(
         [
+            '- back/new "new"',
             "! back/lock stays: its old lease has ended",
             r'+ back/<img src=x onerror=alert(1)>\u000a\u001b[2J "old"',
             '~ back/color "new" → "old"',
-            '- back/new "new"',
             '+ back/raced "old"',
         ]
     )
@@ -102,3 +102,15 @@ def test_a_revert_that_stopped_goes_on_from_the_same_preview(page, cluster):
     expect(dialog).to_contain_text("again/taken stays: it was changed meanwhile")
     assert cluster.get("again/taken") is None
     assert clusters == [cluster.states()["node-1"]["clusterId"]]
+
+
+def test_a_long_preview_counts_and_shows_its_deletions_first(page, cluster):
+    lines = "".join(f'{{"key":"{number}","value":1}}\n' for number in range(250))
+    cluster.run("import", "--format", "jsonl", "--prefix", "hides/", text=lines)
+    at = cluster.put("hides/marker", 1)
+    cluster.run("del", "--prefix", "hides/")
+    cluster.put("hides/zzz", "later")
+
+    dialog = preview(page, cluster, "hides/", at)
+    expect(dialog).to_contain_text("251 to restore, 0 to change, 1 to delete")
+    expect(dialog.locator(".diff span").first).to_have_text('- hides/zzz "later"')

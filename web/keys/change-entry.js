@@ -1,17 +1,20 @@
-// One revision among the recent changes: its keys, and a way to undo it. Many keys are one line that can be opened.
+// One revision among the recent changes: its author, its keys, and ways to undo it.
+// Many keys are one line that can be opened.
 
 import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
-import { el, moment, number, plural, visible } from "../shared/dom.js";
+import { el, number, plural, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { mayWrite, mayWriteAll } from "../shared/rights.js";
+import { folderOf } from "./names.js";
 import { fitsInPath, keyInPath } from "./requests.js";
-import { revertTo } from "./revert.js";
+import { revertTo, undoOnly } from "./revert.js";
+import { oldAndNew, whenAndWho } from "./version-parts.js";
 
 /** The keys of a large revision that each click adds. */
 const AT_ONCE = 100;
 const LEASED_TOO =
-  "This includes any registrations and other keys with a lease, which the recent changes leave out. To undo only one key, cancel, and click its name.";
+  "This includes any registrations and other keys with a lease, which the recent changes leave out. To keep the later changes, cancel, and choose Undo only this.";
 
 /** Resolves to the response for a view of changes.js, or throws an error with its `status`. */
 export async function readChanges({ node, prefix, headers, revision }, parameters) {
@@ -28,33 +31,44 @@ export async function readChanges({ node, prefix, headers, revision }, parameter
 
 /** `rows` are the first changes of one revision. */
 export function makeEntry(rows, view, { desk, open, changed }) {
-  const { revision, time } = rows[0];
-  // The page never reverts the whole store, so there it offers the folders of these keys.
-  const named = rows.filter((row) => !row.keyEncoding);
-  const names = view.prefix ? [view.prefix] : [...new Set(named.map((row) => topFolderOrKey(row.key)))];
-  const reverts = names.flatMap((name) => {
-    const keys = view.prefix || name.endsWith("/") ? { prefix: name } : { key: name };
-    if (!(keys.key ? mayWrite(name) : mayWriteAll(name))) return [];
-    const label = view.prefix ? "Revert to before this" : `Revert only ${visible(name)} to before this`;
+  const { revision } = rows[0];
+  const mayRevert = ({ key, prefix }) => (key ? mayWrite(key) : mayWriteAll(prefix));
+  const undo = (keys) => actionButton("Undo only this", () => undoOnly(keys, revision, desk, changed, view.headers));
+  const revert = (keys) => {
+    const label = view.prefix ? "Revert to before this" : `Revert only ${visible(keys.key ?? keys.prefix)} to before this`;
     const warning = view.query.skip_leased && !keys.key ? LEASED_TOO : "";
-    return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, { headers: view.headers, warning }));
-  });
+    const options = { headers: view.headers, warning };
+    return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, options), "minor");
+  };
+  const buttons = [
+    ...[keysToUndo(rows, view.prefix)].filter(mayRevert).map(undo),
+    ...keysToRevert(rows, view.prefix).filter(mayRevert).map(revert),
+  ];
 
   const lines = el("ul", {}, makeLines(rows, open));
   const entry = el(
     "li",
     {},
-    el(
-      "div",
-      { class: "version-head" },
-      time && el("time", { datetime: time }, moment(Date.parse(time))),
-      el("small", { class: "quiet" }, `revision ${revision}`),
-      reverts,
-    ),
+    el("div", { class: "version-head" }, whenAndWho(rows[0]), el("small", { class: "quiet" }, `revision ${revision}`), buttons),
     rows.at(-1).omitted ? fold(rows, lines, view, open) : lines,
   );
-  entry.update = () => reverts.forEach((button) => (button.hidden = revision <= view.oldestRevision));
+  entry.update = () => buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
   return entry;
+}
+
+/** As few keys as are known to cover the revision: the user may not write more, and a member compares them all. */
+function keysToUndo(rows, prefix) {
+  if (rows.at(-1).omitted || rows.some((row) => row.keyEncoding)) return { prefix };
+  if (rows.length === 1) return { key: rows[0].key };
+  const folder = folderOf(rows[0].key);
+  return { prefix: folder.startsWith(prefix) && rows.every(({ key }) => key.startsWith(folder)) ? folder : prefix };
+}
+
+/** The page never reverts the whole store, so there it offers the folders of these keys. */
+function keysToRevert(rows, prefix) {
+  if (prefix) return [{ prefix }];
+  const names = new Set(rows.filter((row) => !row.keyEncoding).map((row) => topFolderOrKey(row.key)));
+  return [...names].map((name) => (name.endsWith("/") ? { prefix: name } : { key: name }));
 }
 
 function topFolderOrKey(key) {
@@ -62,16 +76,25 @@ function topFolderOrKey(key) {
 }
 
 function makeLines(rows, open) {
-  return rows.map(({ key, keyEncoding, deleted, version, excerpt, lease }) =>
+  return rows.map((row) =>
     el(
       "li",
       {},
-      keyEncoding ? `${key} (base64)` : actionButton(visible(key), () => open(key), "changed-key"),
+      row.keyEncoding ? `${row.key} (base64)` : actionButton(visible(row.key), () => open(row.key), "changed-key"),
       " ",
-      deleted ? el("b", {}, "deleted") : visible(`${version === 1 ? "created: " : ""}${excerpt}`),
-      lease && el("i", {}, " (expires with its lease)"),
+      describe(row),
+      row.lease && el("i", {}, " (expires with its lease)"),
     ),
   );
+}
+
+function describe({ deleted, version, excerpt, differences }) {
+  if (deleted) return el("b", {}, "deleted");
+  if (!differences) return visible(`${version === 1 ? "created: " : ""}${excerpt}`);
+  return differences.flatMap(({ path, from, to }, place) => {
+    const sign = from === undefined ? "+" : to === undefined ? "-" : "";
+    return [place > 0 && ", ", path !== undefined && visible(`${sign}${path} `), ...oldAndNew(from, to)];
+  });
 }
 
 /** Sums up a large revision in one line, and reads its other keys on request. */

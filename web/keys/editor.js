@@ -32,6 +32,8 @@ export function makeEditor(desk, { open, changed, leave }) {
   let isMissing = false;
   /** The open folder, with which the name of a new key begins. */
   let folder = "";
+  /** Whether the user has asked for the form of a new key. Otherwise a folder opens on its recent changes. */
+  let wantsNewKey = false;
 
   const title = el("h2");
   const facts = el("p", { class: "quiet" });
@@ -104,7 +106,7 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   const draw = () => {
     const isNew = stored === null;
-    element.hidden = key === null && isReader();
+    element.hidden = key === null && (!wantsNewKey || isReader());
     element.classList.toggle("read-only", isReader());
     ttl.show(stored?.lease ?? null);
     setText(title, isNew && key === null ? "New key" : visible(key));
@@ -197,6 +199,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   const show = async (wanted) => {
     if (wanted !== null && wanted === key && stored) return;
     key = wanted;
+    wantsNewKey &&= key === null;
     ttl.reset();
     // Until the reply is there, the form and the history show another key.
     element.inert = key !== null;
@@ -208,9 +211,19 @@ export function makeEditor(desk, { open, changed, leave }) {
     fill();
   };
 
+  const startNewKey = () => {
+    wantsNewKey = true;
+    show(null);
+  };
+
   const setFolder = (opened) => {
-    // A name that the user has typed stays.
-    if (name.value === folder) name.value = opened;
+    if (opened === folder) return;
+    // A name or a value that the user has typed stays.
+    if (name.value === folder) {
+      name.value = opened;
+      wantsNewKey &&= isEdited();
+      if (key === null) draw();
+    }
     folder = opened;
   };
 
@@ -231,6 +244,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     ttl.reset();
     changed();
     key = target;
+    wantsNewKey = false;
     await readAfter(reply);
     if (key !== target) return;
     setText(saved, "Saved.");
@@ -312,7 +326,7 @@ export function makeEditor(desk, { open, changed, leave }) {
       button: "Discard",
       danger: true,
     });
-  return { element, show, setFolder, follow, focus, reveal, revealHistory, isEdited, confirmDiscard };
+  return { element, show, startNewKey, setFolder, follow, focus, reveal, revealHistory, isEdited, confirmDiscard };
 }
 
 /** A write without a definite refusal may still take effect. */

@@ -1,10 +1,11 @@
-// The versions of a key, newest first, each with its time, its changes and a button to restore it.
+// The versions of a key, newest first, each with its time, its author, its changes and a button to restore it.
 
 import { el, number, setText } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { keyInPath } from "./requests.js";
 import { mayWrite } from "../shared/rights.js";
 import { difference, rawItems, valueOf } from "./text.js";
+import { whenAndWho } from "./version-parts.js";
 
 const AT_ONCE = 5;
 /** Unchanged lines that are shown before and after a change. */
@@ -77,8 +78,8 @@ function readVersion(text) {
   return { ...json, value: json.deleted ? null : valueOf({ text, json }) };
 }
 
-function makeVersion({ revision, version, time, value }, before, putBack) {
-  const moment = time && new Date(time).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+function makeVersion(row, before, putBack) {
+  const { revision, version, value } = row;
   return el(
     "li",
     {},
@@ -87,7 +88,7 @@ function makeVersion({ revision, version, time, value }, before, putBack) {
       { class: "version-head" },
       el("b", {}, value ? `Version ${version}` : "Deleted"),
       ` at revision ${revision}`,
-      moment && el("time", { datetime: time }, moment),
+      whenAndWho(row),
       putBack && el("button", { type: "button", onclick: () => putBack(value) }, "Restore this version"),
     ),
     value && compare(before?.value, value),

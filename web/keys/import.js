@@ -6,6 +6,7 @@ import { el, number, plural, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { fieldsOf, readFile, readRow } from "./import-file.js";
 import { rawItems } from "./text.js";
+import { oldAndNew } from "./version-parts.js";
 
 /** The most operations that one request may have, and bytes enough for the largest value. */
 const MAX_OPERATIONS = 128;
@@ -13,6 +14,8 @@ const MAX_BATCH = 1_400_000;
 /** The changes in a preview, and the characters of each value. */
 const SHOWN = 200;
 const EXCERPT = 60;
+/** The part of an excerpt that comes before a difference. */
+const CONTEXT = 15;
 /** Older exports have the queue entries of locks and elections, without their leases. */
 const QUEUE_ENTRY = /^(locks|elections)\/.*\/[0-9a-f]{12,16}$/;
 
@@ -159,17 +162,32 @@ function isSame(read, written) {
 }
 
 function lines(changes, asText) {
-  const excerpt = ({ value, encoding }) => {
-    const text = encoding === "text" ? JSON.parse(value) : value;
-    const kind = { text: " (plain text)", base64: " (not text)" }[encoding] ?? "";
-    return `${text.slice(0, EXCERPT)}${text.length > EXCERPT ? "…" : ""}${kind}`;
-  };
   const shown = changes.slice(0, SHOWN).map((entry) => {
-    const [sign, from] = entry.before ? ["~", `${excerpt(entry.before)} → `] : ["+", ""];
-    const line = `${sign} ${entry.key}  ${from}${excerpt(stored(entry, asText))}`;
-    return el("span", { class: entry.before ? "same" : "added" }, visible(line));
+    const after = stored(entry, asText);
+    if (!entry.before) return el("span", { class: "added" }, visible(`+ ${entry.key}  ${excerpt(after, 0)}`));
+    const start = startOfDifference(textOf(entry.before), textOf(after));
+    const values = oldAndNew(excerpt(entry.before, start), excerpt(after, start));
+    return el("span", { class: "same" }, visible(`~ ${entry.key}  `), values);
   });
   return changes.length > SHOWN ? [...shown, el("span", {}, `and ${number(changes.length - SHOWN)} more`)] : shown;
+}
+
+function textOf({ value, encoding }) {
+  return encoding === "text" ? JSON.parse(value) : value;
+}
+
+function excerpt(row, start) {
+  const text = textOf(row);
+  const kind = { text: " (plain text)", base64: " (not text)" }[row.encoding] ?? "";
+  return `${start > 0 ? "…" : ""}${text.slice(start, start + EXCERPT)}${text.length > start + EXCERPT ? "…" : ""}${kind}`;
+}
+
+/** Excerpts begin shortly before the first difference, unless they show it anyway. */
+function startOfDifference(before, after) {
+  let same = 0;
+  while (same < before.length && before[same] === after[same]) same++;
+  const isShown = same <= EXCERPT - CONTEXT || Math.max(before.length, after.length) <= EXCERPT;
+  return isShown ? 0 : same - CONTEXT;
 }
 
 function batches(entries) {

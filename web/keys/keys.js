@@ -57,10 +57,8 @@ export function makeKeysScreen(section) {
     changed: browser.load,
   });
   const newKey = async () => {
-    if (place.key === null) {
-      if (editor.isEdited() && !(await editor.confirmDiscard())) return;
-      editor.show(null);
-    }
+    if (editor.isEdited() && !(await editor.confirmDiscard())) return;
+    editor.startNewKey();
     go({ key: null }, { edits: true });
   };
 

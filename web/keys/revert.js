@@ -1,11 +1,12 @@
-// Reverts the keys with a prefix to an earlier time: asks when, shows the difference, and writes it part by part.
-// The member decides what happens to each key, as it does for `bellwether revert --prefix`.
+// Reverts the keys with a prefix to an earlier time, or undoes one revision: shows the difference, and writes it part
+// by part. The member decides what happens to each key, as it does for `bellwether revert --prefix`.
 
 import { askFirst, tell } from "../shared/dialog.js";
-import { el, number, plural, visible } from "../shared/dom.js";
+import { el, number, plural, timestamp, visible } from "../shared/dom.js";
 import { ask, sameCluster, why } from "../shared/http.js";
+import { oldAndNew } from "./version-parts.js";
 
-/** The changes in a preview. More would make the dialog slow. */
+/** The deletions in a preview, and likewise its other changes. More would make the dialog slow. */
 const SHOWN = 200;
 const SIGNS = { restore: ["+", "added"], change: ["~", "same"], delete: ["-", "removed"] };
 const STAYS = { "lease-gone": "its old lease has ended", conflict: "it was changed meanwhile" };
@@ -30,33 +31,57 @@ export async function revertTo(keys, at, desk, then, { headers = {}, warning = "
       ? `Recorded times are not exact, so it may include changes from just after your time. Revision ${earliestRevision} includes none.`
       : "";
 
-  const plan = await walk(desk, "GET", { ...keys, revision }, sameCluster(found));
+  const notes = [time && `That revision was written at ${timestamp(time)}.`, warning];
+  const words = { verb: "Revert", goal: `to revision ${revision}`, notes, inexact };
+  await confirmAndWrite({ ...keys, revision }, sameCluster(found), words, desk, then);
+}
+
+/** Undoes the changes of one revision to these `keys`, except where a key was changed again. */
+export function undoOnly(keys, revision, desk, then, headers) {
+  const words = { verb: "Undo", goal: `of revision ${revision}`, notes: ["All later changes stay."], inexact: "" };
+  return confirmAndWrite({ ...keys, revision: revision - 1, since: revision, only: true }, headers, words, desk, then);
+}
+
+async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, desk, then) {
+  const plan = await walk(desk, "GET", query, headers);
   if (plan.refusal) return tell(`The preview failed: ${why(plan.refusal)}`, false);
-  const places = plan.places > 0 ? `Left as they are: ${plural(plan.places, "key")} of locks or elections. ` : "";
-  if (plan.writes === 0) return report(`Nothing to revert to revision ${revision}. ${places}${inexact}`, plan);
+  const leftOut = [
+    plan.places > 0 && `Left as they are: ${plural(plan.places, "key")} of locks or elections.`,
+    plan.alreadyReverted > 0 && `Already reverted: ${plural(plan.alreadyReverted, "key")}.`,
+    inexact,
+  ].filter(Boolean);
+  if (plan.writes === 0) return report([`Nothing to revert ${goal}.`, ...leftOut].join(" "), plan);
+
   const count = plural(plan.writes, "key");
+  const { restore, change, delete: deletions } = plan.counts;
+  const staying = plan.staying.length > 0 ? `; ${number(plan.staying.length)} left out` : "";
   const sure = await askFirst({
-    title: `Revert ${count} to revision ${revision}?`,
+    title: `${verb} ${count} ${goal}?`,
     text: [
-      time && `That revision was written at ${new Date(time).toLocaleString("en-GB")}.`,
-      inexact,
-      warning,
-      places,
+      `${number(restore)} to restore, ${number(change)} to change, ${number(deletions)} to delete${staying}.`,
+      ...notes,
+      ...leftOut,
       plan.transactions > 1 &&
         `This is too much for one transaction, and takes ${plan.transactions}. Readers see the states in between. If it stops halfway, only the first keys are reverted.`,
     ],
-    detail: list([...plan.staying, ...plan.shown], plan.writes - plan.shown.length),
-    button: `Revert ${count}`,
+    detail: list([
+      ...lines(plan.deletions, deletions, "more to delete"),
+      ...lines(plan.staying),
+      ...lines(plan.others, restore + change, "more"),
+    ]),
+    button: `${verb} ${count}`,
     danger: true,
   });
   if (!sure) return;
 
   // Every attempt has the same `since`. With a new one, it would overwrite what others have done since the preview.
-  const parameters = { ...keys, revision, since: plan.since, ...desk.writeOptions() };
+  const parameters = { ...query, since: plan.since, all: query.prefix === "", ...desk.writeOptions() };
   for (;;) {
-    const done = await walk(desk, "POST", parameters, sameCluster(found));
+    const done = await walk(desk, "POST", parameters, headers);
     then();
-    const sum = `${number(done.writes)} of ${count} reverted`;
+    // An undo does not list the keys that an earlier attempt has written.
+    const reverted = done.writes + Math.max(0, done.alreadyReverted - plan.alreadyReverted);
+    const sum = `${number(reverted)} of ${count} reverted`;
     if (!done.refusal) return report(`${sum}.`, done);
 
     const doubt = done.refusal.json?.outcome === "not_applied" ? "" : " More may have been reverted.";
@@ -81,17 +106,25 @@ function withZone(text) {
 /** Asks for all parts, and sums them up. `refusal` is the reply at which it stopped. */
 async function walk(desk, method, parameters, headers) {
   const query = new URLSearchParams(parameters);
-  const sum = { writes: 0, transactions: 0, places: 0, shown: [], staying: [] };
+  const counts = { restore: 0, change: 0, delete: 0 };
+  const sum = { counts, writes: 0, transactions: 0, places: 0, alreadyReverted: 0, deletions: [], others: [], staying: [] };
   for (;;) {
     const reply = await ask(desk.node(), `/v1/revert?${query}`, { method, headers });
     if (!reply.ok) return { ...sum, refusal: reply };
-    const { since, next, changes, places = 0 } = reply.json;
+    const { since, next, changes, places = 0, alreadyReverted = 0 } = reply.json;
     sum.places += places;
+    sum.alreadyReverted += alreadyReverted;
+    sum.staying.push(...changes.filter(({ action }) => STAYS[action]));
+
     const writes = changes.filter(({ action }) => SIGNS[action]);
     sum.writes += writes.length;
     sum.transactions += Math.sign(writes.length);
-    sum.shown.push(...writes.slice(0, SHOWN - sum.shown.length));
-    sum.staying.push(...changes.filter(({ action }) => STAYS[action]));
+    for (const write of writes) {
+      counts[write.action]++;
+      const shown = write.action === "delete" ? sum.deletions : sum.others;
+      if (shown.length < SHOWN) shown.push(write);
+    }
+
     if (!next) return { ...sum, since };
     query.set("since", since);
     query.set("cursor", next);
@@ -101,17 +134,22 @@ async function walk(desk, method, parameters, headers) {
 /** Keys that were left as they are need a dialog, because a message disappears. */
 function report(text, { staying, refusal }) {
   if (staying.length === 0) return tell(text, !refusal);
-  return askFirst({ title: "Some keys were not reverted", text, detail: list(staying, 0) });
+  return askFirst({ title: "Some keys were not reverted", text, detail: list(lines(staying)) });
 }
 
-function list(changes, more) {
-  const line = ({ action, key, from, to }) => {
+/** A line for each of the changes, which are the first of `total`. */
+function lines(changes, total = changes.length, more) {
+  const shown = changes.map(({ action, key, from, to }) => {
     const [sign, kind] = SIGNS[action] ?? ["!", "warning"];
-    const rest = STAYS[action] ? `stays: ${STAYS[action]}` : [from, to].filter((it) => it !== undefined).join(" → ");
-    return el("span", { class: kind }, visible(`${sign} ${key}  ${rest}`));
-  };
-  const lines = el("pre", { class: "diff", tabindex: 0 });
-  for (const change of changes) lines.append(line(change));
-  if (more > 0) lines.append(el("span", {}, `and ${number(more)} more`));
-  return lines;
+    const rest = STAYS[action] ? `stays: ${STAYS[action]}` : oldAndNew(from, to);
+    return el("span", { class: kind }, visible(`${sign} ${key}  `), rest);
+  });
+  return total > changes.length ? [...shown, el("span", {}, `and ${number(total - changes.length)} ${more}`)] : shown;
+}
+
+function list(lines) {
+  const element = el("pre", { class: "diff", tabindex: 0 });
+  // There may be more lines than a call can have arguments.
+  for (const line of lines) element.append(line);
+  return element;
 }

@@ -118,6 +118,14 @@ export function moment(ms) {
   return new Date(ms).toDateString() === new Date().toDateString() ? clock(ms) : `${day} ${clock(ms)}`;
 }
 
+/** The local time with its offset, as in 2026-01-31 14:30:05+01:00. It means the same to a colleague elsewhere. */
+export function timestamp(time) {
+  const minutes = -new Date(time).getTimezoneOffset();
+  const local = new Date(Date.parse(time) + minutes * 60_000).toISOString();
+  const offset = new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16);
+  return `${local.slice(0, 10)} ${local.slice(11, 19)}${minutes < 0 ? "-" : "+"}${offset}`;
+}
+
 export function saveFile(name, blob) {
   const url = URL.createObjectURL(blob);
   el("a", { href: url, download: name }).click();
