@@ -8,8 +8,8 @@ use super::{path, read};
 use crate::support::{bellwether, run_ok, unpack_into};
 
 /// The first version could not save a backup.
-const COMMITS: [&str; 8] =
-    ["5cafb0b", "c134f28", "d3958dc", "bf4510d7", "a2804260", "084428dc", "7207e981", "5898cd97"];
+const COMMITS: [&str; 9] =
+    ["5cafb0b", "c134f28", "d3958dc", "bf4510d7", "a2804260", "084428dc", "7207e981", "5898cd97", "6465bce4"];
 /// The keys `bulk/N`, which are too large for the recorded replies.
 const BULK_KEYS: usize = 4;
 

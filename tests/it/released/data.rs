@@ -100,7 +100,7 @@ async fn data_of_released_versions_opens_whole() {
     }
 
     // These have index checkpoints of format 2. A node that could not read them would only warn.
-    for commit in ["084428dc", "7207e981", "5898cd97"] {
+    for commit in ["084428dc", "7207e981", "5898cd97", "6465bce4"] {
         let logs = opens_whole(commit).await.logs().concat();
         assert!(!logs.contains("cannot use the checkpoint"), "{logs}");
     }
