@@ -132,5 +132,5 @@ def test_the_life_of_a_cluster(site):
     assert reader.unread == {
         "deployment: Install from the archive",
         "deployment: Set up a cluster with Ansible",
-        "upgrading: Move the secret and the certificate",
+        "versions: Move the secret and the certificate",
     }

@@ -41,7 +41,7 @@ for node in node-1 node-2 node-3; do
 done
 BELLWETHER_CACERT=$PWD/ca.crt
 """
-MOVE = "upgrading: Move the secret and the certificate"
+MOVE = "versions: Move the secret and the certificate"
 
 
 def upgraded_cluster(site, scheme):
