@@ -37,14 +37,32 @@ fn grouped(number: usize) -> String {
     text
 }
 
+/// The lines that can describe a route: the sections that name it, without the table rows of other routes, and the
+/// tables of common parameters.
+fn about(route: &str) -> String {
+    let stem = route.split('{').next().expect("a path");
+    let sections = PAGE.split("\n## ").filter(|section| section.contains(stem));
+    let own = sections.flat_map(str::lines).filter(|line| !line.starts_with('|') || line.contains(stem));
+    let common = PAGE.split("\n\n").filter(|block| block.starts_with("| parameter |"));
+    own.chain(common).collect()
+}
+
+fn names(text: &str, parameter: &str) -> bool {
+    ["`{}`", "`{}=", "?{}=", "&{}="].iter().any(|form| text.contains(&form.replace("{}", parameter)))
+}
+
 #[test]
 fn every_parameter() {
-    for name in HTTP.iter().flat_map(|spec| spec.query).map(|param| param.name) {
-        assert!(
-            PAGE.contains(&format!("`{name}=")) || PAGE.contains(&format!("`{name}`")),
-            "{name} is not on the page"
-        );
-    }
+    let missing = HTTP.iter().flat_map(|spec| {
+        let text = about(spec.path);
+        spec.query.iter().filter(move |param| !names(&text, param.name)).map(|param| (spec.path, param.name))
+    });
+    assert_eq!(Vec::from_iter(missing), [], "the page does not describe these parameters with their routes");
+}
+
+#[test]
+fn a_parameter_of_a_neighbouring_route_does_not_count() {
+    assert!(names(&about("/v1/keys"), "keys_only") && !names(&about("/v1/usage"), "keys_only"));
 }
 
 /// The messages of all errors. They follow the error's code, as in `"not-found", "Not found"`, or are written as
