@@ -27,6 +27,8 @@ mod direct;
 mod election;
 mod error;
 pub mod flags;
+#[cfg(test)]
+mod fuzz;
 mod gateway;
 mod header;
 mod health;

@@ -1,52 +1,24 @@
-//! Sends arbitrary requests through the router of a leading node, all within this process.
+//! Sends series of arbitrary requests through the router of a leading node, all within this process. The requests come
+//! from the route table, so a new route or parameter needs no change here.
+
+use std::time::Duration;
 
 use axum::body::Body;
-use http::{HeaderName, HeaderValue, Method, Request, Uri};
+use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 
 use crate::Api;
 use crate::at::At;
 use crate::request::conditions;
 use crate::request::query::Query;
-use crate::routes::HTTP;
-use bellwether_fuzz::{explore, text_of};
+use crate::routes::params::{Param, ParamType};
+use crate::routes::{HTTP, LAB_PREFIX, RouteSpec};
+use bellwether_api::policy::AccessLevel;
+use bellwether_fuzz::{Choices, Successes, explore, text_of};
 use bellwether_node::testing::leading_node;
 
 const METHODS: [&str; 8] = ["GET", "PUT", "DELETE", "HEAD", "POST", "OPTIONS", "PATCH", "BREW"];
-const PATHS: &[&str] = &[
-    "/key/",
-    "/key/a",
-    "/key/",
-    "/status",
-    "/v1/keys",
-    "/v1/changes",
-    "/v1/compact",
-    "/v1/txn",
-    "/v1/leases",
-    "/v1/leases/",
-    "/v1/locks/",
-    "/v1/elections/",
-    "/v1/state-hash",
-    "/v1/revision",
-    "/v1/revert",
-    "/v1/history/",
-    "/v1/increment/",
-    "/livez",
-    "/readyz",
-    "/metrics",
-    "/v1/lab/network",
-    "/v1/lab/network/node-2",
-    "%2F",
-    "%00",
-    "%ff",
-    "%",
-    "%c3%a9",
-    "..",
-    "/",
-    "a",
-    "b",
-    "+",
-];
+const NAMES: &[&str] = &["%2F", "%00", "%ff", "%", "%c3%a9", "..", "/", "a", "b", "+"];
 const QUERIES: &[&str] = &[
     "ack=",
     "leader",
@@ -102,54 +74,112 @@ const BODIES: &[&str] =
     &["\"", "{", "}", "[", "]", ":", ",", "1", "e400", "null", "\\u", "00e9", "a", " ", "-"];
 /// All statuses in docs/reference/http-api.md but 500, which none of these requests may cause.
 const STATUSES: [u16; 16] = [200, 304, 307, 400, 404, 405, 408, 409, 410, 412, 413, 414, 429, 503, 504, 501];
+/// The time for which the body of a stream is read. The clock is paused, so it costs little.
+const LISTENING_TIME: Duration = Duration::from_millis(300);
 
-/// Splits the input into the pieces of one request. The byte before each piece gives its length.
-fn request(input: &[u8]) -> Option<Request<Body>> {
-    let mut rest = input;
-    let mut next = || {
-        let (length, bytes) = rest.split_first()?;
-        let (piece, after) = bytes.split_at(usize::from(*length % 16).min(bytes.len()));
-        rest = after;
-        Some(piece)
+/// A value that the parameter's type accepts. There are few, so that a request often names what an earlier one has made.
+fn value_of(param: &Param, lease: &str, choices: &mut Choices<'_>) -> String {
+    match param.takes {
+        ParamType::Text => choices.pick(&["a", "b", "", "1"]).to_owned(),
+        ParamType::Flag => choices.pick(&["true", "false"]).to_owned(),
+        ParamType::Number(least, most) => choices.pick(&[least, least + 1, least + 2, most]).to_string(),
+        ParamType::Integer => choices.pick(&[1, -1, i64::MAX, i64::MIN]).to_string(),
+        // A long wait would take long even on a paused clock, because the node's timers tick.
+        ParamType::Time(..) => choices.pick(&["1ms", "100ms", "1s"]).to_owned(),
+        ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => choices.pick(&["2s", "1h", "keep"]).to_owned(),
+        ParamType::Lease => lease.to_owned(),
+        ParamType::OneOf(words) => choices.pick(words).to_owned(),
+    }
+}
+
+/// The route's example with some further parameters, and now and then an arbitrary part.
+fn request(spec: &RouteSpec, lease: &str, choices: &mut Choices<'_>) -> Option<Request<Body>> {
+    let (query, body) = spec.route.schema().example;
+    let name = match (spec.parameter(), choices.arbitrary()) {
+        (_, Some(script)) => text_of(NAMES, script),
+        (Some("lease"), None) => lease.to_owned(),
+        (Some(_), None) => choices.pick(&["a", "b"]).to_owned(),
+        (None, None) => String::new(),
     };
-    let (method, path, query) = (next()?, next()?, next()?);
-    let method = METHODS[usize::from(method.first().copied().unwrap_or_default()) % METHODS.len()];
-    let target = match query {
-        [] => text_of(PATHS, path),
-        query => format!("{}?{}", text_of(PATHS, path), text_of(QUERIES, query)),
-    };
-    let uri = Uri::try_from(target).ok()?;
-    let mut request = Request::builder().method(Method::from_bytes(method.as_bytes()).ok()?).uri(uri);
-    for name in HEADERS {
-        let value = text_of(VALUES, next().unwrap_or_default());
-        if !value.is_empty() {
-            request = request.header(HeaderName::from_static(name), HeaderValue::try_from(value).ok()?);
+
+    let mut pairs = Vec::new();
+    for param in spec.query {
+        let is_it = |pair: &&str| pair.split('=').next() == Some(param.name);
+        match query.split(['?', '&']).find(is_it) {
+            Some(pair) if param.takes != ParamType::Lease && !choices.one_in(4) => {
+                pairs.push(pair.to_owned())
+            }
+            None if !choices.one_in(4) => {}
+            _ => pairs.push(format!("{}={}", param.name, value_of(param, lease, choices))),
         }
     }
-    let body = text_of(BODIES, next().unwrap_or_default());
+    pairs.extend(choices.arbitrary().map(|script| text_of(QUERIES, script)));
+
+    let method = if choices.arbitrary().is_some() { choices.pick(&METHODS) } else { spec.method.as_str() };
+    let mut request =
+        Request::builder().method(method).uri(format!("{}{name}?{}", spec.prefix(), pairs.join("&")));
+    if let Some(script) = choices.arbitrary() {
+        request = request.header(choices.pick(&HEADERS), text_of(VALUES, script));
+    }
+    let body = choices.arbitrary().map_or_else(|| body.to_owned(), |script| text_of(BODIES, script));
     request.body(Body::from(body)).ok()
+}
+
+/// Returns the status, and the body if that is JSON.
+async fn send(api: &Api, request: Request<Body>) -> (StatusCode, Option<serde_json::Value>) {
+    let description = format!("{request:?}");
+    let reply = api.clone().dispatch(request).await;
+    let (status, is_json) = (reply.status(), is_json(reply.headers()));
+    assert!(STATUSES.contains(&status.as_u16()), "{status} for {description}");
+
+    let body = tokio::time::timeout(LISTENING_TIME, reply.into_body().collect()).await;
+    assert!(body.is_ok() || !is_json, "the reply to {description} does not end");
+    let body = body.map(|body| body.expect("a whole body").to_bytes()).unwrap_or_default();
+    let parse = || serde_json::from_slice(&body).unwrap_or_else(|why| panic!("{why}: {body:?}"));
+    (status, (is_json && !body.is_empty()).then(parse))
+}
+
+/// Gives a new node the key `a`, and the lock and the election `a`. Returns the lease of those.
+async fn prepare(api: &Api) -> String {
+    let ask = async |method: Method, target: &str, body: &'static str| {
+        let request = Request::builder().method(method).uri(target).body(Body::from(body));
+        let (status, json) = send(api, request.expect("a request")).await;
+        assert_eq!(status, 200, "{target}: {json:?}");
+        json.expect("JSON")
+    };
+    ask(Method::PUT, "/key/a", "1").await;
+    let lease = ask(Method::POST, "/v1/locks/a", "").await["lease"].as_str().expect("a lease").to_owned();
+    ask(Method::POST, &format!("/v1/elections/a?lease={lease}"), "1").await;
+    lease
 }
 
 #[test]
 fn http_requests_of_random_pieces_are_answered() {
-    // The clock is paused and jumps ahead when all tasks wait, so waits of a request take no time.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-    let runtime = runtime.expect("a runtime");
-    let app = runtime.block_on(async { Api::of(&leading_node().await) });
-    explore(128, |input| {
-        let Some(request) = request(input) else { return };
-        let description = format!("{request:?}");
-        runtime.block_on(async {
-            let reply = app.clone().dispatch(request).await;
-            let (status, is_json) = (reply.status(), is_json(reply.headers()));
-            assert!(STATUSES.contains(&status.as_u16()), "{status} for {description}");
-            let body = reply.into_body().collect().await.expect("a whole body").to_bytes();
-            if is_json && !body.is_empty() {
-                serde_json::from_slice::<serde_json::Value>(&body)
-                    .unwrap_or_else(|why| panic!("{why}: {body:?}"));
+    // The lab's writes break the node on purpose.
+    let routes = HTTP.iter().filter(|spec| spec.method.is_safe() || !spec.path.starts_with(LAB_PREFIX));
+    let routes: Vec<_> = routes.map(|spec| (format!("{} {}", spec.method, spec.path), spec)).collect();
+
+    let successes = Successes::default();
+    explore(256, |input| {
+        // Each input gets its own node, so that a finding can be repeated alone.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+        runtime.expect("a runtime").block_on(async {
+            let api = Api::of(&leading_node().await);
+            let lease = prepare(&api).await;
+            let choices = &mut Choices::new(input);
+            while !choices.is_empty() {
+                let (route, spec) = choices.pick(&routes);
+                let Some(request) = request(spec, &lease, choices) else { continue };
+                successes.count(&route, send(&api, request).await.0 == 200);
             }
         });
     });
+
+    // The other routes need more members, authentication or a file's name.
+    let for_data =
+        routes.iter().filter(|(_, spec)| matches!(spec.terms.right, AccessLevel::Read | AccessLevel::Write));
+    let for_data = for_data.filter(|(_, spec)| !spec.path.starts_with(LAB_PREFIX));
+    successes.require(for_data.map(|(route, _)| route.as_str()));
 }
 
 fn is_json(headers: &http::HeaderMap) -> bool {

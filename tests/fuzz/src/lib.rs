@@ -4,11 +4,15 @@
 //! function panics if it finds an error. `cargo test` gives it a few hundred seeded inputs. `tests/fuzz/run` builds the
 //! same test with coverage, and lets libFuzzer choose the inputs.
 
+mod requests;
+
 use std::path::PathBuf;
 
 use proptest::collection::vec;
 use proptest::prelude::{Strategy, any};
 use proptest::test_runner::{Config, TestRunner};
+
+pub use requests::{Choices, Successes};
 
 /// The number of inputs in a normal test.
 const CASES: u32 = 300;
