@@ -92,6 +92,7 @@ def test_the_playbook_s_own_settings_are_refused(name):
         ({"data_dir": "/srv/kv"}, "BindPaths=/mnt/disk:/srv/kv"),
         ({"data_dir": "/var/lib/bellwether-2"}, "StateDirectory=bellwether-2"),
         ({"data_dir": "/var/lib/bellwether/../kv"}, "ProtectSystem=full"),
+        ({"listen_client_urls": "unix:///var/run/kv/socket"}, "RuntimeDirectory=kv"),
         ({"audit_log_file": "/var/log/kv/audit.log"}, "LogsDirectory = kv"),
         ({"listen_client_urls": ["http://[::]:2379", "unix:///run/kv/socket"]}, "ReadWritePaths=%t/kv"),
     ],
@@ -110,3 +111,4 @@ def test_paths_that_work_are_accepted():
     assert decide.refused_settings({"data_dir": "/link/data"}, host(settings=lines, is_ready=True)) == []
     assert decide.refused_settings({"data_dir": "/link"}, host(settings=lines, is_ready=True))
     assert decide.refused_settings({"data_dir": "/link/data"}, host(settings=lines))
+    assert decide.refused_settings({"data_dir": "/link/data"}, host(settings=lines, has_data=True)) == []

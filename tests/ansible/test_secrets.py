@@ -115,6 +115,30 @@ def test_another_ca_drops_a_name_only_in_a_newer_certificate(path, first_run):
         run(path, A._replace(installed=installed))
 
 
+def test_a_certificate_of_another_ca_need_not_be_newer(path, tmp_path):
+    (tmp_path / "other").mkdir()
+    sh(
+        tmp_path / "other",
+        f"cp {path}/a.key .; openssl req -x509 -key a.key -subj /CN=Company -out ca.crt; cp a.key ca.key",
+    )
+    company = sign(tmp_path / "other", "IP:192.0.2.1")
+    installed = sign(path, "DNS:a,IP:192.0.2.1")
+
+    sh(path, f"cat {tmp_path}/other/ca.crt >> ca.crt; rm ca.key")
+    (path / "a.crt").write_bytes(company)
+    assert run(path, A._replace(installed=installed)) == []
+
+
+def test_further_dates_and_a_comment_in_latin_1_are_accepted(path):
+    period = "".join(f"{tag}0f{b'20300101000000Z'.hex()}" for tag in ["80", "81"])
+    (path / "a.ext").write_bytes(
+        f"# Zürich\n2.5.29.16 = DER:3022{period}\nsubjectAltName = DNS:new\n".encode("latin-1")
+    )
+    assert run(path, A) == ["a.crt", "a.ext"]
+    assert "Private Key Usage Period" in sh(path, "openssl x509 -in a.crt -text")
+    assert run(path, A) == []
+
+
 def test_the_common_name_is_no_subject_alt_name(path):
     sign(path, "IP:192.0.2.1")
     (path / "ca.key").unlink()
@@ -148,9 +172,18 @@ def test_git_takes_no_plain_secret_beside_encrypted_ones(path):
     run(path, A)
     assert taken_by_git(path) == {".gitignore", "a.crt", "a.ext", "ca.crt", "ca.key", "secret"}
 
-    (path / "secret").write_bytes(Directory(path, VaultLib(PASSWORDS)).read("secret"))
+
+@pytest.mark.parametrize("name", ["secret", "root.password", "a.key", "a.crt"])
+def test_a_secret_that_git_may_track_is_refused_in_plain_text(path, name):
+    key = (path / "a.key").read_bytes()
+    encrypt(path, "secret", "root.password", "a.key")
     run(path, A)
-    assert "secret" not in taken_by_git(path)
+
+    (path / name).write_bytes(Directory(path, VaultLib(PASSWORDS)).read(name) + (key if name == "a.crt" else b""))
+    with pytest.raises(Refusal, match=f"ansible-vault encrypt {path / name}`"):
+        run(path, A)
+    encrypt(path, name)
+    assert run(path, A) == []
 
 
 @pytest.mark.parametrize("passwords", [[], PASSWORDS[1:]])

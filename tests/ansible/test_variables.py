@@ -13,14 +13,23 @@ from bellwether_check_variables import ROLE, intended_name, read_options
 DEFAULTS = yaml.safe_load((ROLE / "defaults/main.yml").read_text())
 
 
-def check(tmp_path, variables):
+def check(tmp_path, variables, of_play=None):
     """Returns the output of the check alone."""
     task = {"bellwether_check_variables": None}
-    play = {"hosts": "all", "gather_facts": False, "vars": DEFAULTS | variables, "tasks": [task]}
-    (tmp_path / "site.yml").write_text(json.dumps([play]))
+    play = {"hosts": "all", "gather_facts": False, "vars": of_play or {}, "tasks": [task]}
+    for directory in ["imported", "production"]:
+        (tmp_path / directory).mkdir(exist_ok=True)
+    (tmp_path / "site.yml").write_text("- import_playbook: imported/playbook.yml")
+    (tmp_path / "imported/playbook.yml").write_text(json.dumps([play]))
+    (tmp_path / "production/inventory.yml").write_text(json.dumps({"all": {"hosts": {"node": DEFAULTS | variables}}}))
     settings = {"ANSIBLE_HOME": str(tmp_path), "ANSIBLE_ACTION_PLUGINS": str(ROLE / "action_plugins")}
     done = subprocess.run(
-        [Path(sys.executable).with_name("ansible-playbook"), "-i", "node,", tmp_path / "site.yml"],
+        [
+            Path(sys.executable).with_name("ansible-playbook"),
+            "-i",
+            tmp_path / "production/inventory.yml",
+            tmp_path / "site.yml",
+        ],
         env=os.environ | settings | {"LC_ALL": "C.UTF-8"},
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -46,6 +55,7 @@ def test_the_specification_has_the_role_s_defaults():
         ("certificate_name", "certificate_names"),
         ("package_url", None),
         ("version", None),
+        ("backup_key", None),
         ("backup_dir", None),
     ],
 )
@@ -66,10 +76,28 @@ def test_an_operator_s_own_variables_are_accepted(tmp_path):
         "bellwether_packages": ["curl"],
         "bellwether_secret": "kept",
         "bellwether_secrets": "{{ '.secrets' if bellwether_secret else '' }}",
-        "bellwether_address": "{{ only_nodes_have_this }}",
+        "bellwether_address": "{{ ['only', 'nodes'].index(inventory_hostname) }}",
+        "bellwether_certificate_names": "{{ only_nodes_have_this }}",
+        "bellwether_config": {},
         "bellwether_settings": None,
         "bellwether_backup_keep": "12",
     }
     code, output = check(tmp_path, variables)
     assert code == 0, output
     assert "no variable bellwether_packages" in output and "no variable bellwether_secret" not in output
+    assert "no variable bellwether_config" in output
+
+
+def test_an_address_that_only_the_play_has_is_refused(tmp_path):
+    code, output = check(tmp_path, {"bellwether_package": "a.deb"}, of_play={"bellwether_address": "10.0.0.1"})
+    assert code != 0 and "Set it in the inventory" in output
+
+
+def test_variables_beside_the_importing_playbook_are_not_ignored_in_silence(tmp_path):
+    (tmp_path / "group_vars").mkdir()
+    (tmp_path / "group_vars/all.yml").write_text("bellwether_settings: {max_connections: 9}\n")
+    code, output = check(tmp_path, {"bellwether_package": "a.deb"})
+    assert code != 0 and "cannot see bellwether_settings" in output
+
+    code, output = check(tmp_path, {"bellwether_package": "a.deb", "bellwether_settings": {"max_connections": 9}})
+    assert code == 0, output

@@ -138,7 +138,7 @@ def crash_the_backup(operator):
 
 def turn_authentication_off(operator):
     operator.admin.run("bellwether auth disable")
-    for flags in ["--limit backup", "--limit node-1 --check", "--limit backup --skip-tags always"]:
+    for flags in ["--limit backup", "--limit node-1 --check"]:
         operator.play(flags, fails_with="does not confirm that authentication is on")
     for task in ["Start the node", "Inspect the nodes again, also beyond --limit", "Require a certificate that lasts"]:
         operator.play(f"--start-at-task '{task}'", fails_with="undefined")

@@ -9,6 +9,7 @@ causes a warning, and not even that if `bellwether_package` is built from it.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Mapping
 from difflib import SequenceMatcher
@@ -16,14 +17,13 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from ansible.errors import AnsibleUndefinedVariable
+from ansible import context
+from ansible.errors import AnsibleError
 from ansible.module_utils.common.arg_spec import ArgumentSpecValidator
 from ansible.plugins.action import ActionBase
 
 ROLE = Path(__file__).parent.parent
 NAME = re.compile(r"\bbellwether_\w+")
-# Two letters cover a swap, and still tell `bellwether_package_url` from `bellwether_package`.
-MAX_TYPOS = 2
 
 
 def read_options() -> dict[str, dict[str, Any]]:
@@ -42,7 +42,7 @@ def mentioned_names(value: object) -> Iterator[str]:
 
 def unused_names(variables: Mapping[str, object]) -> list[str]:
     """The variables that neither the role nor another variable uses."""
-    used = {name for file in ROLE.glob("*/*.yml") for name in NAME.findall(file.read_text())}
+    used = {*read_options(), *yaml.safe_load((ROLE / "vars/main.yml").read_text())}
     for name, value in variables.items():
         # These two hold all other variables again.
         if name not in ("hostvars", "vars"):
@@ -50,17 +50,35 @@ def unused_names(variables: Mapping[str, object]) -> list[str]:
     return sorted(name for name in variables if NAME.fullmatch(name) and name not in used)
 
 
-def count_typos(name: str, intended: str) -> int:
-    edits = SequenceMatcher(None, name.lower(), intended).get_opcodes()
-    return sum(max(end - start, to - since) for kind, start, end, since, to in edits if kind != "equal")
+def is_one_typo_away(name: str, intended: str) -> bool:
+    """One wrong, missing or extra letter, or a swap. With two, `bellwether_backup_key` would be a misspelling."""
+    edits = SequenceMatcher(None, name, intended).get_opcodes()
+    letters = sum(max(end - start, to - since) for kind, start, end, since, to in edits if kind != "equal")
+    return letters <= (2 if sorted(name) == sorted(intended) else 1)
+
+
+def is_unset(name: str, variables: Mapping[str, object]) -> bool:
+    return bool(variables.get(name) == read_options()[name].get("default"))
 
 
 def intended_name(name: str, variables: Mapping[str, object]) -> str | None:
     """The variable of which `name` is a misspelling, if any."""
-    for intended, option in read_options().items():
-        if count_typos(name, intended) <= MAX_TYPOS and variables.get(intended) == option.get("default"):
+    for intended in read_options():
+        if is_one_typo_away(name.lower(), intended) and is_unset(intended, variables):
             return intended
     return None
+
+
+def unread_variables(variables: Mapping[str, Any]) -> Iterator[tuple[str, Path]]:
+    """An imported playbook does not get the group_vars beside the importing one, so it would undo their settings."""
+    sources = (Path(source).resolve() for source in variables["ansible_inventory_sources"])
+    read = {source if source.is_dir() else source.parent for source in sources}
+    unread = {Path(playbook).resolve().parent for playbook in context.CLIARGS["args"]} - read
+    for directory in sorted(unread - {Path(variables["playbook_dir"]).resolve()}):
+        files = (file for kind in ["group_vars", "host_vars"] for file in (directory / kind).rglob("*"))
+        for file in (file for file in files if file.is_file() and os.access(file, os.R_OK)):
+            names = re.findall(r"(?m)^(bellwether_\w+) *:", file.read_text(errors="replace"))
+            yield from ((name, file) for name in names if name in read_options() and is_unset(name, variables))
 
 
 class ActionModule(ActionBase):  # type: ignore[misc]
@@ -75,10 +93,18 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             else:
                 self._display.warning(f"The playbook for Bellwether has no variable {name}, and ignores it.")
 
+        for name, file in unread_variables(variables):
+            errors.append(f"An imported playbook cannot see {name} in {file}. Set it beside the inventory")
+
+        # Each node needs the addresses of the others, which it reads from the inventory.
+        inventory = variables["hostvars"][variables["inventory_hostname"]]
+        if "bellwether_address" in variables and "bellwether_address" not in inventory:
+            errors.append("bellwether_address has no effect as a variable of a play. Set it in the inventory")
+
         for name, option in read_options().items():
             try:
                 value = self._templar.template(variables.get(name))
-            except AnsibleUndefinedVariable:
+            except AnsibleError:
                 # If this host needs the value, the task that uses it fails.
                 continue
             given = {} if value is None else {name: value}

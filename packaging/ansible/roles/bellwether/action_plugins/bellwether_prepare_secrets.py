@@ -12,6 +12,7 @@ import hashlib
 import os
 import re
 import secrets
+import shlex
 import ssl
 import subprocess
 import threading
@@ -142,6 +143,7 @@ def openssl(*arguments: str | bytes) -> bytes:
 class Certificate(NamedTuple):
     # As OpenSSL's configuration spells them, such as DNS:node-1 or IP:192.0.2.1.
     names: list[str]
+    issuer: str
     # In seconds since 1970.
     issued: float
     expires: float
@@ -154,15 +156,15 @@ class Certificate(NamedTuple):
             return NO_CERTIFICATE
         listed = "".join(re.findall(r"Subject Alternative Name:.*\n *(.*)", text)).replace("IP Address:", "IP:")
         names = [name for name in listed.split(", ") if name.startswith(("DNS:", "IP:", "URI:", "email:"))]
-        issued, expires = map(ssl.cert_time_to_seconds, re.findall(r"Not (?:Before|After) ?: (.*)", text))
-        return cls(names, issued, expires)
+        [(issuer, issued, expires)] = re.findall(r"Issuer:(.*)\s+Validity\s+Not Before: (.*)\s+Not After : (.*)", text)
+        return cls(names, issuer, ssl.cert_time_to_seconds(issued), ssl.cert_time_to_seconds(expires))
 
     def lasts(self, seconds: int) -> bool:
         return self.expires > time.time() + seconds
 
 
 # Stands for a missing or corrupt file.
-NO_CERTIFICATE = Certificate(names=[], issued=0, expires=0)
+NO_CERTIFICATE = Certificate(names=[], issuer="", issued=0, expires=0)
 
 
 class Node(NamedTuple):
@@ -174,7 +176,7 @@ class Node(NamedTuple):
 
 
 def alt_name(name: str) -> str:
-    if not re.fullmatch(r"(?!DNS:|IP:)[\w.:*-]+", name):
+    if not re.fullmatch(r"(?!DNS:|IP:)[\w.:*-]+", name, re.ASCII):
         raise Refusal(f"`{name}` cannot be in a certificate. Write a DNS name or an IP address, without a prefix.")
     return f"IP:{name}" if re.fullmatch(r"[\d.]+|.*:.*", name) else f"DNS:{name}"
 
@@ -209,8 +211,13 @@ def find_fault(directory: Directory, node: str, names: Iterable[str]) -> str | N
     return None
 
 
+def read_extensions(directory: Directory, node: str) -> str:
+    """A comment may have any encoding, and Latin-1 keeps its bytes."""
+    return directory.read(f"{node}.ext").decode("latin-1")
+
+
 def names_in_extensions(directory: Directory, node: str) -> list[str]:
-    lines = re.findall(r"(?m)^subjectAltName *=(.*)", directory.read(f"{node}.ext").decode())
+    lines = re.findall(r"(?m)^subjectAltName *=(.*)", read_extensions(directory, node))
     names = [name for name in re.sub(r"\s", "", ",".join(lines)).split(",") if name]
     for name in names:
         if not re.match(r"(DNS|IP|URI|email|RID|dirName|otherName)[.\d]*:|critical$|@", name):
@@ -221,8 +228,8 @@ def names_in_extensions(directory: Directory, node: str) -> list[str]:
 def issue(directory: Directory, node: str, names: list[str]) -> None:
     """Keeps the node's key, and the other lines of NODE.ext. The guides' script issue-cert reads that file, too."""
     names = sorted(set(names), key=lambda name: (name != "critical", name))
-    others = re.sub(r"(?m)^subjectAltName.*\n?", "", directory.read(f"{node}.ext").decode()).splitlines()
-    extensions = "\n".join([*others, f"subjectAltName = {', '.join(names)}", ""]).encode()
+    others = re.sub(r"(?m)^subjectAltName.*\n?", "", read_extensions(directory, node)).splitlines()
+    extensions = "\n".join([*others, f"subjectAltName = {', '.join(names)}", ""]).encode("latin-1")
     if not directory.read(f"{node}.key"):
         directory.write(f"{node}.key", openssl("genrsa", "2048"))
 
@@ -265,7 +272,7 @@ def prepare_certificate(directory: Directory, node: Node) -> None:
             f"current address while it runs ({', '.join(dict.fromkeys(node.required))}): {fault}"
         )
     # The operator's own CA may drop a name on purpose, but only in a newer certificate.
-    is_older = not directory.has("ca.key") and local.issued <= installed.issued
+    is_older = not directory.has("ca.key") and local.issuer == installed.issuer and local.issued <= installed.issued
     if is_older and (fault := find_fault(directory, node.name, installed.names)):
         raise Refusal(f"{directory.path / file} is older than the node's certificate. {fault} Get the current files.")
 
@@ -290,13 +297,29 @@ def prepare_cluster_secrets(directory: Directory, is_new: bool) -> None:
         directory.write("ca.crt", openssl("req", "-x509", "-key", directory.read("ca.key"), "-days", "3650", *subject))
 
 
+def has_plain_secret(directory: Directory, name: str) -> bool:
+    """Some tools put a certificate and its key into one file."""
+    stored = directory.stored(name)
+    return bool(stored) and not is_encrypted(stored) and (is_secret(name) or b"PRIVATE KEY" in stored)
+
+
+def refuse_shared_plain_secrets(directory: Directory) -> None:
+    """Once git tracks a file, no .gitignore keeps its next content out of a commit."""
+    gitignore = directory.stored(".gitignore").decode(errors="replace")
+    shared = re.findall(r"(?m)^!(.+)", gitignore) if gitignore.startswith(GITIGNORE_HEADER) else []
+    if plain := [str(directory.path / name) for name in shared if has_plain_secret(directory, name)]:
+        raise Refusal(
+            f"git may commit a secret in plain text. Run `ansible-vault encrypt {shlex.join(plain)}`. "
+            f"To stop sharing the secrets instead, remove them from git, and delete {directory.path / '.gitignore'}."
+        )
+
+
 def prepare_gitignore(directory: Directory) -> None:
     """Ignores everything, until secrets are encrypted. Then git may take those, and what a colleague needs with them."""
     wanted = "*\n"
     if encrypted := directory.encrypted_names():
         public = (name for name in directory.names() if name.endswith((".crt", ".ext")))
-        # Some tools put a certificate and its key into one file.
-        shared = {*encrypted, *(name for name in public if b"PRIVATE KEY" not in directory.stored(name))}
+        shared = {*encrypted, *(name for name in public if not has_plain_secret(directory, name))}
         exceptions = [".gitignore", "bootstrapped", *sorted(shared)]
         wanted = GITIGNORE_HEADER + wanted + "".join(f"!{name}\n" for name in exceptions)
 
@@ -307,6 +330,7 @@ def prepare_gitignore(directory: Directory) -> None:
 
 
 def prepare(directory: Directory, is_new: bool, nodes: list[Node]) -> None:
+    refuse_shared_plain_secrets(directory)
     prepare_cluster_secrets(directory, is_new)
     for node in nodes:
         prepare_certificate(directory, node)

@@ -117,8 +117,10 @@ def refused_settings(settings: Mapping[str, Any], host: Host) -> list[str]:
     directories = [posixpath.normpath(path).rstrip("/") + "/" for path in writable_directories(host["sandbox"])]
     for name, path in written_paths(settings):
         # A link, for example, can make a path work that the unit does not name.
-        works = host["is_ready"] and any(path in re.split(r"""["',]|unixs?://""", line) for line in host["settings"])
-        if not works and not posixpath.normpath(posixpath.join("/", path, "x")).startswith(tuple(directories)):
+        is_unchanged = any(path in re.split(r"""["',]|unixs?://""", line) for line in host["settings"])
+        has_worked = is_unchanged and (host["is_ready"] or host["has_data"])
+        real_path = re.sub("^/var/run/", "/run/", posixpath.normpath(posixpath.join("/", path, "x")))
+        if not has_worked and not real_path.startswith(tuple(directories)):
             refusals.append(
                 f'The service cannot write to {path}, which {name} names. First follow "Use another directory" in the '
                 "guide Deployment."

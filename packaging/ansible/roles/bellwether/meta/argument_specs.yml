@@ -4,7 +4,7 @@ argument_specs:
     description:
       - Import that playbook, because the role refuses to run alone. The nodes are the group C(bellwether), and the
         group C(bellwether_backup) has the hosts that back them up.
-      - A variable whose name is a letter or two away from one of these is refused, unless you have also set the right
+      - A variable whose name is one typo away from one of these is refused, unless you have also set the right
         one, or another variable uses it. Other unused variables that begin with C(bellwether_) cause a warning.
     options:
       bellwether_package:
@@ -17,8 +17,8 @@ argument_specs:
             path begins at the inventory. Each cluster needs its own.
           - Keep the dot if your inventory is a directory. Otherwise Ansible parses the passwords as hosts, and prints them.
           - If a secret or a certificate there is encrypted with ansible-vault, new secrets are encrypted too, and the
-            playbook turns on pipelining, so that Ansible writes no secret to a temporary file. The become method C(su)
-            and C(ANSIBLE_KEEP_REMOTE_FILES) prevent pipelining.
+            playbook turns on pipelining for the rest of the run, so that Ansible writes no secret to a temporary file.
+            The become method C(su) and C(ANSIBLE_KEEP_REMOTE_FILES) prevent pipelining.
         type: path
         default: .secrets
       bellwether_address:
