@@ -148,13 +148,17 @@ def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
         log_in(page, "carol", "rabbit")
         entries = page.locator(".changes > ol > li")
         expect(entries.locator(".author")).to_have_text(["by bob"] * 3 + [f"by {HOSTILE}"] * 3)
-        for number in range(3):
-            entries.filter(has_text=HOSTILE).nth(number).get_by_role("button", name="Undo only this").click()
-            page.get_by_role("dialog").get_by_role("button", name="Undo").click()
-            expect(entries.filter(has_text="by carol")).to_have_count(number + 1)
-            if page.get_by_role("dialog").is_visible():
-                expect(page.get_by_role("dialog")).to_contain_text("who/k000 stays")
-                page.get_by_role("button", name="Close").click()
-        assert plain.run("ls", "who/", "--user", "bob:rabbit") == "who/k000  99\nwho/new  99\nwho/other  99\n"
+        entries.nth(3).get_by_role("button", name="together").click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("0 to restore, 0 to change, 299 to delete; 1 left out")
+        expect(dialog).to_contain_text("who/k000 stays")
+        dialog.get_by_role("button", name="Undo 299 keys").click()
+        dialog.get_by_role("button", name="Close").click()
+        expect(entries.first).to_contain_text("by carol")
+
+        entries.filter(has_text="who/new").get_by_role("button", name="Undo only this").click()
+        dialog.get_by_role("button", name="Undo 1 key").click()
+        expect(entries.first).to_contain_text("who/new deleted")
+        assert plain.run("ls", "who/", "--linearizable", "--user", "bob:rabbit") == "who/k000  99\nwho/other  99\n"
     finally:
         plain.run("auth", "disable", "--user", "root:change-me")

@@ -71,7 +71,10 @@ async fn each_format_round_trips() {
         assert!(printed.starts_with(&format!("{file}: 3 keys at revision ")), "{printed}");
         assert!(printed.ends_with(", to import with --prefix c/\n"), "{printed}");
         let printed = run_ok(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
-        assert_eq!(printed, "3 added, 0 changed, 0 removed, 0 unchanged\n");
+        assert!(
+            printed.starts_with("3 added, 0 changed, 0 removed, 0 unchanged\nnote: this run wrote"),
+            "{printed}"
+        );
         let texts = |keys: Vec<(String, Value)>| -> Vec<_> {
             keys.into_iter().map(|(key, value)| (key, value.plain().into_owned())).collect()
         };

@@ -3,7 +3,7 @@
 
 import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
-import { el, number, plural, visible } from "../shared/dom.js";
+import { el, number, plural, setText, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { mayWrite, mayWriteAll } from "../shared/rights.js";
 import { folderOf } from "./names.js";
@@ -13,6 +13,10 @@ import { oldAndNew, whenAndWho } from "./version-parts.js";
 
 /** The keys of a large revision that each click adds. */
 const AT_ONCE = 100;
+/** A revision with this many changes is probably one of several, because a transaction holds 128. */
+const BULK_CHANGES = 100;
+/** Recorded times are exact only to a second. */
+const MAX_PAUSE_MS = 2000;
 const LEASED_TOO =
   "This includes any registrations and other keys with a lease, which the recent changes leave out. To keep the later changes, cancel, and choose Undo only this.";
 
@@ -33,7 +37,8 @@ export async function readChanges({ node, prefix, headers, revision }, parameter
 export function makeEntry(rows, view, { desk, open, changed }) {
   const { revision } = rows[0];
   const mayRevert = ({ key, prefix }) => (key ? mayWrite(key) : mayWriteAll(prefix));
-  const undo = (keys) => actionButton("Undo only this", () => undoOnly(keys, revision, desk, changed, view.headers));
+  const undo = (keys, revisions) => undoOnly(keys, revisions, desk, changed, view.headers);
+  const undoThis = (keys) => actionButton("Undo only this", () => undo(keys, { first: revision, last: revision }));
   const revert = (keys) => {
     const label = view.prefix ? "Revert to before this" : `Revert only ${visible(keys.key ?? keys.prefix)} to before this`;
     const warning = view.query.skip_leased && !keys.key ? LEASED_TOO : "";
@@ -41,7 +46,8 @@ export function makeEntry(rows, view, { desk, open, changed }) {
     return actionButton(label, () => revertTo(keys, revision - 1, desk, changed, options), "minor");
   };
   const buttons = [
-    ...[keysToUndo(rows, view.prefix)].filter(mayRevert).map(undo),
+    // A lease that has expired does not come back.
+    ...(rows[0].expired ? [] : [keysToUndo(rows, view.prefix)]).filter(mayRevert).map(undoThis),
     ...keysToRevert(rows, view.prefix).filter(mayRevert).map(revert),
   ];
 
@@ -52,8 +58,39 @@ export function makeEntry(rows, view, { desk, open, changed }) {
     el("div", { class: "version-head" }, whenAndWho(rows[0]), el("small", { class: "quiet" }, `revision ${revision}`), buttons),
     rows.at(-1).omitted ? fold(rows, lines, view, open) : lines,
   );
-  entry.update = () => buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
+
+  // The entries around this one come and go.
+  const undoAll = actionButton("", () => undo({ prefix: view.prefix }, runAround(revision, view.entries)));
+  entry.update = () => {
+    buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
+    const { first, last } = runAround(revision, view.entries);
+    setText(undoAll, `Undo ${first}..${last} together`);
+    if (first === last || first <= view.oldestRevision || !mayWriteAll(view.prefix)) undoAll.remove();
+    else if (!undoAll.parentNode) buttons[0]?.before(undoAll);
+  };
   return entry;
+}
+
+function countOf(rows) {
+  return rows.length + (rows.at(-1).omitted?.changes ?? 0);
+}
+
+/** Whether these neighbours look like parts of one import. `bellwether history` has the same rule. */
+function belongTogether(newer, older) {
+  if (!newer || !older) return false;
+  const counts = [newer, older].map(countOf);
+  const isAtOnce = Date.parse(newer[0].time) - Date.parse(older[0].time) <= MAX_PAUSE_MS;
+  return newer[0].user === older[0].user && isAtOnce && Math.max(...counts) >= BULK_CHANGES && Math.min(...counts) > 1;
+}
+
+/** The first and the last of the listed revisions that belong together with this one. */
+function runAround(revision, entries) {
+  let newest = entries.findIndex((rows) => rows[0].revision === revision);
+  if (newest < 0) return { first: revision, last: revision };
+  let oldest = newest;
+  while (belongTogether(entries[newest - 1], entries[newest])) newest--;
+  while (belongTogether(entries[oldest], entries[oldest + 1])) oldest++;
+  return { first: entries[oldest][0].revision, last: entries[newest][0].revision };
 }
 
 /** As few keys as are known to cover the revision: the user may not write more, and a member compares them all. */
@@ -100,7 +137,7 @@ function describe({ deleted, version, excerpt, differences }) {
 /** Sums up a large revision in one line, and reads its other keys on request. */
 function fold(rows, lines, view, open) {
   const { revision, omitted } = rows.at(-1);
-  const count = rows.length + omitted.changes;
+  const count = countOf(rows);
   const deletions = rows.filter((row) => row.deleted).length + omitted.deletions;
   const writes = count - deletions;
   const sum = [writes && `${plural(writes, "key")} written`, deletions && `${plural(deletions, "key")} deleted`];

@@ -164,11 +164,12 @@ function byRevision(rows) {
   return entries;
 }
 
-function describeEnd({ entries, revision, oldestRevision, older }) {
+function describeEnd({ entries, revision, oldestRevision, older, query }) {
   if (revision === null) return "Loading…";
   if (oldestRevision > 0 && (!older || entries.at(-1)?.[0].revision <= oldestRevision)) {
     return `The history is compacted at revision ${oldestRevision}. Before that, it has only the last write of each key that still existed, and a revert needs a backup.`;
   }
   if (older) return "";
-  return entries.length > 0 ? "This is the beginning of the history." : "No changes.";
+  if (entries.length > 0) return "This is the beginning of the history.";
+  return query.skip_leased ? "No changes. Keys with a lease or a time to live are left out." : "No changes.";
 }

@@ -36,10 +36,11 @@ export async function revertTo(keys, at, desk, then, { headers = {}, warning = "
   await confirmAndWrite({ ...keys, revision }, sameCluster(found), words, desk, then);
 }
 
-/** Undoes the changes of one revision to these `keys`, except where a key was changed again. */
-export function undoOnly(keys, revision, desk, then, headers) {
-  const words = { verb: "Undo", goal: `of revision ${revision}`, notes: ["All later changes stay."], inexact: "" };
-  return confirmAndWrite({ ...keys, revision: revision - 1, since: revision, only: true }, headers, words, desk, then);
+/** Undoes the changes of the revisions `first` to `last` to these `keys`, except where a key was changed again. */
+export function undoOnly(keys, { first, last }, desk, then, headers) {
+  const goal = first === last ? `in revision ${last}` : `in revisions ${first}..${last}`;
+  const words = { verb: "Undo", goal, notes: ["All later changes stay."], inexact: "" };
+  return confirmAndWrite({ ...keys, revision: first - 1, since: last, only: true }, headers, words, desk, then);
 }
 
 async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, desk, then) {
@@ -79,7 +80,7 @@ async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, d
   for (;;) {
     const done = await walk(desk, "POST", parameters, headers);
     then();
-    // An undo does not list the keys that an earlier attempt has written.
+    // An undo does not write the keys of an earlier attempt again.
     const reverted = done.writes + Math.max(0, done.alreadyReverted - plan.alreadyReverted);
     const sum = `${number(reverted)} of ${count} reverted`;
     if (!done.refusal) return report(`${sum}.`, done);
@@ -111,9 +112,9 @@ async function walk(desk, method, parameters, headers) {
   for (;;) {
     const reply = await ask(desk.node(), `/v1/revert?${query}`, { method, headers });
     if (!reply.ok) return { ...sum, refusal: reply };
-    const { since, next, changes, places = 0, alreadyReverted = 0 } = reply.json;
+    const { since, next, changes, places = 0 } = reply.json;
     sum.places += places;
-    sum.alreadyReverted += alreadyReverted;
+    sum.alreadyReverted += changes.filter(({ action }) => action === "already-reverted").length;
     sum.staying.push(...changes.filter(({ action }) => STAYS[action]));
 
     const writes = changes.filter(({ action }) => SIGNS[action]);
@@ -134,7 +135,7 @@ async function walk(desk, method, parameters, headers) {
 /** Keys that were left as they are need a dialog, because a message disappears. */
 function report(text, { staying, refusal }) {
   if (staying.length === 0) return tell(text, !refusal);
-  return askFirst({ title: "Some keys were not reverted", text, detail: list(lines(staying)) });
+  return askFirst({ title: "Some keys stay as they are", text, detail: list(lines(staying)) });
 }
 
 /** A line for each of the changes, which are the first of `total`. */

@@ -7,7 +7,7 @@ use bytes::Bytes;
 /// The characters of an excerpt: as many as fit into a line beside a key.
 pub const EXCERPT_CHARS: usize = 60;
 /// The part of an excerpt that comes before a difference.
-const CONTEXT_BYTES: usize = EXCERPT_CHARS / 4;
+const CONTEXT_CHARS: usize = EXCERPT_CHARS / 4;
 
 /// Byte-order marks: of UTF-8, and of both forms of UTF-16.
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
@@ -48,8 +48,10 @@ pub fn excerpt(bytes: &[u8]) -> String {
 #[doc(hidden)]
 pub fn differ_early(one: &[u8], other: &[u8]) -> bool {
     let is_whole = |value: &[u8]| !excerpt(value).ends_with('…');
-    let is_early =
-        same_bytes(one, other) <= EXCERPT_CHARS - CONTEXT_BYTES || (is_whole(one) && is_whole(other));
+    // A character has up to four bytes, so this is enough to tell.
+    let same = &one[..same_bytes(one, other).min(4 * EXCERPT_CHARS)];
+    let same_chars = String::from_utf8_lossy(same).chars().count();
+    let is_early = same_chars <= EXCERPT_CHARS - CONTEXT_CHARS || (is_whole(one) && is_whole(other));
     is_early && excerpt(one) != excerpt(other)
 }
 
@@ -69,18 +71,20 @@ pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
 
 /// The difference may be a line break or a byte that is no text, so these are escaped.
 fn excerpt_around(value: &[u8], at: usize) -> String {
-    let mut start = at.saturating_sub(CONTEXT_BYTES);
-    let mut end = value.len().min(at + EXCERPT_CHARS - CONTEXT_BYTES);
-    let shown = match std::str::from_utf8(value) {
+    const AFTER: usize = EXCERPT_CHARS - CONTEXT_CHARS;
+    let (start, end, shown) = match std::str::from_utf8(value) {
         Ok(text) => {
-            start = text.floor_char_boundary(start);
-            end = text.ceil_char_boundary(end);
-            // Another backslash before a quote or a backslash would look like a part of the value.
-            let escape =
-                |letter: char| letter.escape_debug().skip(usize::from(matches!(letter, '"' | '\'' | '\\')));
-            text[start..end].chars().flat_map(escape).collect()
+            let at = text.floor_char_boundary(at);
+            let start = text[..at].char_indices().nth_back(CONTEXT_CHARS - 1).map_or(0, |(start, _)| start);
+            let end = text[at..].char_indices().nth(AFTER).map_or(text.len(), |(length, _)| at + length);
+            // A backslash before a quote would look like a part of the value.
+            let escaped = text[start..end].escape_debug().to_string();
+            (start, end, escaped.replace("\\\"", "\"").replace("\\'", "'"))
         }
-        Err(_) => value[start..end].escape_ascii().to_string(),
+        Err(_) => {
+            let (start, end) = (at.saturating_sub(CONTEXT_CHARS), value.len().min(at + AFTER));
+            (start, end, value[start..end].escape_ascii().to_string())
+        }
     };
     let dots = |is_cut| if is_cut { "…" } else { "" };
     format!("{}{shown}{}", dots(start > 0), dots(end < value.len()))
@@ -139,6 +143,16 @@ mod tests {
             let [old, new] = excerpts(value("old word").as_bytes(), value("new word").as_bytes());
             assert!(old.contains("old word") && new.contains("new word"), "{old} → {new}");
         }
+    }
+
+    #[test]
+    fn excerpts_keep_combining_marks_and_tell_a_line_break_from_its_escape() {
+        let [old, _] = excerpts(format!("{}a", "नमस्ते ".repeat(20)).as_bytes(), "नमस्ते ".repeat(20).as_bytes());
+        assert!(old.ends_with("नमस्ते नमस्ते a"), "{old}");
+
+        let [old, new] = ["\n", "\\n"].map(|end| format!("{}{end}", "x".repeat(100)));
+        let [old, new] = excerpts(old.as_bytes(), new.as_bytes());
+        assert_ne!(old, new);
     }
 
     #[test]

@@ -83,6 +83,6 @@ pub mod internal {
     pub use crate::kv::Authorship;
     pub use crate::one_cluster::ANOTHER_CLUSTER;
     pub use crate::password::{should_retry, should_retry_login};
-    pub use crate::prefix_history::{KeyChange, PrefixHistory, revisions_with_changes};
+    pub use crate::prefix_history::{KeyChange, PrefixHistory, RevisionSummary};
     pub use crate::wire_text::{is_disk_full, is_leaderless, is_permission_denied, is_refusal};
 }

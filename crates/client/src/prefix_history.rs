@@ -1,7 +1,7 @@
 //! The recent changes of all keys with a prefix.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::Response;
@@ -36,6 +36,15 @@ pub struct KeyChange {
     pub previous: Option<Value>,
 }
 
+/// The changes of one revision below a prefix.
+#[derive(Debug)]
+pub struct RevisionSummary {
+    pub revision: u64,
+    pub time: Option<SystemTime>,
+    pub user: Option<String>,
+    pub changes: u64,
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PageBody<'a> {
@@ -56,6 +65,16 @@ struct ChangeRow<'a> {
     lease: Option<LeaseId>,
     #[serde(borrow)]
     previous: Option<PreviousValue<'a>>,
+}
+
+#[derive(Deserialize)]
+struct GroupRow {
+    omitted: Option<Omitted>,
+}
+
+#[derive(Deserialize)]
+struct Omitted {
+    changes: u64,
 }
 
 #[derive(Deserialize)]
@@ -100,34 +119,46 @@ impl PrefixHistory {
     }
 }
 
-/// Those of the revisions that have changed a key with this prefix. Fails if some of them are compacted.
-pub async fn revisions_with_changes(
-    client: &Client,
-    prefix: &str,
-    revisions: RangeInclusive<u64>,
-) -> Result<BTreeSet<u64>, Error> {
-    let (first, last) = revisions.into_inner();
-    let target = history_of(prefix)?.with("group", true).with("excerpts", true).with("limit", 1000);
-    let target = target.with("since", first - 1).with("min_revision", last);
-    let mut cursor = Some((last + 1).to_string());
-    let mut cluster = Cluster::default();
-    let mut changed = BTreeSet::new();
+impl RevisionSummary {
+    /// Reads the newest `limit` of those revisions that have changed a key with this prefix. Also returns the revision
+    /// before which changes may be missing.
+    pub async fn read(
+        client: &Client,
+        prefix: &str,
+        revisions: RangeInclusive<u64>,
+        limit: usize,
+    ) -> Result<(Vec<Self>, u64), Error> {
+        let (first, last) = revisions.into_inner();
+        let target =
+            history_of(prefix)?.with("group", true).with("excerpts", true).with("limit", limit.min(1000));
+        let target = target.with("since", first.saturating_sub(1)).with("min_revision", last);
+        let mut cursor = Some((last + 1).to_string());
+        let mut cluster = Cluster::default();
+        let (mut summaries, mut oldest) = (Vec::<Self>::new(), 0);
 
-    while let Some(before) = cursor {
-        let response = ask_a_newer_node(client, &target.clone().with("cursor", before), &cluster).await?;
-        cluster.learn(response.headers());
+        while let Some(before) = cursor.filter(|_| summaries.len() < limit) {
+            let response = ask_a_newer_node(client, &target.clone().with("cursor", before), &cluster).await?;
+            cluster.learn(response.headers());
 
-        let page: PageBody = parse(&response)?;
-        if page.oldest_revision > first {
-            return Err(unexpected_reply(&response, format!("revision {first} is compacted")));
+            let page: PageBody = parse(&response)?;
+            for row in page.versions {
+                let summary = Self::of_row(row).map_err(|why| unexpected_reply(&response, why))?;
+                match summaries.last_mut().filter(|last| last.revision == summary.revision) {
+                    Some(last) => last.changes += summary.changes,
+                    None => summaries.push(summary),
+                }
+            }
+            oldest = oldest.max(page.oldest_revision);
+            cursor = page.cursor;
         }
-        for row in page.versions {
-            changed
-                .insert(read_change(row).map_err(|why| unexpected_reply(&response, why))?.version.revision);
-        }
-        cursor = page.cursor;
+        Ok((summaries, oldest))
     }
-    Ok(changed)
+
+    fn of_row(json: &RawValue) -> Result<Self, String> {
+        let KeyChange { version: KeyVersion { revision, time, .. }, author, .. } = read_change(json)?;
+        let GroupRow { omitted } = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
+        Ok(Self { revision, time, user: author.user, changes: 1 + omitted.map_or(0, |it| it.changes) })
+    }
 }
 
 fn history_of(prefix: &str) -> Result<Target, Error> {

@@ -71,30 +71,35 @@ pub struct Revert {
     has_ended: bool,
     cluster: Cluster,
     places: u64,
-    already_reverted: u64,
+    already_reverted: Vec<Key>,
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
 struct PartBody {
     since: u64,
     next: Option<String>,
     changes: Vec<DifferenceRow>,
     #[serde(default)]
     places: u64,
-    #[serde(default)]
-    already_reverted: u64,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct DifferenceRow {
-    action: RevertAction,
+    action: RowAction,
     key: String,
     key_encoding: Option<Encoding>,
     from: Option<String>,
     to: Option<String>,
     lease: Option<LeaseId>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum RowAction {
+    AlreadyReverted,
+    #[serde(untagged)]
+    Other(RevertAction),
 }
 
 impl Client {
@@ -120,7 +125,7 @@ impl Client {
             has_ended: false,
             cluster: Cluster::default(),
             places: 0,
-            already_reverted: 0,
+            already_reverted: Vec::new(),
         }
     }
 
@@ -143,14 +148,14 @@ impl Revert {
         self.places
     }
 
-    /// The number of keys that an undo has left out so far, because they are in their earlier state again.
-    pub fn already_reverted(&self) -> u64 {
-        self.already_reverted
+    /// The keys that an undo has left out so far, because they are in their earlier state again.
+    pub fn already_reverted(&self) -> &[Key] {
+        &self.already_reverted
     }
 
     /// Begins again at the first part, and from now on writes each part. The preview must have begun.
     pub fn confirm(self) -> Self {
-        Self { writes: true, cursor: None, has_ended: false, already_reverted: 0, ..self }
+        Self { writes: true, cursor: None, has_ended: false, already_reverted: Vec::new(), ..self }
     }
 
     /// Returns the next part, or `None` at the end. After an error, even [`Error::Unknown`], call this function
@@ -172,15 +177,19 @@ impl Revert {
         })?;
 
         self.cluster.learn(response.headers());
-        let PartBody { since, next, changes, places, already_reverted } = parse(&response)?;
-        let read = |DifferenceRow { action, key, key_encoding, from, to, lease }| {
+        let PartBody { since, next, changes, places } = parse(&response)?;
+        let (mut differences, mut already_reverted) = (Vec::new(), Vec::new());
+        for DifferenceRow { action, key, key_encoding, from, to, lease } in changes {
             let key = rows::key(key, key_encoding).map_err(|why| unexpected_reply(&response, why))?;
-            Ok(Difference { key, action, from, to, lease })
-        };
-        let differences = changes.into_iter().map(read).collect::<Result<_, Error>>()?;
+            match action {
+                RowAction::AlreadyReverted => already_reverted.push(key),
+                RowAction::Other(action) => differences.push(Difference { key, action, from, to, lease }),
+            }
+        }
+
         (self.since, self.has_ended, self.cursor) = (Some(since), next.is_none(), next);
         self.places += places;
-        self.already_reverted += already_reverted;
+        self.already_reverted.extend(already_reverted);
         Ok(Some(differences))
     }
 }

@@ -2,12 +2,13 @@
 //! and who made it.
 
 mod prefix;
+mod summary;
 mod table;
 
 use std::time::SystemTime;
 
 use bellwether_base::history::ChangeId;
-use bellwether_client::internal::{Authorship, PrefixHistory};
+use bellwether_client::internal::{Authorship, PrefixHistory, RevisionSummary};
 use bellwether_client::{Client, KeyVersion, ReadOptions};
 
 use self::table::Line;
@@ -73,7 +74,7 @@ impl History {
     pub fn run(self) -> Result<(), Failure> {
         let limit = usize::from(self.limit);
         if self.prefix {
-            return prefix::print(&self.read_prefix(limit + 1)?, limit, self.format.format());
+            return self.list_prefix(limit);
         }
         if self.before.is_some_and(|before| before.sub > 0) {
             return Err(Failure::usage("for one key, --before must be a revision"));
@@ -124,14 +125,28 @@ impl History {
         })
     }
 
-    fn read_prefix(&self, limit: usize) -> Result<PrefixHistory, Failure> {
+    fn list_prefix(&self, limit: usize) -> Result<(), Failure> {
+        let format = self.format.format();
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
-            return Ok(backup.prefix_history(&self.key, limit, self.before, self.skip_leased)?);
+            let history = backup.prefix_history(&self.key, limit + 1, self.before, self.skip_leased)?;
+            return prefix::print(&history, limit, format);
         }
+
         let client = self.local.client(&self.endpoints)?;
         endpoints::run(Call::Read, async {
             let cursor = self.end(&client).await?.map(|before| before.to_string());
-            Ok(PrefixHistory::read(&client, &self.key, limit, cursor, self.skip_leased).await?)
+            let history =
+                PrefixHistory::read(&client, &self.key, limit + 1, cursor, self.skip_leased).await?;
+            prefix::print(&history, limit, format)?;
+
+            if let Some(cut) = prefix::cut_revision(&history, limit).filter(|_| format == Format::Table) {
+                // The list itself is printed, so a failure here is no failure of the command.
+                let read = RevisionSummary::read(&client, &self.key, 1..=cut, summary::REVISIONS).await;
+                read.ok()
+                    .and_then(|(revisions, _)| summary::of(&revisions))
+                    .inspect(|text| output::note(text));
+            }
+            Ok(())
         })
     }
 

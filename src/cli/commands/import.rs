@@ -7,18 +7,19 @@ mod source;
 mod undo;
 mod writes;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::iter;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use bellwether_client::{Client, KeyRange, ReadOptions, WriteOptions};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use indicatif::ProgressBar;
 
 use self::etcd::Mirror;
 use self::source::{Names, Source};
-use self::undo::WrittenRevisions;
+use self::undo::UndoRecord;
 use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
@@ -36,6 +37,8 @@ use bellwether_formats::{Entry, FileFormat, Kinds, Objects};
 const MAX_CONCURRENT_BATCHES: usize = 8;
 /// The timeout for writing a batch. It is longer than any election.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// After a signal, the transactions in flight get this long to name their revisions.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -148,22 +151,7 @@ impl Import {
         };
         let mut source =
             Source::open(&self.file, self.format, objects, self.document.map(usize::from), self.prefix())?;
-        let call = if self.dry_run { Call::Read } else { Call::Write };
-        let written = RefCell::default();
-        let tally = endpoints::block_on(async {
-            let signals = &mut Signals::ending()?;
-            let tally =
-                endpoints::until_signal_with(signals, call, self.import(&client, &mut source, &written))
-                    .await;
-            // An import that has failed halfway may need its undo most.
-            let written = written.take();
-            let _ = endpoints::until_signal_with(signals, Call::Read, async {
-                written.note(&client, self.prefix()).await;
-                Ok(())
-            })
-            .await;
-            tally
-        });
+        let tally = endpoints::block_on(self.import_until_signal(&client, &mut source));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         if tally.ephemeral > 0 {
             output::note(format_args!(
@@ -229,11 +217,37 @@ impl Import {
         self.into.as_deref().unwrap_or_default()
     }
 
+    /// An import that ends halfway may need its undo most, so the command for that is printed in any case.
+    async fn import_until_signal(&self, client: &Client, source: &mut Source) -> Result<Tally, Failure> {
+        let call = if self.dry_run { Call::Read } else { Call::Write };
+        let signals = &mut Signals::ending()?;
+        let (undo, is_stopping) = (UndoRecord::default(), Cell::new(false));
+
+        let tally = {
+            let mut import = pin!(self.import(client, source, &undo, &is_stopping));
+            match endpoints::until_signal_with(signals, call, async { Ok(import.as_mut().await) }).await {
+                Ok(tally) => tally,
+                Err(interrupted) => {
+                    is_stopping.set(true);
+                    if undo.is_in_doubt() {
+                        let _ = tokio::time::timeout(STOP_TIMEOUT, import).await;
+                    }
+                    Err(interrupted)
+                }
+            }
+        };
+
+        // A further signal only cuts the note short.
+        let _ = endpoints::until_signal_with(signals, call, undo.note(client, self.prefix()).map(Ok)).await;
+        tally
+    }
+
     async fn import(
         &self,
         client: &Client,
         source: &mut Source,
-        written: &RefCell<WrittenRevisions>,
+        undo: &UndoRecord,
+        is_stopping: &Cell<bool>,
     ) -> Result<Tally, Failure> {
         source.match_existing(client).await?;
         let names = &source.names()?;
@@ -253,18 +267,31 @@ impl Import {
             variables: &source.variables,
             quotes: RefCell::default(),
             includes_leased: self.permanent,
-            written,
+            undo,
+            is_stopping,
             bar,
         };
         let mut tally = Tally::default();
         let put = |batch: Result<_, Failure>| async { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
         let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
-        let mut batches = futures::stream::iter(batches(source.entries()?)).map(put).buffered(at_once);
-        while let Some(batch) = batches.next().await {
-            tally.add(batch?);
+        let wanted = batches(source.entries()?).take_while(|_| !is_stopping.get());
+        let mut outcomes = futures::stream::iter(wanted).map(put).buffered(at_once);
+
+        // The batches in flight end even after a failure, because the undo must know their revisions.
+        let mut first_failure = None;
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                Ok(batch) => tally.add(batch),
+                Err(failure) => {
+                    is_stopping.set(true);
+                    first_failure.get_or_insert(failure);
+                }
+            }
         }
-        drop(batches);
+        drop(outcomes);
+        first_failure.map_or_else(|| writes.require_running(), Err)?;
+
         if self.delete {
             tally.add(self.delete_others(&writes, names).await?);
         }

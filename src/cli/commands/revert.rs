@@ -15,7 +15,6 @@ use bellwether_client::{Client, Condition, Entry, KeyValue, LeaseId, ReadOptions
 use serde_json::json;
 
 use self::from_backup::BackupRevert;
-pub(super) use self::only::Revisions;
 use self::only::Undo;
 use self::prefix::{Goal, PrefixRevert};
 use crate::cli::child::Signals;
@@ -23,6 +22,7 @@ use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
+use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::{Exit, Failure};

@@ -12,6 +12,8 @@ use crate::cli::connect::every_member;
 use crate::cli::ui::log_format::{describe, oldest_reader};
 use crate::cli::ui::output::{self, FormatArgs};
 
+/// The first log format in which the history has authors.
+const WITH_AUTHORS: u32 = 7;
 const OLDER_CLUSTER: &str = "the cluster runs an older version than this command";
 
 #[derive(Debug, clap::Args)]
@@ -43,6 +45,9 @@ impl Upgrade {
         };
         if format.newest < BATCH_FORMAT {
             output::note(format_args!("This is about an earlier upgrade, because {OLDER_CLUSTER}"));
+        }
+        if (format.in_use + 1..=format.newest).contains(&WITH_AUTHORS) {
+            output::note("The history records authors only once the upgrade is finished.");
         }
         match self.action {
             _ if self.format.format().is_json() => output::json(&json!({

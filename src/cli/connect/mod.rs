@@ -8,4 +8,5 @@ pub mod every_member;
 pub mod follow;
 pub mod from;
 pub mod ranges;
+pub mod revisions;
 pub mod source;

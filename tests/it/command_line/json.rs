@@ -25,7 +25,7 @@ async fn the_state_of_a_cluster_and_of_its_backup() {
     assert_eq!(usage["parts"], json!([{"prefix": "app/", "keys": 1, "bytes": 6}]));
 
     let upgrade = as_json(&format!("upgrade status {endpoint}"));
-    assert_eq!((&upgrade["rollbackPossible"], &upgrade["oldestVersion"]), (&json!(false), &json!("0.5.0")));
+    assert_eq!((&upgrade["rollbackPossible"], &upgrade["oldestVersion"]), (&json!(false), &json!("0.10.0")));
 
     let dir = tempfile::tempdir().expect("a directory");
     let backup = dir.path().join("backup.db").display().to_string();

@@ -6,7 +6,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-use super::user::User;
+use super::user::{ScriptOutput, User};
+use crate::support::{WAIT_TIMEOUT, eventually};
 
 type State = BTreeMap<String, u64>;
 
@@ -125,7 +126,9 @@ async fn a_third_user_finds_who_did_what_and_undoes_only_the_import() {
     assert_eq!(undo_command(&imported.stderr), "bellwether revert --prefix config/ --only 3..5");
     run("$'bob\\e[2J'", "for key in k00002 new other; do bellwether put config/$key 99; done").await;
 
-    let listed = run("carol", "bellwether history --prefix config/ --limit 4").await.out;
+    let ScriptOutput { out: listed, stderr, .. } =
+        run("carol", "bellwether history --prefix config/ --limit 4").await;
+    assert!(stderr.contains("  3..5: 300 keys by alice\n  2: 1 key"), "{stderr}");
     let users: Vec<_> = listed.lines().filter_map(|line| line.split(' ').next_back()).collect();
     assert_eq!(users, ["USER", r"bob\u001b[2J", r"bob\u001b[2J", r"bob\u001b[2J", "alice"]);
     let one_key = run("carol", "bellwether history config/k00001 --output json").await.out;
@@ -136,6 +139,12 @@ async fn a_third_user_finds_who_did_what_and_undoes_only_the_import() {
         "bellwether snapshot save b.db >&2; bellwether history --prefix config/ --limit 4 --from b.db",
     );
     assert_eq!(saved.await.out, listed);
+
+    run("root", "bellwether role add viewer; bellwether role grant-permission viewer read config/ --prefix")
+        .await;
+    run("root", "bellwether user add dan < password; bellwether user grant-role dan viewer").await;
+    let refused = run("dan", undo_command(&imported.stderr)).await;
+    assert!(refused.code == Some(7) && refused.stderr.contains("lacks a permission"), "{refused:?}");
 
     let undone = run("carol", undo_command(&imported.stderr)).await;
     assert_eq!((undone.code, named_conflicts(&undone.stderr)), (Some(4), vec!["config/k00002"]));
@@ -200,4 +209,51 @@ async fn a_line_shows_the_part_that_changed_and_why_a_key_has_vanished() {
     assert!(user.run_ok("bellwether history gone").await.out.contains("deleted (lease expired)"));
     assert_eq!(user.node.get(0, "/v1/history/gone").await.json()["versions"][0]["expired"], true);
     assert!(user.run("bellwether history c").await.stderr.contains("`bellwether history --prefix -- c`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_undo_of_an_interrupted_import_leaves_none_of_its_keys() {
+    let user = User::new().await;
+    user.write("bad.json", file_of(50_000));
+
+    for folder in ["a/", "b/", "c/"] {
+        let import = user.start(&format!("exec bellwether import bad.json --into {folder}"));
+        let first_key = format!("/key/{folder}k00000");
+        eventually(WAIT_TIMEOUT, || async {
+            (user.node.get(0, &first_key).await.status == 200)
+                .then_some(())
+                .ok_or_else(|| "no key yet".to_owned())
+        })
+        .await;
+        user.run_ok(&format!("kill -INT {}", import.id().expect("it runs"))).await;
+
+        let interrupted = ScriptOutput::of(import).await;
+        assert_eq!(interrupted.code, Some(130), "{interrupted:?}");
+        user.run_ok(undo_command(&interrupted.stderr)).await;
+        assert_eq!(
+            user.run_ok(&format!("bellwether ls {folder} --count")).await.out,
+            "0\n",
+            "{interrupted:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_that_cannot_be_right_is_refused_with_advice() {
+    let user = User::new().await;
+    for (key, value) in [("a/k", "0"), ("a/k", "1"), ("z", "0"), ("a/k", "0"), ("z", "0"), ("a/k", "2")] {
+        user.put(key, value).await;
+    }
+
+    // Revision 5 has undone 3, so undoing both one by one would bring the 1 back.
+    for (script, code, advice) in [
+        ("bellwether revert --prefix a/ --only 3,5", 2, "more than one of these ranges"),
+        ("bellwether revert --prefix a/ --only 5,7", 2, "more than one of these ranges"),
+        ("bellwether revert --prefix a/ --only 99", 2, "lists the revisions"),
+        ("bellwether compact --at 7 --yes; bellwether revert --prefix a/ --only 7", 1, "only a backup has"),
+    ] {
+        let refused = user.run(script).await;
+        assert!(refused.code == Some(code) && refused.stderr.contains(advice), "{script}: {refused:?}");
+    }
+    assert_eq!(user.node.get(0, "/key/a/k").await.etag(), Some(7));
 }

@@ -69,7 +69,7 @@ pub struct RevertedPart {
     /// The store's revision after the part.
     pub revision: Revision,
     /// See [`Session::mark_later_changes`].
-    pub already_reverted: u64,
+    pub already_reverted: Vec<Bytes>,
 }
 
 /// A key whose value or lease differs between the two revisions. `None` means that it did not exist.
@@ -207,16 +207,16 @@ impl Session {
     }
 
     /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are in their
-    /// target state. Those leave the part, and their number is returned.
+    /// target state. Those leave the part, and are returned.
     #[doc(hidden)]
-    pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<u64> {
-        let mut already_reverted = 0;
+    pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<Vec<Bytes>> {
+        let mut already_reverted = Vec::new();
         for mut difference in std::mem::take(&mut part.differences) {
             if let Some(later) = self.change_after(part.since, &difference.key)? {
                 // Its value was read, and may be long.
                 pace.next_step().await;
                 if is_same(later.kv.as_ref(), difference.at_target.as_ref()) {
-                    already_reverted += 1;
+                    already_reverted.push(difference.key);
                     continue;
                 }
                 difference.action = RevertAction::Conflict;
@@ -265,7 +265,8 @@ impl Session {
     ) -> Result<RevertedPart> {
         for _ in 0..ATTEMPTS {
             let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
-            let already_reverted = if is_undo { self.mark_later_changes(&mut part, pace).await? } else { 0 };
+            let already_reverted =
+                if is_undo { self.mark_later_changes(&mut part, pace).await? } else { Vec::new() };
             // A caller who may write only some of the keys is refused before the first part, not halfway.
             self.read_authorized("revert", Access::Write(&query.range), |_| {
                 self.mark_deleted_again(&mut part)

@@ -31,7 +31,7 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
     }
     match shown.last().zip(older.first()) {
         // A script that continued with the revision would miss changes, so every format gets this note.
-        Some((last, next)) if last.version.revision == next.version.revision => output::note(format_args!(
+        Some((last, _)) if cut_revision(history, limit).is_some() => output::note(format_args!(
             "Revision {0} has more changes. To continue, add --before {1}; to skip them, add --before {0}",
             last.version.revision, last.cursor
         )),
@@ -44,6 +44,12 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
         None => {}
     }
     Ok(())
+}
+
+/// The revision inside which a list of this length ends.
+pub(super) fn cut_revision(history: &PrefixHistory, limit: usize) -> Option<u64> {
+    let [last, next] = history.changes.get(limit - 1..=limit)? else { return None };
+    Some(last.version.revision).filter(|revision| *revision == next.version.revision)
 }
 
 fn line(KeyChange { key, version, author, previous, lease, .. }: &KeyChange) -> Line<'_, 2> {

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use bellwether_base::diff::{ChangedFields, first_difference};
-use bellwether_base::text::{EXCERPT_CHARS, differ_early};
+use bellwether_base::text::{EXCERPT_CHARS, differ_early, truncated};
 use bellwether_client::internal::Authorship;
 use bellwether_client::{KeyVersion, Value};
 
@@ -34,7 +34,7 @@ pub(super) fn of<const N: usize>(head: [&str; N], lines: Vec<Line<'_, N>>) -> St
 
     let lines = std::iter::once((head, "USER")).chain(lines).map(|(mut cells, user): (Vec<String>, _)| {
         if has_users {
-            cells.insert(user_column, output::cell(user).into_owned());
+            cells.insert(user_column, output::cell(&truncated(user)).into_owned());
         }
         cells
     });

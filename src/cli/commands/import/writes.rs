@@ -5,17 +5,17 @@
 //! stays as it is, and the others are retried. The batch is also read again if no response arrives, and keys that have
 //! the desired value by then count as written.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use bellwether_client::{Client, Compare, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
+use bellwether_client::{Client, Compare, Error, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
 use indicatif::ProgressBar;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::quotes::AddedQuotes;
-use super::undo::WrittenRevisions;
+use super::undo::UndoRecord;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 use crate::cli::ui::preview::{Difference, Preview};
@@ -160,7 +160,9 @@ pub struct Writes<'a> {
     pub variables: &'a BTreeMap<String, String>,
     pub quotes: RefCell<AddedQuotes>,
     pub includes_leased: bool,
-    pub written: &'a RefCell<WrittenRevisions>,
+    pub undo: &'a UndoRecord,
+    /// Once this is set, no further transaction is sent.
+    pub is_stopping: &'a Cell<bool>,
     pub bar: ProgressBar,
 }
 
@@ -241,36 +243,42 @@ impl Writes<'_> {
         Ok(tally)
     }
 
+    pub fn require_running(&self) -> Result<(), Failure> {
+        if self.is_stopping.get() { Err(Failure::error("the import was stopped")) } else { Ok(()) }
+    }
+
     async fn write(&self, mut changes: Vec<Change>, tally: &mut Tally) -> Result<(), Failure> {
         let mut retries = RETRIES;
         while !changes.is_empty() {
             let add = |txn: Txn, change: &Change| txn.when(change.condition()).then(change.operation());
             let txn = changes.iter().fold(Txn::new(), add);
-            match self.client.txn(&txn, &self.options).await {
+            self.require_running()?;
+            self.undo.begin(changes.iter().map(|change| change.key.as_str()));
+            let outcome = self.client.txn(&txn, &self.options).await;
+            if !matches!(outcome, Err(Error::Unknown { .. })) {
+                self.undo.end(
+                    outcome.as_ref().ok().filter(|reply| reply.succeeded).and_then(|reply| reply.revision),
+                );
+            }
+
+            match outcome {
                 Ok(reply) if reply.succeeded => {
-                    for change in &changes {
-                        tally.count(change);
-                        reply
-                            .revision
-                            .inspect(|revision| self.written.borrow_mut().add(*revision, &change.key));
-                    }
+                    changes.iter().for_each(|change| tally.count(change));
                     return Ok(());
                 }
                 Ok(_) => {}
                 Err(error) if error.is_temporary() && retries > 0 => retries -= 1,
                 Err(error) => return Err(error.into()),
             }
-            changes = self.without_conflicts(changes, retries < RETRIES, tally).await?;
+            changes = self.without_conflicts(changes, tally).await?;
         }
         Ok(())
     }
 
-    /// Returns the changes that are neither applied nor in conflict. Unless an attempt `may_be_applied`, a key that has
-    /// its value by now got it from somebody else.
+    /// Returns the changes that are neither applied nor in conflict.
     async fn without_conflicts(
         &self,
         changes: Vec<Change>,
-        may_be_applied: bool,
         tally: &mut Tally,
     ) -> Result<Vec<Change>, Failure> {
         let now = self.read(changes.iter().map(|change| change.key.as_str())).await?;
@@ -279,9 +287,6 @@ impl Writes<'_> {
             let revision = now.as_ref().map(|now| now.revision);
             if change.is_applied(now.as_ref()) {
                 tally.count(&change);
-                if let Some(revision) = revision.filter(|_| may_be_applied) {
-                    self.written.borrow_mut().add(revision, &change.key);
-                }
             } else if revision == change.revision() {
                 rest.push(change);
             } else {

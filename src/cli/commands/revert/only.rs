@@ -1,137 +1,101 @@
-//! `bellwether revert --only`: the revisions to undo, and one revert for each range of them.
+//! `bellwether revert --only`: one revert for each range of revisions.
 
-use std::fmt::{self, Display, Formatter};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
-use bellwether_client::{Client, Revert};
+use bellwether_client::{Client, Error, Key, Revert, RevertAction};
 
 use super::prefix::{Difference, PartError, Parts};
+use crate::cli::Failure;
+use crate::cli::connect::revisions::Revisions;
+use crate::cli::ui::output;
 
-/// The revision of the first write to an empty store.
-const FIRST_WRITE: u64 = 2;
-
-/// Revisions as users write them: `106`, `106..108` or `106,108..110`. The ranges ascend, and do not touch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Revisions(Vec<RangeInclusive<u64>>);
-
-impl Revisions {
-    pub fn ranges(&self) -> &[RangeInclusive<u64>] {
-        &self.0
-    }
-
-    /// Such as `revision 106` or `revisions 106..108`.
-    pub fn describe(&self) -> String {
-        match self.ranges() {
-            [one] if one.start() == one.end() => format!("revision {self}"),
-            _ => format!("revisions {self}"),
-        }
-    }
-}
-
-impl FromIterator<RangeInclusive<u64>> for Revisions {
-    fn from_iter<I: IntoIterator<Item = RangeInclusive<u64>>>(ranges: I) -> Self {
-        let mut ranges = Vec::from_iter(ranges);
-        ranges.sort_by_key(|range| *range.start());
-        ranges.dedup_by(|later, earlier| {
-            let touches = *later.start() <= earlier.end().saturating_add(1);
-            if touches {
-                *earlier = *earlier.start()..=*earlier.end().max(later.end());
-            }
-            touches
-        });
-        Self(ranges)
-    }
-}
-
-impl FromStr for Revisions {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.split(',').map(parse_range).collect()
-    }
-}
-
-fn parse_range(text: &str) -> Result<RangeInclusive<u64>, &'static str> {
-    let (first, last) = text.split_once("..").unwrap_or((text, text));
-    match (first.trim().parse(), last.trim().parse()) {
-        (Ok(first), Ok(last)) if first > last => {
-            Err("a range begins with its older revision, as in 106..108")
-        }
-        (Ok(..FIRST_WRITE), Ok(_)) => Err("the first change has revision 2"),
-        (Ok(first), Ok(last)) => Ok(first..=last),
-        _ => Err("expected a revision such as 106, a range such as 106..108, or a list such as 106,108"),
-    }
-}
-
-impl Display for Revisions {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let ranges = self.0.iter().map(|range| match (range.start(), range.end()) {
-            (first, last) if first == last => first.to_string(),
-            (first, last) => format!("{first}..{last}"),
-        });
-        f.write_str(&ranges.collect::<Vec<_>>().join(","))
-    }
-}
-
-/// Undoes the oldest range first. It leaves every key that a newer range has changed, so no range writes a key that a
-/// later one looks at, and the preview of each stays true.
+/// Undoes each range by itself, the oldest first. That would be wrong for a key that two of them have changed: undoing
+/// the second would bring back the value of the first. So the preview refuses such a list.
 pub struct Undo {
-    reverts: Vec<Revert>,
-    /// The number of `reverts` that have ended.
+    ranges: Vec<(RangeInclusive<u64>, Revert)>,
+    /// The number of ranges that have ended.
     ended: usize,
+    /// The keys of the ranges so far that were changed again, which a later range may have done. `None` after the preview.
+    changed_again: Option<BTreeSet<Key>>,
 }
 
 impl Undo {
     pub fn new(client: &Client, prefix: &str, revisions: &Revisions) -> Self {
-        let reverts = revisions.ranges().iter().map(|range| client.preview_undo(prefix, range.clone()));
-        Self { reverts: reverts.collect(), ended: 0 }
+        let ranges = revisions
+            .ranges()
+            .iter()
+            .map(|range| (range.clone(), client.preview_undo(prefix, range.clone())));
+        Self { ranges: ranges.collect(), ended: 0, changed_again: Some(BTreeSet::new()) }
     }
+}
+
+/// The node's own hints are about its parameters, which the user has not typed.
+fn explain(error: Error, range: &RangeInclusive<u64>) -> PartError {
+    let (before, last) = (range.start() - 1, range.end());
+    let hint = match &error {
+        Error::Invalid { message, .. } if message.contains("unknown parameter") => format!(
+            "this node is too old for --only. `--at {before} --since {last}` does the same, but its preview does not show conflicts"
+        ),
+        Error::Invalid { message, .. } if message.to_lowercase().contains("future") => {
+            "`bellwether history` with --prefix lists the revisions".to_owned()
+        }
+        Error::Compacted { .. } => {
+            format!("the undo needs the state at revision {before}, which only a backup has now; see --from")
+        }
+        _ => return error.into(),
+    };
+    PartError::from(error).hint(hint)
+}
+
+fn changed_twice(key: &Key) -> PartError {
+    let key = output::cell(&key.to_string()).into_owned();
+    let failure = Failure::usage(format!(
+        "{key} was changed in more than one of these ranges, so nothing was reverted"
+    ));
+    failure.hint("undo one range that covers them, such as 106..108 instead of 106,108").into()
 }
 
 impl Parts for Undo {
     const AFTER_COMPACTION: &str = Revert::AFTER_COMPACTION;
 
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
-        while let Some(revert) = self.reverts.get_mut(self.ended) {
-            match Parts::next(revert).await? {
-                None => self.ended += 1,
-                part => return Ok(part),
+        while let Some((range, revert)) = self.ranges.get_mut(self.ended) {
+            let known = revert.already_reverted().len();
+            let Some(part) = revert.next().await.map_err(|error| explain(error, range))? else {
+                self.ended += 1;
+                continue;
+            };
+
+            if let Some(changed_again) = &mut self.changed_again {
+                let reverted = &revert.already_reverted()[known..];
+                if let Some(key) =
+                    part.iter().map(|it| &it.key).chain(reverted).find(|key| changed_again.contains(key))
+                {
+                    return Err(changed_twice(key));
+                }
+                let conflicts = part.iter().filter(|it| it.action == RevertAction::Conflict);
+                changed_again.extend(conflicts.map(|it| &it.key).chain(reverted).cloned());
             }
+            return Ok(Some(part.into_iter().map(Difference::from).collect()));
         }
         Ok(None)
     }
 
     fn since(&self) -> Option<u64> {
-        self.reverts.last().and_then(Revert::since)
+        self.ranges.last().map(|(range, _)| *range.end())
     }
 
     fn places(&self) -> u64 {
-        self.reverts.iter().map(Revert::places).sum()
+        self.ranges.iter().map(|(_, revert)| revert.places()).sum()
     }
 
     fn already_reverted(&self) -> u64 {
-        self.reverts.iter().map(Revert::already_reverted).sum()
+        self.ranges.iter().map(|(_, revert)| revert.already_reverted().len() as u64).sum()
     }
 
     fn confirm(self) -> Self {
-        Self { reverts: self.reverts.into_iter().map(Revert::confirm).collect(), ended: 0 }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn revisions_are_sorted_and_joined() {
-        for (typed, meant) in
-            [("7", "7"), ("7..9", "7..9"), ("9, 7,8", "7..9"), ("12,7..10,8..9", "7..10,12")]
-        {
-            assert_eq!(typed.parse::<Revisions>().map(|it| it.to_string()).as_deref(), Ok(meant));
-        }
-        for typed in ["", "1", "0..5", "9..7", "7..", "7-9", "7.1", "7,"] {
-            assert!(typed.parse::<Revisions>().is_err(), "{typed}");
-        }
+        let ranges = self.ranges.into_iter().map(|(range, revert)| (range, revert.confirm()));
+        Self { ranges: ranges.collect(), ended: 0, changed_again: None }
     }
 }

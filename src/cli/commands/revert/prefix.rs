@@ -9,9 +9,9 @@ use bellwether_base::problem::Problem;
 use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
 use serde_json::json;
 
-use super::only::Revisions;
 use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{self, Call};
+use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::ui::preview::{self, Action, Preview};
@@ -39,7 +39,7 @@ impl Goal {
     fn describe(&self) -> String {
         match self {
             Self::State(revision) => format!("to revision {revision}"),
-            Self::Undo(revisions) => format!("of {}", revisions.describe()),
+            Self::Undo(revisions) => format!("in {}", revisions.describe()),
         }
     }
 
@@ -63,11 +63,7 @@ impl Goal {
                     "to overwrite these changes, too, run the command with --at {revision} and without --since"
                 )
             }
-            Self::Undo(_) => {
-                "`bellwether history KEY` shows the later changes, and `bellwether revert KEY REVISION` \
-                overwrites them"
-                    .to_owned()
-            }
+            Self::Undo(_) => "`bellwether history KEY` shows who changed such a key, and to what".to_owned(),
         };
         let message =
             format!("{} changed meanwhile, and not reverted", output::keys(tally.conflicts.len() as u64));
@@ -82,6 +78,14 @@ pub struct Difference {
     pub from: Option<String>,
     pub to: Option<String>,
     pub lease: Option<LeaseId>,
+}
+
+impl From<bellwether_client::Difference> for Difference {
+    fn from(
+        bellwether_client::Difference { key, action, from, to, lease, .. }: bellwether_client::Difference,
+    ) -> Self {
+        Self { key, action, from, to, lease }
+    }
 }
 
 /// A revert, one transaction after the other, with the methods of [`Revert`].
@@ -105,6 +109,18 @@ pub struct PartError {
     has_lost_history: bool,
 }
 
+impl PartError {
+    pub fn hint(self, hint: String) -> Self {
+        Self { failure: self.failure.hint(hint), ..self }
+    }
+}
+
+impl From<Failure> for PartError {
+    fn from(failure: Failure) -> Self {
+        Self { failure, has_lost_history: false }
+    }
+}
+
 impl From<Error> for PartError {
     fn from(error: Error) -> Self {
         Self { has_lost_history: matches!(error, Error::Compacted { .. }), failure: error.into() }
@@ -113,7 +129,7 @@ impl From<Error> for PartError {
 
 impl From<Problem> for PartError {
     fn from(problem: Problem) -> Self {
-        Self { failure: problem.into(), has_lost_history: false }
+        Failure::from(problem).into()
     }
 }
 
@@ -121,14 +137,7 @@ impl Parts for Revert {
     const AFTER_COMPACTION: &str = "the old values of the others are only in backups now; see --from";
 
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
-        let own = |bellwether_client::Difference { key, action, from, to, lease, .. }| Difference {
-            key,
-            action,
-            from,
-            to,
-            lease,
-        };
-        Ok(Revert::next(self).await?.map(|part| part.into_iter().map(own).collect()))
+        Ok(Revert::next(self).await?.map(|part| part.into_iter().map(Difference::from).collect()))
     }
 
     fn since(&self) -> Option<u64> {
@@ -251,6 +260,7 @@ async fn write<P: Parts>(
 ) -> Result<Tally, Failure> {
     let (keys, bar) = (planned.writes(), output::progress(planned.writes()));
     let Tally { conflicts, without_lease, .. } = planned;
+    let known_conflicts = conflicts.len();
     let mut done = Tally { conflicts, without_lease, ..Tally::default() };
     loop {
         let next =
@@ -272,7 +282,7 @@ async fn write<P: Parts>(
         bar.finish_and_clear();
         let is_unknown = matches!(failure.exit(), Exit::Unknown | Exit::Interrupted | Exit::Terminated);
         // Without `--since`, another run would overwrite the conflicts.
-        if done.writes() == 0 && done.conflicts.is_empty() && !is_unknown {
+        if done.writes() == 0 && done.conflicts.len() == known_conflicts && !is_unknown {
             return Err(failure);
         }
         let uncertainty =

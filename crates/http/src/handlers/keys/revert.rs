@@ -1,6 +1,7 @@
 //! `/v1/revert`: `GET` shows a part of the difference between a prefix and its earlier state, and `POST` writes
 //! that part. The node's session has the rules, so the command line and the page only loop over the parts.
 
+use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -16,7 +17,6 @@ use bellwether_base::types::Revision;
 use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery, RevertedPart};
 
 #[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
 pub struct RevertReply {
     /// The revision that the old state is compared with. Pass it in all further requests.
     since: Revision,
@@ -28,15 +28,13 @@ pub struct RevertReply {
     /// In a preview, the number of lock and election keys that differ but are not reverted.
     #[serde(skip_serializing_if = "Option::is_none")]
     places: Option<u64>,
-    /// With `only`, the number of keys that are not listed, because a later change has already reverted them.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    already_reverted: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevertRow {
-    /// `restore`, `change` or `delete`. With `lease-gone` and `conflict`, the key stays as it is.
+    /// `restore`, `change` or `delete`. With `lease-gone` and `conflict`, the key stays as it is, and likewise with
+    /// `already-reverted`, which needs `only`.
     action: &'static str,
     /// The key.
     key: String,
@@ -60,10 +58,13 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     let target = query.target;
     let (session, pace) = (request.session, request.long_reads());
     let (mut part, places) = session.preview_revert(query, pace, request.timeout()).await?;
-    let already_reverted =
-        if request.query.flag(ONLY) { session.mark_later_changes(&mut part, pace).await? } else { 0 };
+    let already_reverted = if request.query.flag(ONLY) {
+        session.mark_later_changes(&mut part, pace).await?
+    } else {
+        Vec::new()
+    };
 
-    let reply = RevertReply::of(request, target, &part, already_reverted).await?;
+    let reply = RevertReply::of(request, target, &part, &already_reverted).await?;
     Ok(request.reply(&RevertReply { places: (places > 0).then_some(places), ..reply }))
 }
 
@@ -105,7 +106,7 @@ pub async fn post(request: &Request<'_>) -> ApiResult {
     let RevertedPart { part, already_reverted, .. } = &written.result;
     // The part is written, so a failure to name the next one must not say that nothing has changed.
     let reply =
-        RevertReply::of(request, target, part, *already_reverted).await.map_err(ApiError::after_write)?;
+        RevertReply::of(request, target, part, already_reverted).await.map_err(ApiError::after_write)?;
     Ok(written.reply(&reply))
 }
 
@@ -126,18 +127,18 @@ impl RevertReply {
         request: &Request<'_>,
         target: Revision,
         part: &RevertPart,
-        already_reverted: u64,
+        already_reverted: &[Bytes],
     ) -> Result<Self, ApiError> {
         let next = match &part.next {
             Some(key) => Some(request.cursor_of(key, &[part.since, target]).await?),
             None => None,
         };
+        let unchanged = already_reverted.iter().map(RevertRow::already_reverted);
         Ok(Self {
             since: part.since,
             next,
-            changes: part.differences.iter().map(RevertRow::of).collect(),
+            changes: part.differences.iter().map(RevertRow::of).chain(unchanged).collect(),
             places: None,
-            already_reverted: (already_reverted > 0).then_some(already_reverted),
         })
     }
 }
@@ -155,6 +156,18 @@ fn excerpts(Difference { at_since, at_target, .. }: &Difference) -> [Option<Stri
 }
 
 impl RevertRow {
+    fn already_reverted(key: &Bytes) -> Self {
+        let (key, key_encoding) = value::show_key(key);
+        Self {
+            action: "already-reverted",
+            key: key.into_owned(),
+            key_encoding,
+            from: None,
+            to: None,
+            lease: None,
+        }
+    }
+
     fn of(difference: &Difference) -> Self {
         let (key, key_encoding) = value::show_key(&difference.key);
         let [from, to] = excerpts(difference);
