@@ -28,7 +28,6 @@ from harness import (
 
 # The commit of version 0.3.0, whose manifest was written by hand.
 RELEASE = "d3958dc"
-RELEASED_CHART = "5898cd97"
 
 
 def lifecycle() -> None:
@@ -154,7 +153,8 @@ def image_tag() -> str:
 def released_chart() -> None:
     """An upgrade from the released chart, which also sets clusterSecret to the generated Secret."""
     old = SCRATCH / "released"
-    run(f"mkdir -p {old} && git archive {RELEASED_CHART} {CHART} | tar -x -C {old}")
+    last_release = run("bash -c 'source bench/releases.sh && echo $LAST_RELEASE'").strip()
+    run(f"mkdir -p {old} && git archive {last_release} {CHART} | tar -x -C {old}")
     create_claim("backups")
     run(f"helm install kv {old}/{CHART} --set backup.claim=backups,image.tag={image_tag()} --wait")
     cluster = Cluster("kv")
