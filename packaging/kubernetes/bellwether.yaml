@@ -17,7 +17,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   maxUnavailable: 1
   selector:
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 ---
 # A node reads the size of its own StatefulSet, to know which members there should be.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -43,7 +43,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 rules:
   - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
   # In a namespace that is being deleted, no pod returns, so none waits for another. This allows only its own.
@@ -59,7 +59,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bellwether}
 subjects: [{kind: ServiceAccount, name: bellwether}]
 ---
@@ -72,7 +72,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   selector:
     app: bellwether
@@ -90,7 +90,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -105,7 +105,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 0.10.0
 spec:
   serviceName: bellwether-members
   replicas: 3
@@ -147,7 +147,7 @@ spec:
                   matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: Exists}]
       containers:
         - name: bellwether
-          image: bellwether:0.9.0
+          image: bellwether:0.10.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
