@@ -186,6 +186,15 @@ def test_a_secret_that_git_may_track_is_refused_in_plain_text(path, name):
     assert run(path, A) == []
 
 
+def test_a_rebuilt_cluster_gets_no_plain_secrets_where_git_tracks_the_old_ones(path):
+    encrypt(path, "secret")
+    run(path, A)
+    sh(path, "rm *")
+    with pytest.raises(Refusal, match="git rm -r --cached"):
+        run(path, A, is_new=True)
+    assert [file.name for file in path.iterdir()] == [".gitignore"]
+
+
 @pytest.mark.parametrize("passwords", [[], PASSWORDS[1:]])
 @pytest.mark.parametrize("name", ["secret", "backup.password", "ca.crt", "ca.key", "a.key", "a.crt"])
 def test_a_missing_or_wrong_vault_password_is_refused(path, name, passwords):

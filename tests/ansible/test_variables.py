@@ -101,3 +101,18 @@ def test_variables_beside_the_importing_playbook_are_not_ignored_in_silence(tmp_
 
     code, output = check(tmp_path, {"bellwether_package": "a.deb", "bellwether_settings": {"max_connections": 9}})
     assert code == 0, output
+
+
+def test_variables_of_other_hosts_and_linked_directories_are_accepted(tmp_path):
+    for directory in ["group_vars/ungrouped", "production"]:
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "group_vars/staging.yml").write_text("bellwether_settings: {max_connections: 9}\n")
+    (tmp_path / "group_vars/ungrouped/kv.yml").write_text("bellwether_backup_keep: 24\n")
+    code, output = check(tmp_path, {"bellwether_package": "a.deb"})
+    assert code == 0, output
+
+    # The host's own variable puts the default back.
+    (tmp_path / "group_vars/all.yml").write_text("bellwether_backup_every: 2h\n")
+    (tmp_path / "production/group_vars").symlink_to("../group_vars")
+    code, output = check(tmp_path, {"bellwether_package": "a.deb"})
+    assert code == 0, output

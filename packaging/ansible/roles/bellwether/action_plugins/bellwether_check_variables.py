@@ -9,7 +9,8 @@ causes a warning, and not even that if `bellwether_package` is built from it.
 
 from __future__ import annotations
 
-import os
+import contextlib
+import itertools
 import re
 from collections.abc import Iterator, Mapping
 from difflib import SequenceMatcher
@@ -20,6 +21,7 @@ import yaml
 from ansible import context
 from ansible.errors import AnsibleError
 from ansible.module_utils.common.arg_spec import ArgumentSpecValidator
+from ansible.parsing.dataloader import DataLoader
 from ansible.plugins.action import ActionBase
 
 ROLE = Path(__file__).parent.parent
@@ -69,16 +71,29 @@ def intended_name(name: str, variables: Mapping[str, object]) -> str | None:
     return None
 
 
-def unread_variables(variables: Mapping[str, Any]) -> Iterator[tuple[str, Path]]:
-    """An imported playbook does not get the group_vars beside the importing one, so it would undo their settings."""
-    sources = (Path(source).resolve() for source in variables["ansible_inventory_sources"])
-    read = {source if source.is_dir() else source.parent for source in sources}
-    unread = {Path(playbook).resolve().parent for playbook in context.CLIARGS["args"]} - read
-    for directory in sorted(unread - {Path(variables["playbook_dir"]).resolve()}):
-        files = (file for kind in ["group_vars", "host_vars"] for file in (directory / kind).rglob("*"))
-        for file in (file for file in files if file.is_file() and os.access(file, os.R_OK)):
-            names = re.findall(r"(?m)^(bellwether_\w+) *:", file.read_text(errors="replace"))
-            yield from ((name, file) for name in names if name in read_options() and is_unset(name, variables))
+def unread_files(variables: Mapping[str, Any]) -> Iterator[Path]:
+    """This host's group_vars and host_vars beside the importing playbook. Ansible hides them from an imported one."""
+    sources = [Path(source) for source in variables["ansible_inventory_sources"]]
+    read = [Path(variables["playbook_dir"]), *(source if source.is_dir() else source.parent for source in sources)]
+    playbooks = [Path(argument) for argument in context.CLIARGS["args"] if Path(argument).is_file()]
+    owners = {"group_vars": ["all", *variables["group_names"]], "host_vars": [variables["inventory_hostname"]]}
+
+    for playbook, kind in itertools.product(playbooks, owners):
+        directory = (playbook.parent / kind).resolve()
+        if directory not in [(other / kind).resolve() for other in read]:
+            for owner, suffix in itertools.product(owners[kind], ["", ".yml", ".yaml", ".json"]):
+                path = directory / f"{owner}{suffix}"
+                yield from (file for file in [path, *path.rglob("*")] if file.is_file())
+
+
+def unread_settings(variables: Mapping[str, Any], loader: DataLoader) -> Iterator[tuple[str, Path]]:
+    """The variables in those files without which the run would put a default back."""
+    for file in unread_files(variables):
+        with contextlib.suppress(AnsibleError):
+            content = loader.load_from_file(str(file))
+            for name, value in content.items() if isinstance(content, dict) else []:
+                if name in read_options() and is_unset(name, variables) and value != variables.get(name):
+                    yield name, file
 
 
 class ActionModule(ActionBase):  # type: ignore[misc]
@@ -93,7 +108,7 @@ class ActionModule(ActionBase):  # type: ignore[misc]
             else:
                 self._display.warning(f"The playbook for Bellwether has no variable {name}, and ignores it.")
 
-        for name, file in unread_variables(variables):
+        for name, file in unread_settings(variables, self._loader):
             errors.append(f"An imported playbook cannot see {name} in {file}. Set it beside the inventory")
 
         # Each node needs the addresses of the others, which it reads from the inventory.

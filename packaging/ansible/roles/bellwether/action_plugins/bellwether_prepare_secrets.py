@@ -307,11 +307,13 @@ def refuse_shared_plain_secrets(directory: Directory) -> None:
     """Once git tracks a file, no .gitignore keeps its next content out of a commit."""
     gitignore = directory.stored(".gitignore").decode(errors="replace")
     shared = re.findall(r"(?m)^!(.+)", gitignore) if gitignore.startswith(GITIGNORE_HEADER) else []
-    if plain := [str(directory.path / name) for name in shared if has_plain_secret(directory, name)]:
-        raise Refusal(
-            f"git may commit a secret in plain text. Run `ansible-vault encrypt {shlex.join(plain)}`. "
-            f"To stop sharing the secrets instead, remove them from git, and delete {directory.path / '.gitignore'}."
-        )
+    plain = [name for name in shared if has_plain_secret(directory, name)]
+    to_stop = f"run `git rm -r --cached {shlex.quote(str(directory.path))}`, and delete the .gitignore there."
+    if any(name in directory.changes for name in plain):
+        raise Refusal(f"git tracks the former secrets, and would commit the new ones in plain text. First {to_stop}")
+    if plain:
+        files = shlex.join(str(directory.path / name) for name in plain)
+        raise Refusal(f"git may commit a plain secret. Run `ansible-vault encrypt {files}`. To stop sharing, {to_stop}")
 
 
 def prepare_gitignore(directory: Directory) -> None:
@@ -330,10 +332,10 @@ def prepare_gitignore(directory: Directory) -> None:
 
 
 def prepare(directory: Directory, is_new: bool, nodes: list[Node]) -> None:
-    refuse_shared_plain_secrets(directory)
     prepare_cluster_secrets(directory, is_new)
     for node in nodes:
         prepare_certificate(directory, node)
+    refuse_shared_plain_secrets(directory)
     prepare_gitignore(directory)
 
 
