@@ -134,7 +134,7 @@ def test_a_folder_opens_on_its_changes_with_old_and_new_values_apart(page, clust
 
 @pytest.mark.expects(LOGIN_REQUEST)
 def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
-    for user in (HOSTILE, "bob", "carol"):
+    for user in (HOSTILE, "editor", "third"):
         plain.run("user", "add", user, text="rabbit")
         plain.run("user", "grant-role", user, "root")
     plain.run("auth", "enable", text="change-me")
@@ -142,23 +142,34 @@ def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
         file = json.dumps({f"k{n:03}": n for n in range(300)})
         plain.run("import", "-", "--into", "who/", "--user", f"{HOSTILE}:rabbit", text=file)
         for key in ("k000", "new", "other"):
-            plain.run("put", f"who/{key}", "99", "--user", "bob:rabbit")
+            plain.run("put", f"who/{key}", "99", "--user", "editor:rabbit")
 
         page.goto(f"{plain.url}/#keys?prefix=who/")
-        log_in(page, "carol", "rabbit")
+        log_in(page, "third", "rabbit")
         entries = page.locator(".changes > ol > li")
-        expect(entries.locator(".author")).to_have_text(["by bob"] * 3 + [f"by {HOSTILE}"] * 3)
-        entries.nth(3).get_by_role("button", name="together").click()
+        expect(entries.locator(".author")).to_have_text(["by editor"] * 3 + [f"by {HOSTILE}"] * 3)
+        entries.nth(3).get_by_role("button", name="Undo the whole batch").click()
         dialog = page.get_by_role("dialog")
         expect(dialog).to_contain_text("0 to restore, 0 to change, 299 to delete; 1 left out")
         expect(dialog).to_contain_text("who/k000 stays")
         dialog.get_by_role("button", name="Undo 299 keys").click()
         dialog.get_by_role("button", name="Close").click()
-        expect(entries.first).to_contain_text("by carol")
+        expect(entries.first).to_contain_text("by third")
 
         entries.filter(has_text="who/new").get_by_role("button", name="Undo only this").click()
         dialog.get_by_role("button", name="Undo 1 key").click()
         expect(entries.first).to_contain_text("who/new deleted")
-        assert plain.run("ls", "who/", "--linearizable", "--user", "bob:rabbit") == "who/k000  99\nwho/other  99\n"
+        assert plain.run("ls", "who/", "--linearizable", "--user", "editor:rabbit") == "who/k000  99\nwho/other  99\n"
     finally:
         plain.run("auth", "disable", "--user", "root:change-me")
+
+
+def test_a_batch_reaches_beyond_the_list_but_not_over_a_hidden_registration(page, cluster):
+    fill(cluster, "batch/early/", 128)
+    assert cluster.ask("PUT", "/key/batch/alive?ttl=1h&forward=true", 1)[0] == 200
+    fill(cluster, "batch/late/", 25 * 128)
+
+    entries_of(page, cluster, "batch/").first.get_by_role("button", name="Undo the whole batch").click()
+    page.get_by_role("dialog").get_by_role("button", name="Undo 3,200 keys").click()
+    expect(page.get_by_text("3,200 of 3,200 keys reverted.")).to_be_visible()
+    assert cluster.run("ls", "batch/", "--count", "--linearizable") == "129\n"

@@ -3,9 +3,10 @@
 
 import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
-import { el, number, plural, setText, visible } from "../shared/dom.js";
+import { el, number, plural, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { mayWrite, mayWriteAll } from "../shared/rights.js";
+import { batchAround, countOf, readBatch } from "./batches.js";
 import { folderOf } from "./names.js";
 import { fitsInPath, keyInPath } from "./requests.js";
 import { revertTo, undoOnly } from "./revert.js";
@@ -13,10 +14,6 @@ import { oldAndNew, whenAndWho } from "./version-parts.js";
 
 /** The keys of a large revision that each click adds. */
 const AT_ONCE = 100;
-/** A revision with this many changes is probably one of several, because a transaction holds 128. */
-const BULK_CHANGES = 100;
-/** Recorded times are exact only to a second. */
-const MAX_PAUSE_MS = 2000;
 const LEASED_TOO =
   "This includes any registrations and other keys with a lease, which the recent changes leave out. To keep the later changes, cancel, and choose Undo only this.";
 
@@ -59,38 +56,22 @@ export function makeEntry(rows, view, { desk, open, changed }) {
     rows.at(-1).omitted ? fold(rows, lines, view, open) : lines,
   );
 
-  // The entries around this one come and go.
-  const undoAll = actionButton("", () => undo({ prefix: view.prefix }, runAround(revision, view.entries)));
+  const undoBatch = actionButton("Undo the whole batch", async () => {
+    const read = async (query) => (await readChanges(view, { group: true, ...query })).json;
+    try {
+      await undo({ prefix: view.prefix }, await readBatch(revision, view.entries, read));
+    } catch (error) {
+      tell(`Cannot list the changes: ${error.message}`, false);
+    }
+  });
   entry.update = () => {
     buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
-    const { first, last } = runAround(revision, view.entries);
-    setText(undoAll, `Undo ${first}..${last} together`);
-    if (first === last || first <= view.oldestRevision || !mayWriteAll(view.prefix)) undoAll.remove();
-    else if (!undoAll.parentNode) buttons[0]?.before(undoAll);
+    // The entries around this one come and go.
+    const { first, last } = batchAround(revision, view.entries);
+    if (first === last || first <= view.oldestRevision || !mayWriteAll(view.prefix)) undoBatch.remove();
+    else if (!undoBatch.parentNode) buttons[0]?.before(undoBatch);
   };
   return entry;
-}
-
-function countOf(rows) {
-  return rows.length + (rows.at(-1).omitted?.changes ?? 0);
-}
-
-/** Whether these neighbours look like parts of one import. `bellwether history` has the same rule. */
-function belongTogether(newer, older) {
-  if (!newer || !older) return false;
-  const counts = [newer, older].map(countOf);
-  const isAtOnce = Date.parse(newer[0].time) - Date.parse(older[0].time) <= MAX_PAUSE_MS;
-  return newer[0].user === older[0].user && isAtOnce && Math.max(...counts) >= BULK_CHANGES && Math.min(...counts) > 1;
-}
-
-/** The first and the last of the listed revisions that belong together with this one. */
-function runAround(revision, entries) {
-  let newest = entries.findIndex((rows) => rows[0].revision === revision);
-  if (newest < 0) return { first: revision, last: revision };
-  let oldest = newest;
-  while (belongTogether(entries[newest - 1], entries[newest])) newest--;
-  while (belongTogether(entries[oldest], entries[oldest + 1])) oldest++;
-  return { first: entries[oldest][0].revision, last: entries[newest][0].revision };
 }
 
 /** As few keys as are known to cover the revision: the user may not write more, and a member compares them all. */

@@ -4,6 +4,7 @@ import { actionButton } from "../shared/action.js";
 import { el, reconcile, setText, visible } from "../shared/dom.js";
 import { sameCluster } from "../shared/http.js";
 import { mayReadAll } from "../shared/rights.js";
+import { byRevision } from "./batches.js";
 import { makeEntry, readChanges } from "./change-entry.js";
 
 /** The revisions that are shown at first, and that each click adds. */
@@ -153,15 +154,6 @@ export function makeChanges(desk, { open, changed }) {
       return !view.problem && !view.isBehind;
     },
   };
-}
-
-function byRevision(rows) {
-  const entries = [];
-  for (const row of rows) {
-    if (entries.at(-1)?.[0].revision !== row.revision) entries.push([]);
-    entries.at(-1).push(row);
-  }
-  return entries;
 }
 
 function describeEnd({ entries, revision, oldestRevision, older, query }) {

@@ -140,10 +140,11 @@ impl History {
             prefix::print(&history, limit, format)?;
 
             if let Some(cut) = prefix::cut_revision(&history, limit).filter(|_| format == Format::Table) {
+                let newest = history.changes[0].version.revision;
                 // The list itself is printed, so a failure here is no failure of the command.
-                let read = RevisionSummary::read(&client, &self.key, 1..=cut, summary::REVISIONS).await;
+                let read = RevisionSummary::read(&client, &self.key, 1..=newest, summary::REVISIONS).await;
                 read.ok()
-                    .and_then(|(revisions, _)| summary::of(&revisions))
+                    .and_then(|(revisions, _)| summary::of(&revisions, cut))
                     .inspect(|text| output::note(text));
             }
             Ok(())

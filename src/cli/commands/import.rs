@@ -37,7 +37,7 @@ use bellwether_formats::{Entry, FileFormat, Kinds, Objects};
 const MAX_CONCURRENT_BATCHES: usize = 8;
 /// The timeout for writing a batch. It is longer than any election.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// After a signal, the transactions in flight get this long to name their revisions.
+/// After a signal or a failure, the transactions in flight get this long to name their revisions.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = "\
@@ -230,7 +230,8 @@ impl Import {
                 Err(interrupted) => {
                     is_stopping.set(true);
                     if undo.is_in_doubt() {
-                        let _ = tokio::time::timeout(STOP_TIMEOUT, import).await;
+                        let ending = tokio::time::timeout(STOP_TIMEOUT, import).map(Ok);
+                        let _ = endpoints::until_signal_with(signals, call, ending).await;
                     }
                     Err(interrupted)
                 }
@@ -277,20 +278,16 @@ impl Import {
         let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
         let wanted = batches(source.entries()?).take_while(|_| !is_stopping.get());
         let mut outcomes = futures::stream::iter(wanted).map(put).buffered(at_once);
-
-        // The batches in flight end even after a failure, because the undo must know their revisions.
-        let mut first_failure = None;
         while let Some(outcome) = outcomes.next().await {
-            match outcome {
-                Ok(batch) => tally.add(batch),
-                Err(failure) => {
-                    is_stopping.set(true);
-                    first_failure.get_or_insert(failure);
-                }
+            if outcome.is_err() {
+                is_stopping.set(true);
+                let _ = tokio::time::timeout(STOP_TIMEOUT, outcomes.by_ref().count()).await;
             }
+            tally.add(outcome?);
         }
         drop(outcomes);
-        first_failure.map_or_else(|| writes.require_running(), Err)?;
+        // A signal ends the batches early, and then nothing must be deleted or reported as done.
+        writes.require_running()?;
 
         if self.delete {
             tally.add(self.delete_others(&writes, names).await?);

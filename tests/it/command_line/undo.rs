@@ -257,3 +257,15 @@ async fn an_undo_that_cannot_be_right_is_refused_with_advice() {
     }
     assert_eq!(user.node.get(0, "/key/a/k").await.etag(), Some(7));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_summary_of_an_import_includes_the_revisions_that_fit_into_the_list() {
+    let user = User::new().await;
+    user.write("bad.json", file_of(260));
+    user.run_ok("bellwether import bad.json --into c/").await;
+    // One of these limits is above the size of the newest revision, in whichever order the three have arrived.
+    for limit in [20, 140] {
+        let listed = user.run_ok(&format!("bellwether history --prefix c/ --limit {limit}")).await;
+        assert!(listed.stderr.contains("  2..4: 260 keys"), "{}", listed.stderr);
+    }
+}

@@ -7,16 +7,14 @@ use bellwether_client::internal::RevisionSummary;
 
 use crate::cli::ui::output;
 
-/// The revisions that are read for the summary: an import of 25,000 keys.
-pub(super) const REVISIONS: usize = 200;
-/// The runs that the summary names: the large one, and enough to see where it begins.
-const RUNS: usize = 3;
-/// A revision with this many changes is probably one of several, because a transaction holds 128.
-const BULK_CHANGES: u64 = 100;
+/// The revisions that are read for the summary: an import of 128,000 keys.
+pub(super) const REVISIONS: usize = 1000;
+/// A revision with this many changes may be one of several. An import sends 128 keys at a time, less the unchanged ones.
+const BULK_CHANGES: u64 = 10;
 /// Recorded times are exact only to a second.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// Whether these neighbours in the history look like parts of one import. web/keys/change-entry.js has the same rule.
+/// Whether these neighbours in the history look like parts of one import. web/keys/batches.js has the same rule.
 fn belong_together(newer: &RevisionSummary, older: &RevisionSummary) -> bool {
     let pause =
         newer.time.zip(older.time).map(|(newer, older)| newer.duration_since(older).unwrap_or_default());
@@ -26,10 +24,13 @@ fn belong_together(newer: &RevisionSummary, older: &RevisionSummary) -> bool {
         && newer.changes.min(older.changes) > 1
 }
 
-/// `revisions` begin with the newest. Returns `None` unless the first of them is part of a run.
-pub(super) fn of(revisions: &[RevisionSummary]) -> Option<String> {
-    let runs: Vec<_> = revisions.chunk_by(belong_together).take(RUNS).collect();
-    runs.first().filter(|run| run.len() > 1)?;
+/// Describes the run that has the revision `cut`, between its neighbours. `None` if that revision stands alone.
+/// `revisions` begin with the newest.
+pub(super) fn of(revisions: &[RevisionSummary], cut: u64) -> Option<String> {
+    let runs: Vec<_> = revisions.chunk_by(belong_together).collect();
+    let place = runs.iter().position(|run| run.len() > 1 && run.iter().any(|it| it.revision == cut))?;
+    let is_unfinished = place + 1 == runs.len() && revisions.len() >= REVISIONS;
+    let runs = &runs[place.saturating_sub(1)..runs.len().min(place + 2)];
 
     let lines = runs.iter().map(|run| {
         let (newest, oldest) = (&run[0], &run[run.len() - 1]);
@@ -39,7 +40,6 @@ pub(super) fn of(revisions: &[RevisionSummary]) -> Option<String> {
         format!("\n  {range}{}: {keys}{by}", newest.revision)
     });
     let lines: String = lines.collect();
-    Some(format!(
-        "Several revisions were written at once, as by an import. `revert --only` takes such a range:{lines}"
-    ))
+    let end = if is_unfinished { "\n  The older revisions may belong to it, too." } else { "" };
+    Some(format!("Several revisions look like one import. `revert --only` takes such a range:{lines}{end}"))
 }

@@ -53,7 +53,9 @@ fn changed_twice(key: &Key) -> PartError {
     let failure = Failure::usage(format!(
         "{key} was changed in more than one of these ranges, so nothing was reverted"
     ));
-    failure.hint("undo one range that covers them, such as 106..108 instead of 106,108").into()
+    failure
+        .hint("one range that covers them also undoes the revisions in between, so try it with --dry-run")
+        .into()
 }
 
 impl Parts for Undo {
