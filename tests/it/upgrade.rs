@@ -143,7 +143,9 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
         cluster.wait_leader().await;
         if i < 2 {
             let leader = cluster.wait_leader().await;
-            assert_ne!(cluster.post(leader, "/v1/upgrade/finish", "").await.status, 200);
+            let status = cluster.post(leader, "/v1/upgrade/finish", "").await.status;
+            // An old leader whose own newest format is in use has nothing to do. The rollback below shows that.
+            assert!(status != 200 || leader > i, "an upgraded leader has finished too early");
             // The last member is still old, and does not know that the others are new.
             let refused = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(2))]);
             let text = output_text(&refused);
