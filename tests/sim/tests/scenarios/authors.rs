@@ -26,6 +26,11 @@ fn enable_authentication(cluster: &Cluster, leader: usize) {
             .expect(200);
     }
     cluster.post(leader, "/v3/auth/enable", "{}").expect(200);
+
+    // Until a follower has applied that, it ignores credentials, and the leader refuses the writes that it forwards.
+    for node in cluster.nodes() {
+        cluster.ask_until(node, Request::get("/key/any"), 401);
+    }
 }
 
 /// Makes a random change through either protocol. Returns its revision, unless it has changed nothing.
@@ -74,7 +79,6 @@ fn every_member_names_the_true_authors_after_snapshots_compactions_and_restarts(
             let away = rng.random_range(0..3);
             cluster.kill9(away);
             let awake = others(away);
-            // `/status` and `/readyz` need no login.
             cluster.wait_leader_among(&awake);
             for _ in 0..40 {
                 let (user, node) = (USERS[rng.random_range(0..USERS.len())], awake[rng.random_range(0..2)]);
