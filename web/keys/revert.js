@@ -148,9 +148,9 @@ function lines(changes, total = changes.length, more) {
   return total > changes.length ? [...shown, el("span", {}, `and ${number(total - changes.length)} ${more}`)] : shown;
 }
 
-function list(lines) {
+function list(children) {
   const element = el("pre", { class: "diff", tabindex: 0 });
   // There may be more lines than a call can have arguments.
-  for (const line of lines) element.append(line);
+  for (const child of children) element.append(child);
   return element;
 }

@@ -220,26 +220,25 @@ impl Import {
     /// An import that ends halfway may need its undo most, so the command for that is printed in any case.
     async fn import_until_signal(&self, client: &Client, source: &mut Source) -> Result<Tally, Failure> {
         let call = if self.dry_run { Call::Read } else { Call::Write };
-        let signals = &mut Signals::ending()?;
         let (undo, is_stopping) = (UndoRecord::default(), Cell::new(false));
 
         let tally = {
             let mut import = pin!(self.import(client, source, &undo, &is_stopping));
-            match endpoints::until_signal_with(signals, call, async { Ok(import.as_mut().await) }).await {
+            match endpoints::until_signal(call, async { Ok(import.as_mut().await) }).await {
                 Ok(tally) => tally,
                 Err(interrupted) => {
                     is_stopping.set(true);
                     if undo.is_in_doubt() {
                         let ending = tokio::time::timeout(STOP_TIMEOUT, import).map(Ok);
-                        let _ = endpoints::until_signal_with(signals, call, ending).await;
+                        let _ = endpoints::until_signal(call, ending).await;
                     }
                     Err(interrupted)
                 }
             }
         };
 
-        // A further signal only cuts the note short.
-        let _ = endpoints::until_signal_with(signals, call, undo.note(client, self.prefix()).map(Ok)).await;
+        // Each step listens anew, so only a further signal cuts the note short.
+        let _ = endpoints::until_signal(call, undo.note(client, self.prefix()).map(Ok)).await;
         tally
     }
 

@@ -1,5 +1,5 @@
 //! Counts the changes that a list had no room for. An import of 300 keys takes three revisions, and a list that ends
-//! inside the newest one would hide the other two from whoever wants to undo it.
+//! inside the newest one would hide the other two from a user who wants to undo it.
 
 use std::time::Duration;
 

@@ -17,7 +17,7 @@ use crate::cli::ui::output::{self, shell};
 /// The import has ended by then, and a longer command is better than a long wait for it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the batches of an import have written. They run concurrently, on one thread.
+/// The writes of an import. Its batches run concurrently, on one thread.
 #[derive(Default)]
 pub struct UndoRecord {
     revisions: RefCell<BTreeSet<u64>>,
