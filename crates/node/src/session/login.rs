@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
-use argon2::{Argon2, Params};
+use argon2::{Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
 use constant_time_eq::constant_time_eq;
 use quick_cache::sync::Cache;
 
@@ -69,9 +68,9 @@ struct Login {
 pub fn hash_of(password: &str) -> Result<String> {
     let failed =
         |error: argon2::password_hash::Error| Error::Failed { why: format!("hashing a password: {error}") };
-    let salt = SaltString::encode_b64(&random::bytes::<SALT_BYTES>()).map_err(failed)?;
+    let salt = random::bytes::<SALT_BYTES>();
     let argon2 = Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, Params::DEFAULT);
-    Ok(argon2.hash_password(password.as_bytes(), &salt).map_err(failed)?.to_string())
+    Ok(argon2.hash_password_with_salt(password.as_bytes(), &salt).map_err(failed)?.to_string())
 }
 
 /// Whether the password matches this hash. The hash is empty for a missing user and for a user
