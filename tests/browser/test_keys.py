@@ -469,7 +469,7 @@ def test_an_import_names_the_fields_that_it_erases(page, cluster, tmp_path):
     expect(page.get_by_role("dialog")).to_contain_text("partial/db loses 2 fields: host, pool.idle.")
 
 
-IMPORTS = pathlib.Path("tests/it/commands_data/imports.jsonl").read_text().splitlines()
+IMPORTS = pathlib.Path("tests/it/cli/data/imports.jsonl").read_text().splitlines()
 
 
 @pytest.mark.parametrize("example", [json.loads(line) for line in IMPORTS], ids=lambda example: example["name"])

@@ -1,4 +1,4 @@
-"""Runs the blocks of the guides that begin with `# On HOST`. tests/it/docs.rs runs all others."""
+"""Runs the blocks of the guides that begin with `# On HOST`. tests/it/repository/docs.rs runs all others."""
 
 import re
 from collections import defaultdict

@@ -2,7 +2,7 @@
 
 Usage: python3 -B tests/reference/generate.py PROGRAM OPENAPI_FILE
 
-The file is `/openapi.json` of a node with the lab turned on. `tests/it/docs.rs` supplies both, and `just bless` runs it.
+The file is `/openapi.json` of a node with the lab turned on. `tests/it/repository/docs.rs` supplies both, and `just bless` runs it.
 It fails if a listed field has no description, or if a command or a route for applications has no example.
 """
 

@@ -1,4 +1,4 @@
-//! Cases that are hard to cause on demand. `tests/it/doctor.rs` injects the faults into real clusters.
+//! Cases that are hard to cause on demand. `tests/it/operations/doctor.rs` injects the faults into real clusters.
 
 use super::*;
 

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{COMMITS, read};
-use crate::docs::matches;
+use crate::repository::docs::matches;
 use crate::support::{Cluster, Raw, Request, Up, exclusive};
 
 /// The exit codes for which this test needs something else than a running cluster.

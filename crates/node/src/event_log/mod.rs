@@ -1,5 +1,5 @@
 //! Logs cluster events: elections, leaders, followers, and members that are
-//! lost or back. The log lines use the words of the course chapter that `tests/it/walkthrough.rs`
+//! lost or back. The log lines use the words of the course chapter that `tests/it/course/walkthrough.rs`
 //! plays. [`writes`] logs each write.
 //!
 //! Whenever something changes in the engine, the logger captures a [`RaftStatus`] of the present state.

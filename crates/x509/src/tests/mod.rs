@@ -1,4 +1,4 @@
-//! `tests/it/openssl_certificates.rs` has the certificates that openssl makes, and real nodes.
+//! `tests/it/security/openssl_certificates.rs` has the certificates that openssl makes, and real nodes.
 
 mod chains;
 mod draft;

@@ -1,0 +1,10 @@
+//! The commands, as people type them and as scripts read them.
+
+mod bench;
+mod conventions;
+mod data;
+mod dry_runs;
+mod keys;
+mod long_running;
+pub mod revert;
+mod top_and_slow_log;

@@ -1,0 +1,8 @@
+//! Users, permissions, certificates and the audit log.
+
+mod access_control;
+mod audit;
+mod certificate_chains;
+mod openssl_certificates;
+mod tls;
+pub mod users;
