@@ -120,9 +120,10 @@ pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()>
 /// Removes the log and the database. The caller must have proof that they hold no data (`membership/directory`).
 /// Unrelated files stay.
 pub fn delete_log_and_database(disk: &dyn Disk) -> io::Result<()> {
-    let in_log = disk.list(LOG)?;
-    // Delete the last segment first, so that a crash leaves a log without gaps.
-    for name in in_log.iter().rev().filter(|name| bellwether_wal::is_own_file(name)) {
+    let in_log = disk.list(LOG)?.into_iter().filter(|name| bellwether_wal::is_own_file(name));
+    let (segments, others): (Vec<_>, Vec<_>) = in_log.partition(|name| name.ends_with(".seg"));
+    // A crash must leave a log that lacks no segment. So the mark of the newest one goes first, and then the last.
+    for name in others.iter().chain(segments.iter().rev()) {
         disk.remove(&format!("{LOG}/{name}"))?;
         disk.sync_dir(LOG)?;
     }
@@ -303,6 +304,25 @@ mod tests {
         store_peers(&disk, &Peers::default()).expect("store");
         assert_eq!(load_identity(&disk).expect("load"), Some(identity(7)));
         assert_eq!(load_peers(&disk).expect("load").map(|p| p.format), Some(FORMAT));
+    }
+
+    #[test]
+    fn a_crash_while_the_log_is_deleted_leaves_no_segment_missing() {
+        let files = ["00000001.seg", "00000002.newest", "00000002.seg"];
+        let mut left = Vec::new();
+        for operations in 0..20 {
+            let disk = FakeDisk::new();
+            for name in files {
+                disk.open(&format!("{LOG}/{name}"), true).expect("created");
+            }
+            disk.stop_after(operations);
+            let _ = delete_log_and_database(&disk);
+            disk.kill();
+            left.push(disk.boot().list(LOG).expect("listed").join(" "));
+        }
+
+        left.dedup();
+        assert_eq!(left, [&files.join(" "), "00000001.seg 00000002.seg", "00000001.seg", ""]);
     }
 
     fn runs(starts: u64) -> Peers {
