@@ -1,4 +1,4 @@
-//! Who made a change. Each row names its author, so the name lasts exactly as long as the version (docs/adr/0088).
+//! The author of a change. Each row names it, so the name lasts exactly as long as the version (docs/adr/0088).
 //!
 //! Apply takes the author from the command in the log, so all replicas agree. For example, the log has a put whose
 //! caller is alice, and later the expiry of that key's lease. The two rows then name alice and the expiry.

@@ -220,7 +220,7 @@ impl RangeHistory {
         Ok(())
     }
 
-    /// Reads the keys of the next older rows. The step is empty if there are none.
+    /// Reads the keys of the next older rows. After the oldest row, the step is empty.
     fn read_rows(&self, before: RowId) -> Result<ScanStep, ReadError> {
         let mut step = ScanStep::default();
         let state = self.lock(&self.shared)?;

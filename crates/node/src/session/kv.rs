@@ -253,7 +253,7 @@ impl Session {
         }
     }
 
-    /// Returns the author of the key's change at this revision, if that is known. Whoever may read a key may see it.
+    /// Returns the author of the key's change at this revision, if that is known. It needs permission to read the key.
     #[doc(hidden)]
     pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>> {
         self.read_authorized("history", Access::ReadKey(key), |node| node.store.author_of(key, revision))?

@@ -207,7 +207,7 @@ impl Session {
     }
 
     /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are in their
-    /// target state. Those leave the part, and are returned.
+    /// target state. Keys in that state leave the part, and are returned.
     #[doc(hidden)]
     pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut already_reverted = Vec::new();
