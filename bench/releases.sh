@@ -8,14 +8,19 @@ readonly LAST_RELEASE=${RELEASES[-1]}
 
 # build_commit COMMIT: prints the path of its program.
 build_commit() {
-    local source
-    source=${target:?}/bench/commits/$(git rev-parse --verify "$1^{commit}") || return
-    if [ ! -x "$source/bellwether" ]; then
-        mkdir -p "$source"
+    local place source
+    place=${target:?}/bench/commits/$(git rev-parse --verify "$1^{commit}") || return
+    if [ ! -x "$place/bellwether" ]; then
+        mkdir -p "$place"
+        # Below this checkout, cargo would add today's configuration to that of the commit.
+        source=$(mktemp -d)
         git archive "$1" | tar -x --touch -C "$source"
         # In a separate directory, because cargo would confuse crates with the same names.
-        (cd "$source" && CARGO_TARGET_DIR=../build cargo build --release --locked --bin bellwether) || return
-        cp "$source/../build/release/bellwether" "$source"
+        (
+            trap 'rm -rf "$source"' EXIT
+            cd "$source" && CARGO_TARGET_DIR=$place/../build cargo build --release --locked --bin bellwether
+        ) || return
+        cp "$place/../build/release/bellwether" "$place"
     fi
-    echo "$source/bellwether"
+    echo "$place/bellwether"
 }
