@@ -17,6 +17,10 @@ ci *steps:
 ci-full *steps:
     .ci/full {{steps}}
 
+# Writes the lock file of the Python tests anew. Needs uv.
+lock:
+    uv pip compile --universal --python-version 3.11 --no-annotate --custom-compile-command 'just lock' tests/pyproject.toml --output-file tests/requirements.txt
+
 # Generates the code of the protobuf messages again.
 proto:
     cargo run --locked --manifest-path proto/generator/Cargo.toml --example generate
@@ -47,7 +51,7 @@ takeovers rounds="15":
 
 # Guided random input for one parser. Without a target, it lists them.
 fuzz target="--list" seconds="300":
-    TEST_FUZZ_SECONDS={{seconds}} tests/fuzz/run {{target}}
+    TEST_FUZZ_SECONDS={{seconds}} tools/fuzz {{target}}
 
 # Plants wrong lines in your diff, and reports those that no test notices. Needs `cargo install cargo-mutants`.
 mutants base="origin/main":
@@ -57,7 +61,7 @@ mutants base="origin/main":
 
 # The steps of the course chapter, and failures, in containers.
 containers:
-    tests/containers/run
+    tests/deployment/containers/run
 
 # Sends random sequences of requests to Bellwether and to a real etcd, and compares every reply.
 etcd-diff N="2000":

@@ -4,27 +4,23 @@ import importlib
 import os
 import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
+from launcher import Launcher
 from prometheus_client import parser
 from prometheus_client.openmetrics import parser as openmetrics
-from testkit import eventually, free_ports
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    [port] = free_ports(1)
-    flags = ["--node-id", "node-1", "--listen", "127.0.0.1", "--port", str(port)]
-    with subprocess.Popen([os.environ["BELLWETHER"], "serve", *flags], cwd=tmp_path_factory.mktemp("node")) as process:
-        try:
-            url = f"http://127.0.0.1:{port}"
-            eventually(lambda: httpx.put(f"{url}/key/ready", json=True).is_success, ignoring=(httpx.TransportError,))
-            yield url
-        finally:
-            process.terminate()
+    with closing(Launcher(os.environ["BELLWETHER"], tmp_path_factory.mktemp("node"), names=["node-1"])) as nodes:
+        nodes.start()
+        httpx.put(f"{nodes.urls[1]}/key/ready", json=True).raise_for_status()
+        yield nodes.urls[1]
 
 
 def test_a_generated_client_works(node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

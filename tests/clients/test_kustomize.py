@@ -8,8 +8,16 @@ from typing import Any
 
 import pytest
 import yaml
+from programs import require
+from testkit import TARGET
 
-pytestmark = pytest.mark.skipif(not shutil.which("kustomize"), reason="Kustomize is not installed")
+KUSTOMIZE = "sigs.k8s.io/kustomize/kustomize/v5@v5.7.1"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def kustomize() -> None:
+    fetch = f'[ -x "$target/clients/bin/kustomize" ] || GOBIN=$target/clients/bin timeout 300 go install {KUSTOMIZE}'
+    require("Kustomize", fetch, TARGET / "clients/bin")
 
 
 def build(place: Path, overlay: dict[str, str]) -> list[dict[str, Any]]:

@@ -4,16 +4,14 @@ import base64
 import contextlib
 import json
 import os
-import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import httpx
 import pytest
-from testkit import eventually, free_ports
+from launcher import Launcher
+from programs import require
 
-pytestmark = pytest.mark.skipif(not shutil.which("lua5.1"), reason="Lua is not installed")
 WATCH_AFTER = """
 local cjson = require "cjson"
 local revision = tonumber(cjson.decode(io.read("*a")).header.revision)
@@ -21,14 +19,9 @@ print(cjson.encode({create_request = {key = "aw==", start_revision = revision + 
 """
 
 
-@contextlib.contextmanager
-def serving(flags: list[str], url: str) -> Iterator[None]:
-    with subprocess.Popen([os.environ["BELLWETHER"], "serve", *flags]) as process:
-        try:
-            eventually(lambda: httpx.get(f"{url}/readyz").is_success, ignoring=(httpx.TransportError,))
-            yield
-        finally:
-            process.terminate()
+@pytest.fixture(autouse=True)
+def lua() -> None:
+    require("Lua", "lua5.1 -e 'require \"cjson\"' 2>&- || apt_install lua5.1 lua-cjson")
 
 
 def put(url: str, value: str) -> str:
@@ -44,15 +37,17 @@ def first_change_after(url: str, response: str) -> str:
 
 
 def test_a_watch_is_exact_after_two_restores(tmp_path: Path) -> None:
-    [port], backup = free_ports(1), tmp_path / "backup.db"
-    url = f"http://127.0.0.1:{port}"
+    node = Launcher(os.environ["BELLWETHER"], tmp_path, names=["node-1"])
+    url, backup = node.urls[1], tmp_path / "backup.db"
     for restores in range(3):
-        flags = ["--node-id=node-1", "--listen=127.0.0.1", f"--port={port}", f"--data-dir={tmp_path / str(restores)}"]
         if restores:
-            subprocess.run([os.environ["BELLWETHER"], "snapshot", "restore", backup, *flags], check=True)
-        with serving(flags, url):
+            (tmp_path / "node-1").rename(tmp_path / f"before-{restores}")
+            flags = ["--node-id=node-1", f"--port={node.ports[1]}", f"--data-dir={tmp_path / 'node-1'}"]
+            subprocess.run([node.program, "snapshot", "restore", backup, *flags], check=True)
+        with contextlib.closing(node):
+            node.start()
             for turn in range(20):
                 seen = put(url, "seen")
                 put(url, f"next {turn}")
                 assert first_change_after(url, seen) == f"next {turn}"
-            subprocess.run([os.environ["BELLWETHER"], "snapshot", "save", backup, "--endpoint", url], check=True)
+            subprocess.run([node.program, "snapshot", "save", backup, "--endpoint", url], check=True)

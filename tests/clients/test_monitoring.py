@@ -2,16 +2,22 @@
 
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 import yaml
+from programs import require
+from testkit import TARGET
 
-pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
 ALERTS = Path("packaging/monitoring/alerts.yml").resolve()
 PANELS = json.loads(Path("packaging/monitoring/dashboard.json").read_text())["panels"]
+
+
+@pytest.fixture(scope="module", autouse=True)
+def prometheus() -> None:
+    fetch = 'command -v promtool || apt_unpack "$target/clients/prometheus" prometheus'
+    require("promtool", fetch, TARGET / "clients/prometheus/usr/bin")
 
 
 def promtool(*words: str | Path) -> None:

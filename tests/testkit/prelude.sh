@@ -90,17 +90,30 @@ make_venv() {
         && cp "$2" "$1/requirements.txt"
 }
 
+# use_python NAME: puts the packages of tests/pyproject.toml and our own client on the paths, or skips NAME.
+use_python() {
+    make_venv "$target/venv" tests/requirements.txt || skip_all "$1" "the Python packages can't be fetched from PyPI"
+    PATH=$target/venv/bin:$PATH
+    PYTHONPATH+=:$PWD/clients/python/src
+}
+
+# use_queue_clients: the contenders of tests/it/clients/one_queue.
+use_queue_clients() {
+    use_python queue
+    apt_unpack "$target/etcd/etcd-client" etcd-client || skip_all queue "etcdctl can't be fetched from Debian"
+    build_for_tests
+
+    export TEST_PYTHON=$target/venv/bin/python TEST_ETCDCTL=$target/etcd/etcd-client/usr/bin/etcdctl
+    # Each test starts up to thirteen processes, and compiling Python's modules for each would take most of the time.
+    export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} TEST_PYTHON_CACHE=$target/python/cache
+}
+
 # use_cargo_tool NAME@VERSION: installs it into the target directory, and adds it to the PATH. It is not optimised,
 # because that would take much longer than it runs.
 use_cargo_tool() {
     # Cargo prefers the tools in its own directory, unless the PATH has that, too.
     PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin
     CARGO_PROFILE_DEV_DEBUG=false cargo install --quiet --locked --debug --root "$target/tools" "$1"
-}
-
-# run_pytest VENV ARGUMENT...
-run_pytest() {
-    "$1/bin/pytest" -p no:cacheprovider -p pytest_skips "${@:2}"
 }
 
 # Builds the program and the tools of the tests, with the profile and the features of the tests, so that nothing is built twice.

@@ -4,7 +4,7 @@ Each client holds a lock, a watch and a view. It prints `lock held`, `watch VALU
 three names and `error`. After each fault, all twelve must be current within five seconds. Only a paused node, a deleted
 lock key and a rollback may be reported as an error instead.
 
-`TEST_PREVIOUS_RELEASE` adds the rollback to that program. `tests/upgrade/run` sets it.
+`TEST_PREVIOUS_RELEASE` adds the rollback to that program. `tests/deployment/upgrade` sets it.
 """
 
 import json

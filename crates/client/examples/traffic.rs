@@ -1,4 +1,4 @@
-//! The Rust client's part in `tests/traffic/scenario.py`, which says what it must print.
+//! The Rust client's part in `tests/clients/traffic/scenario.py`, which says what it must print.
 //!
 //! Usage: traffic ENDPOINTS RATE, in a directory with `ca.crt`.
 

@@ -1,4 +1,4 @@
-//! The page, its events, and the lab behind it. `tests/browser` tests the page in a browser.
+//! The page, its events, and the lab behind it. `tests/console` tests the page in a browser.
 
 use std::process::Command;
 

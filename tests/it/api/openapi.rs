@@ -42,14 +42,14 @@ async fn each_described_request_is_served() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Schemathesis: .ci/full conformance"]
 async fn schemathesis_finds_no_disagreement() {
-    let program = std::env::var_os("TEST_SCHEMATHESIS").expect("tests/schema/conformance sets it");
+    let program = std::env::var_os("TEST_SCHEMATHESIS").expect(".ci/full conformance sets it");
     let _exclusive = crate::support::exclusive().await;
     let node = Cluster::started(1, &[]).await;
     let dir = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(dir.path().join("schemathesis.toml"), SETTINGS).expect("written");
     let examples = env_number("TEST_EXAMPLES", DEFAULT_EXAMPLES).to_string();
     let seed = seed().to_string();
-    println!("reproduce: TEST_SEED={seed} tests/schema/conformance");
+    println!("reproduce: TEST_SEED={seed} .ci/full conformance");
 
     let mut command = Command::new(program);
     command.current_dir(dir.path()).args(["run", &format!("{}/openapi.json", node.url(0))]);

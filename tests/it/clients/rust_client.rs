@@ -146,7 +146,7 @@ async fn the_example_service_follows_its_configuration_and_runs_one_job() {
     for port in &ports {
         let mut service = tokio::process::Command::new(built("examples/service").expect("a path"));
         service.arg(format!("127.0.0.1:{port}")).env("BELLWETHER_ENDPOINT", cluster.url(0));
-        services.push(service.kill_on_drop(true).spawn().expect("tests/queue/run has built it"));
+        services.push(service.kill_on_drop(true).spawn().expect(".ci/full queue has built it"));
         cluster.wait_text(0, "/v1/keys?prefix=elections/", &format!(":{port}\"")).await;
     }
 

@@ -1,5 +1,5 @@
 //! Leader placement: the settings and reports of priorities, and read replicas. Placement by RTT needs a delay for each pair
-//! of nodes, which the simulation and `tests/network/run` have.
+//! of nodes, which the simulation and `tests/conditions/network/run` have.
 
 use crate::support::{Cluster, Request, bellwether, output_text};
 

@@ -1,4 +1,4 @@
-//! Members with a high RTT, or connected by a low-bandwidth or faulty link. `tests/network/run` measures the same on a
+//! Members with a high RTT, or connected by a low-bandwidth or faulty link. `tests/conditions/network/run` measures the same on a
 //! network of packets.
 
 use std::time::Duration;

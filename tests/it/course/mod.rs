@@ -1,4 +1,4 @@
-//! What students do: the steps of the chapter, and the grading of their own nodes.
+//! The steps of the course chapter, and the grading of students' nodes.
 
 mod grade;
 mod walkthrough;

@@ -1,5 +1,5 @@
 //! `bellwether doctor` in front of real clusters: each test injects one cause, and expects its finding.
-//! `tests/health` has the faults that need root, and the clusters that must have no finding at all.
+//! `tests/conditions/health` has the faults that need root, and the clusters that must have no finding at all.
 
 use std::process::{Command, Output};
 use std::sync::Arc;

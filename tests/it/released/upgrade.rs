@@ -118,7 +118,7 @@ async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier release: .ci/full upgrade"]
 async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
-    let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it");
+    let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/deployment/upgrade sets it");
     let before = PathBuf::from(before);
     // Since 0.4.0, a node tests a commit and a read for `doctor`, so nothing sets it apart in a report.
     let version = std::process::Command::new(&before).arg("--version").output().expect("it runs");
@@ -173,7 +173,8 @@ async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier release: .ci/full upgrade, last release"]
 async fn authors_are_true_or_missing_across_an_upgrade_a_rollback_and_a_second_upgrade() {
-    let before = PathBuf::from(std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run sets it"));
+    let before =
+        PathBuf::from(std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/deployment/upgrade sets it"));
     let cluster = Cluster::new(3, &[]);
     for i in 0..3 {
         cluster.start_version(i, &before).await;

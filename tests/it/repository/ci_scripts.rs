@@ -286,20 +286,28 @@ async fn the_tests_end_with_cargo() {
     script.wait_gone("pid").await;
 }
 
-/// The executable scripts below a directory, except those that make fixtures.
-fn scripts(dir: &Path) -> Vec<PathBuf> {
+/// The files below a directory, except what tools have left there.
+fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in entries(dir) {
         let name = path.file_name().expect("a name").to_string_lossy();
-        if name.starts_with('.') || ["target", "node_modules", "make", "make-pasts"].contains(&&*name) {
+        if name.starts_with('.') || ["target", "node_modules"].contains(&&*name) {
             continue;
         }
         if path.is_dir() {
-            found.extend(scripts(&path));
-        } else if path.metadata().is_ok_and(|file| file.permissions().mode() & 0o100 != 0) {
+            found.extend(files(&path));
+        } else {
             found.push(path);
         }
     }
+    found
+}
+
+/// The executable scripts below a directory, except those that make fixtures.
+fn scripts(dir: &Path) -> Vec<PathBuf> {
+    let mut found = files(dir);
+    found.retain(|path| !path.ends_with("make") && !path.ends_with("make-pasts"));
+    found.retain(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & 0o100 != 0));
     found
 }
 
@@ -313,7 +321,7 @@ fn code_of(script: &Path) -> String {
 /// Also returns the test scripts that nothing calls.
 fn reachable_code() -> (String, Vec<PathBuf>) {
     let mut code = code_of(Path::new(".ci/run")) + &code_of(Path::new(".ci/full"));
-    let mut uncalled = [scripts(Path::new("tests")), scripts(Path::new("clients"))].concat();
+    let mut uncalled = ["tests", "tools", "clients"].map(|dir| scripts(Path::new(dir))).concat();
     uncalled.retain(|script| !script.starts_with(root().join("tests/testkit")));
     assert!(uncalled.len() > 15, "only {uncalled:?} were found");
 
@@ -331,6 +339,22 @@ fn relative(path: &Path) -> String {
 fn every_test_script_has_a_step() {
     let (_, uncalled) = reachable_code();
     assert!(uncalled.is_empty(), "no step of .ci/run or .ci/full calls {uncalled:?}");
+}
+
+/// A step selects a file of Python tests by its path, by that of its directory, or by `DIRECTORY/test_*.py`.
+#[test]
+fn every_python_test_has_a_step() {
+    let (code, _) = reachable_code();
+    let selects = |path: &Path| {
+        let path = relative(path);
+        code.split_whitespace().any(|word| word == path || word == format!("{path}/test_*.py"))
+    };
+    let mut tests = files(Path::new("tests"));
+    tests.retain(|file| relative(file).contains("/test_") && relative(file).ends_with(".py"));
+    assert!(tests.len() > 30, "only {tests:?} were found");
+
+    tests.retain(|file| !selects(file) && !file.parent().is_some_and(selects));
+    assert!(tests.is_empty(), "no step of .ci/run or .ci/full selects {tests:?}");
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! | other `sh` | runs it |
 //! | `console` | runs each line after `$ `, and compares standard output with the following lines |
 //! | after `<!-- not run: REASON -->` | skips it, because it needs other machines or programs |
-//! | one that begins with `# On HOST` | leaves it to `tests/hosts` |
+//! | one that begins with `# On HOST` | leaves it to `tests/deployment/hosts` |
 //!
 //! In expected output, `...` stands for any text in a line.
 
@@ -195,7 +195,7 @@ async fn the_examples_of_the_reference() {
 /// The generator copies these examples into the pages of the routes and the commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_of_the_generated_reference() {
-    for page in ["tests/reference/route_examples.md", "tests/reference/command_examples.md"] {
+    for page in ["tools/reference/route_examples.md", "tools/reference/command_examples.md"] {
         assert!(run_page(page).await > 0, "{page} shows nothing to run");
     }
 }
@@ -221,7 +221,7 @@ async fn the_generated_reference_is_current() {
     std::fs::write(openapi.path(), node.get(0, "/openapi.json").await.expect(200).text()).expect("written");
 
     let mut generator = Command::new("python3");
-    generator.args(["-B", "tests/reference/generate.py", env!("CARGO_BIN_EXE_bellwether")]);
+    generator.args(["-B", "tools/reference/generate.py", env!("CARGO_BIN_EXE_bellwether")]);
     let output = generator.arg(openapi.path()).current_dir(root()).output().expect("python3 is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

@@ -17,11 +17,13 @@ fn sources(dirs: &[&str]) -> Vec<(PathBuf, String)> {
 
 #[test]
 fn each_test_file_is_compiled() {
-    let main = read("tests/it/main.rs");
-    for path in entries("tests/it") {
-        let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
-        let is_module = path.extension().is_some_and(|extension| extension == "rs") && name != "main";
-        assert!(!is_module || main.contains(&format!("mod {name};")), "tests/it/main.rs lacks {name}");
+    for (file, _) in sources(&["tests/it"]).into_iter().filter(|(file, _)| !file.ends_with("main.rs")) {
+        let module = if file.ends_with("mod.rs") { file.with_file_name("") } else { file.with_extension("") };
+        let name = module.file_name().expect("a name").to_string_lossy();
+        let dir = module.parent().expect("a directory");
+        let parents = [dir.join("main.rs"), dir.join("mod.rs"), dir.with_extension("rs")];
+        let parent = parents.iter().find(|it| it.exists()).expect("a parent module");
+        assert!(read(parent).contains(&format!("mod {name};")), "{} lacks {name}", parent.display());
     }
 }
 
@@ -165,7 +167,9 @@ fn the_recipes_call_existing_programs() {
     let justfile = read("justfile");
     let commands = justfile.lines().filter(|line| line.starts_with(' '));
     let is_path = |word: &&str| {
-        ["tests/", "bench/", "crates/", "proto/", ".ci/", ".cargo/"].iter().any(|dir| word.starts_with(dir))
+        ["tests/", "tools/", "bench/", "crates/", "proto/", ".ci/", ".cargo/"]
+            .iter()
+            .any(|dir| word.starts_with(dir))
     };
     let missing = |word: &&str| !root().join(word).exists();
     let paths = commands.clone().flat_map(str::split_whitespace).filter(is_path).filter(missing);

@@ -1,4 +1,4 @@
-//! Nodes with little disk or memory for their data. `tests/sizing` has the same at real sizes.
+//! Nodes with little disk or memory for their data. `tests/conditions/sizing` has the same at real sizes.
 
 use serde_json::json;
 

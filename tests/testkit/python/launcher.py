@@ -1,4 +1,4 @@
-"""Starts, awaits and kills `bellwether serve` processes on loopback. Requests and faults are left to each suite."""
+"""Starts, awaits and kills `bellwether serve` processes. Requests and faults are left to each suite."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ LOG_LINES = 40
 
 
 class Launcher:
-    """One cluster's nodes, numbered from 1. They run in `directory`, with their data in NAME and their log in NAME.log.
+    """One cluster's nodes on loopback, numbered from 1. `directory` gets their data in NAME and their log in NAME.log.
 
     Each node gets `flags`, in which `{name}` and `{url}` stand for its own. Use `contextlib.closing` to kill them.
     """
@@ -40,13 +40,19 @@ class Launcher:
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 
     def spawn(self, node: int, program: str | None = None, **variables: str) -> None:
+        command = [*self.wrapper(node), program or self.program, *self.arguments(node)]
+        self.running[node] = spawn_logged(command, self.log(node), self.env | variables)
+
+    def wrapper(self, node: int) -> list[str]:
+        """The words before the program. They must execute it in the same process, which gets the signals."""
+        return []
+
+    def arguments(self, node: int) -> list[str]:
         name = self.names[node]
         peers = ",".join(url for other, url in self.urls.items() if other != node)
         # All released versions have these flags.
         flags = [f"--node-id={name}", f"--port={self.ports[node]}", f"--peers={peers}", f"--data-dir={name}"]
-        flags += [flag.format(name=name, url=self.urls[node]) for flag in self.flags]
-        command = [program or self.program, "serve", *flags]
-        self.running[node] = spawn_logged(command, self.log(node), self.env | variables)
+        return ["serve", *flags, *(flag.format(name=name, url=self.urls[node]) for flag in self.flags)]
 
     def start(self, seconds: float = DEADLINE_SECONDS, tls: ssl.SSLContext | None = None) -> None:
         """Spawns the nodes that are not running, and waits until all are ready."""

@@ -1,5 +1,6 @@
 """What the Python tests and tools share. `tests/testkit/prelude.sh` puts this directory on the import path."""
 
+import os
 import random
 import socket
 import subprocess
@@ -9,6 +10,9 @@ from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
+
+ROOT = Path(__file__).resolve().parents[3]
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 
 # Generous, because only a failing test waits that long.
 DEADLINE_SECONDS = 60
@@ -67,5 +71,5 @@ def _is_free(port: int) -> bool:
 
 def report_skip(name: str, reason: str) -> bool:
     """Reports a check that cannot run on this machine. Returns whether that is allowed."""
-    script = Path(__file__).parents[1] / "bin" / "skip"
+    script = ROOT / "tests/testkit/bin/skip"
     return subprocess.run([script, name, reason], check=False).returncode == 0

@@ -1,4 +1,4 @@
-//! Sends every request that a node serves, once for each kind of user. The table in `tests/permissions.md` shows
+//! Sends every request that a node serves, once for each kind of user. The table in `permissions.md` shows
 //! which user may do what.
 //!
 //! The test walks the tables of routes and calls. It fails if a new entry needs a request that is missing here.
@@ -29,7 +29,7 @@ use bellwether_node::session::{ReadOptions, Session, WriteOptions};
 use bellwether_node::testing::leading_node;
 use bellwether_node::{Caller, Node};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/permissions.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/protocols/permissions.md");
 /// The marks around the table in the page.
 const BEGIN: &str = "<!-- who may what -->\n";
 const END: &str = "<!-- end -->\n";
@@ -244,7 +244,7 @@ async fn every_route_and_call_checks_permissions() {
     if std::env::var_os("TEST_BLESS").is_some_and(|value| value == "1") {
         std::fs::write(PAGE, format!("{before}{BEGIN}{table}{END}{after}")).expect("written");
     } else {
-        assert_eq!(shown, table, "TEST_BLESS=1 writes tests/permissions.md anew");
+        assert_eq!(shown, table, "TEST_BLESS=1 writes permissions.md anew");
     }
 }
 

@@ -13,6 +13,7 @@ use crate::support::{Cluster, WAIT_TIMEOUT, client, eventually};
 pub const ALL: [Kind; 5] = [Kind::Cli, Kind::Blocking, Kind::Etcdctl, Kind::Rust, Kind::Asyncio];
 pub const OURS: [Kind; 4] = [Kind::Cli, Kind::Blocking, Kind::Rust, Kind::Asyncio];
 const MAX_IDLE_SECONDS: f64 = 5.0;
+const CONTENDER: &str = "tests/it/clients/one_queue/contender.py";
 /// Its arguments are a name, the record, and the seconds of work.
 const WORK: &str =
     r#"echo "$1 begins $(date +%s.%N)" >>"$2"; sleep "$3"; echo "$1 ends $(date +%s.%N)" >>"$2""#;
@@ -79,13 +80,13 @@ impl<'a> Group<'a> {
     fn start(&self, kind: Kind) -> JoinHandle<bool> {
         let mut urls = self.cluster.urls();
         urls.rotate_left(self.first_node);
-        let tool = |name| std::env::var(name).expect("tests/queue/run names it");
+        let tool = |name| std::env::var(name).expect("`use_queue_clients` names it");
         let ttl_s = self.ttl_s;
         let (program, arguments) = match kind {
             Kind::Cli => (env!("CARGO_BIN_EXE_bellwether").to_owned(), format!("lock job --ttl={ttl_s}s --")),
             Kind::Rust => ("env".to_owned(), String::new()),
-            Kind::Blocking => (tool("TEST_PYTHON"), format!("tests/queue/contender.py blocking {ttl_s}")),
-            Kind::Asyncio => (tool("TEST_PYTHON"), format!("tests/queue/contender.py asyncio {ttl_s}")),
+            Kind::Blocking => (tool("TEST_PYTHON"), format!("{CONTENDER} blocking {ttl_s}")),
+            Kind::Asyncio => (tool("TEST_PYTHON"), format!("{CONTENDER} asyncio {ttl_s}")),
             // It would stay with a node that is cut off.
             Kind::Etcdctl => (
                 tool("TEST_ETCDCTL"),

@@ -1,4 +1,4 @@
-//! All clients in the queue of one lock. `tests/queue/run` fetches those that are not ours to build.
+//! All clients in the queue of one lock. `.ci/full queue` fetches those that are not ours to build.
 
 mod contenders;
 

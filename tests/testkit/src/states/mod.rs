@@ -145,7 +145,7 @@ impl Scenario {
             match state {
                 State::BesidePreviousRelease => {
                     let program =
-                        std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/upgrade/run names it");
+                        std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/deployment/upgrade names it");
                     nodes.cluster.start_version_with(i, &PathBuf::from(program), &nodes.env_of(i)).await;
                 }
                 _ => nodes.start_node(i).await,
