@@ -67,6 +67,14 @@ async fn the_children_of_a_script_that_traps_sigterm_end_before_the_supervisor()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(target_os = "linux")]
+async fn a_command_keeps_its_huge_pages() {
+    let (user, shows) = (user().await, "sed -n /THP_enabled/p /proc/self/status");
+    let under_lock = user.run_ok(&format!("bellwether lock a -- {shows}")).await;
+    assert_eq!(under_lock.out, user.run_ok(shows).await.out);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn nohup_protects_the_supervisor_and_its_command() {
     let script = "nohup bellwether lock a -- sh -c 'kill -HUP $PPID; sleep 0.5; echo survived'";
     assert_eq!(user().await.run_ok(script).await.out, "survived\n");
