@@ -74,6 +74,7 @@ def test_odd_characters_stay_text(page: Page, cluster: Cluster) -> None:
 def test_100_000_keys_are_searched_in_time_while_the_page_takes_input(page: Page, large: Cluster) -> None:
     page.goto(f"{large.url}/#keys")
     expect(summary(page)).to_have_text("100,000 keys")
+    page.get_by_role("button", name="New key").click()
     page.evaluate("""() => {
         window.blockedMs = [0];
         const note = (tasks) => blockedMs.push(...tasks.getEntries().map((task) => task.duration));
