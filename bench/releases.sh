@@ -8,19 +8,19 @@ readonly LAST_RELEASE=${RELEASES[-1]}
 
 # build_commit COMMIT: prints the path of its program.
 build_commit() {
-    local place source
-    place=${target:?}/bench/commits/$(git rev-parse --verify "$1^{commit}") || return
-    if [ ! -x "$place/bellwether" ]; then
-        mkdir -p "$place"
+    local kept source
+    kept=${target:?}/bench/commits/$(git rev-parse --verify "$1^{commit}") || return
+    if [ ! -x "$kept/bellwether" ]; then
+        mkdir -p "$kept"
         # Below this checkout, cargo would add today's configuration to that of the commit.
         source=$(mktemp -d)
         git archive "$1" | tar -x --touch -C "$source"
         # In a separate directory, because cargo would confuse crates with the same names.
         (
             trap 'rm -rf "$source"' EXIT
-            cd "$source" && CARGO_TARGET_DIR=$place/../build cargo build --release --locked --bin bellwether
+            cd "$source" && CARGO_TARGET_DIR=$kept/../build cargo build --release --locked --bin bellwether
         ) || return
-        cp "$place/../build/release/bellwether" "$place"
+        cp "$kept/../build/release/bellwether" "$kept"
     fi
-    echo "$place/bellwether"
+    echo "$kept/bellwether"
 }
