@@ -153,8 +153,9 @@ def test_the_playbook_after_changes_by_hand(site):
     operator.play(fails_with="create an empty /etc/bellwether/ansible.state")
     site["node-3"].run("sudo touch /etc/bellwether/ansible.state")
 
-    site["node-2"].run("sudo dpkg --install /files/released.deb")
     operator.admin.run("echo rotated-by-hand | bellwether user passwd backup")
+    # The last release may not know the formats of this cluster, which then has no quorum.
+    site["node-2"].run("sudo dpkg --install /files/released.deb")
     operator.play(fails_with="The user backup cannot log in")
     operator.admin.run("bellwether user list --user backup --password-file <(echo rotated-by-hand)")
     site["node-2"].run("cmp /usr/bin/bellwether <(ssh admin cat /usr/bin/bellwether)")
