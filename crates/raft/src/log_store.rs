@@ -208,15 +208,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
     use bytes::Bytes;
 
     use super::*;
+    use crate::testing::{PROMPT, storage_on};
     use bellwether_base::env::Workers;
     use bellwether_base::env::fake_disk::FakeDisk;
-    use bellwether_wal::{Entry, EntryKind, LogOptions};
+    use bellwether_wal::{Entry, EntryKind};
 
     const PURGED_UPTO: u64 = 4;
     const END: u64 = 10;
@@ -227,9 +227,7 @@ mod tests {
 
     /// A log of `END` entries, of which the first ones are purged.
     async fn purged_log() -> Log {
-        let workers = Workers::Tasks { delay: || Duration::ZERO };
-        let options = LogOptions { segment_bytes: 64 * 1024, cache_bytes: 1024, reserve_bytes: 0 };
-        let log = Log::open(Arc::new(FakeDisk::default()), &workers, options, Arc::default()).expect("a log");
+        let (log, _) = storage_on(&FakeDisk::new(), &PROMPT);
         let entry = |index| Entry { id: id(index), kind: EntryKind::Blank, payload: Bytes::new() };
         log.append((0..END).map(entry).collect(), Box::new(drop)).expect("an append");
         log.flush().await.expect("a flush");
@@ -263,6 +261,63 @@ mod tests {
                 "database at {last_applied}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_short_branch_of_a_later_term_gives_way_to_the_database() {
+        let (log, last_applied) = (purged_log().await, LogId { term: 2, index: 20 });
+        let vote = Vote { term: 3, voted_for: 3, committed: true };
+        log.save_vote(vote).await.expect("a vote");
+        let entry =
+            Entry { id: LogId { term: 3, index: END }, kind: EntryKind::Blank, payload: Bytes::new() };
+        log.append(vec![entry], Box::new(drop)).expect("an append");
+
+        align_with_database(&log, Some(last_applied), MemberId(7)).await.expect("a healthy disk");
+        assert_eq!((log.last_id(), log.vote()), (Some(last_applied), Some(vote)));
+    }
+
+    #[tokio::test]
+    async fn a_database_within_the_purged_entries_changes_nothing() {
+        for last_applied in [None, Some(id(PURGED_UPTO - 1)), Some(id(PURGED_UPTO))] {
+            let log = purged_log().await;
+            align_with_database(&log, last_applied, MemberId(7)).await.expect("a healthy disk");
+            assert_eq!(
+                (log.last_purged(), log.last_id(), log.vote()),
+                (Some(id(PURGED_UPTO)), Some(id(END - 1)), None)
+            );
+        }
+    }
+
+    #[test]
+    fn every_kind_of_bound_selects_the_same_entries() {
+        assert_eq!(
+            [bounds(&(3..6)), bounds(&(3..=5)), bounds(&(Bound::Excluded(2), Bound::Excluded(6)))],
+            [3..6, 3..6, 3..6]
+        );
+        assert_eq!(bounds(&(..)), 0..u64::MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_vote_and_the_committed_mark_are_saved_and_the_vote_is_timed() {
+        let workers = Workers::Tasks { delay: || Duration::from_millis(30) };
+        let mut store = LogStore::new(storage_on(&FakeDisk::new(), &workers).0);
+        let vote = Vote { term: 2, voted_for: 3, committed: false };
+        store.save_vote(&to_raft_vote(vote)).await.expect("a vote");
+        assert_eq!((store.log.vote(), store.vote_ms().load(Ordering::Relaxed)), (Some(vote), 30));
+
+        let (mut store, mark) = (LogStore::new(purged_log().await), Some(to_raft_id(id(END - 1))));
+        store.save_committed(mark).await.expect("a mark");
+        assert_eq!(store.read_committed().await.expect("a mark"), mark);
+    }
+
+    #[tokio::test]
+    async fn a_message_to_a_follower_has_a_mebibyte_of_entries() {
+        let log = purged_log().await;
+        let entry =
+            |index| Entry { id: id(index), kind: EntryKind::Batch, payload: vec![0; 300 * 1024].into() };
+        log.append((END..END + 8).map(entry).collect(), Box::new(drop)).expect("an append");
+        let entries = LogStore::new(log).limited_get_log_entries(END, END + 8).await.expect("an intact log");
+        assert_eq!(entries.len(), 3);
     }
 
     #[tokio::test]

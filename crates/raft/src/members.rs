@@ -120,19 +120,12 @@ impl Consensus {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use crate::testing::{ME, start};
-    use bellwether_base::env::Workers;
+    use crate::testing::{ME, leader_with_a_key};
 
     #[tokio::test]
     async fn a_change_that_the_engine_refuses_has_no_unknown_outcome() {
-        let workers = Workers::Tasks { delay: || Duration::ZERO };
-        let consensus = start(&[ME], "", true, workers).await;
-        consensus.campaign().await;
-        let mut applied = consensus.watch_applied();
-        applied.wait_for(|last| last.is_some_and(|last| last.term == 1)).await.expect("it leads");
+        let consensus = leader_with_a_key().await;
         let last = consensus.inner.log.last_id();
         // The cluster would have no voter.
         let removed = consensus.change_voters(None, Some(MemberId(ME))).await;

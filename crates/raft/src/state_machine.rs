@@ -249,32 +249,4 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use futures::stream;
-
-    use super::*;
-    use crate::testing::storage;
-    use crate::types::RaftEntry;
-    use bellwether_base::env::Disk;
-    use bellwether_base::env::fake_disk::FakeDisk;
-    use bellwether_base::proto::BATCH_FORMAT;
-    use bellwether_wal::{Entry, EntryKind};
-
-    /// The other nodes are a majority, so an entry can be committed before this node's own disk has it.
-    #[tokio::test(start_paused = true)]
-    async fn an_entry_is_applied_only_when_this_node_has_it_on_disk() {
-        let disk: Arc<dyn Disk> = Arc::new(FakeDisk::default());
-        let workers = Workers::Tasks { delay: || Duration::from_secs(1) };
-        let (log, store) = storage(&disk, &workers);
-        let at = LogId { term: 0, index: 0 };
-        let entry = Entry { id: at, kind: EntryKind::Blank, payload: Bytes::new() };
-        log.append(vec![entry], Box::new(drop)).expect("an append");
-        assert_eq!(log.durable_id(), None, "the disk takes a second");
-        let committed = RaftEntry { log_id: to_raft_id(at), payload: EntryPayload::Blank };
-        let mut machine = StateMachine::new(store.clone(), log.clone(), workers, BATCH_FORMAT);
-        machine.apply(stream::iter([Ok((committed, None))])).await.expect("applied");
-        assert_eq!((store.applied().last, log.durable_id()), (Some(at), Some(at)));
-    }
-}
+mod tests;

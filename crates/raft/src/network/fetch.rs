@@ -7,8 +7,9 @@
 use std::io;
 use std::sync::Arc;
 
-use futures::{FutureExt, Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::{Mutex, mpsc};
+use tokio::time::error::Elapsed;
 use tonic::{Code, Status};
 
 use bellwether_base::env::Workers;
@@ -103,18 +104,28 @@ impl From<Status> for FetchError {
 pub async fn fetch(
     mut client: Client,
     request: pb::FetchRequest,
-    mut writer: SnapshotWriter,
+    writer: SnapshotWriter,
     workers: &Workers,
 ) -> Result<ReceivedSnapshot, FetchError> {
-    let stalled = |_| FetchError::Sender(format!("it has sent nothing for {SNAPSHOT_STALL_TIMEOUT:?}"));
     let (acknowledge, mut arrived) = mpsc::unbounded_channel();
     let requests = stream::iter([request]).chain(stream::poll_fn(move |context| arrived.poll_recv(context)));
     let answer = tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, client.fetch_snapshot(requests)).await;
-    let mut parts = answer.map_err(stalled)??.into_inner();
+    receive(answer.map_err(stalled)??.into_inner(), acknowledge, writer, workers).await
+}
 
+fn stalled(_: Elapsed) -> FetchError {
+    FetchError::Sender(format!("it has sent nothing for {SNAPSHOT_STALL_TIMEOUT:?}"))
+}
+
+async fn receive(
+    mut parts: impl Stream<Item = Result<pb::SnapshotPart, Status>> + Unpin,
+    acknowledge: mpsc::UnboundedSender<pb::FetchRequest>,
+    mut writer: SnapshotWriter,
+    workers: &Workers,
+) -> Result<ReceivedSnapshot, FetchError> {
     let mut meter = ProgressSlot::default().begin("snapshot for the repair".to_owned());
     while let Some(part) =
-        tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, parts.message()).await.map_err(stalled)??
+        tokio::time::timeout(SNAPSHOT_STALL_TIMEOUT, parts.try_next()).await.map_err(stalled)??
     {
         match part.part {
             Some(pb::snapshot_part::Part::Header(header)) if header.format <= SNAPSHOT_FORMAT => {}
@@ -133,4 +144,74 @@ pub async fn fetch(
         true => FetchError::Sender(error.to_string()),
         false => FetchError::Disk(error),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_stream::wrappers::UnboundedReceiverStream;
+
+    use super::*;
+    use crate::Consensus;
+    use crate::testing::{PROMPT, leader_with_a_key, storage_on};
+    use bellwether_base::env::fake_disk::FakeDisk;
+
+    /// Fetches a snapshot without a network. `change` sees each part on its way.
+    async fn fetch_from(
+        member: &Consensus,
+        at_least: LogIndex,
+        mut change: impl FnMut(&mut pb::snapshot_part::Part),
+    ) -> Result<ReceivedSnapshot, FetchError> {
+        let (acknowledge, arrived) = mpsc::unbounded_channel();
+        let arrived = UnboundedReceiverStream::new(arrived).map(Ok);
+        let parts = member.server().fetch_snapshot(MemberId(2), at_least, arrived).await?;
+        let parts = parts.map_ok(|mut part| {
+            part.part.iter_mut().for_each(&mut change);
+            part
+        });
+        let writer = storage_on(&FakeDisk::new(), &PROMPT).1.receive().expect("a file");
+        receive(Box::pin(parts), acknowledge, writer, &PROMPT).await
+    }
+
+    fn fault_of_sender(fetched: Result<ReceivedSnapshot, FetchError>) -> String {
+        match fetched.err() {
+            Some(FetchError::Sender(why)) => why,
+            other => panic!("the error is {other:?}"),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_sends_its_data_only_if_it_is_new_enough_and_trusted() {
+        let member = leader_with_a_key().await;
+        let last = member.inner.store.applied().last.expect("entries");
+        for at_least in [0, last.index] {
+            let received = fetch_from(&member, at_least, |_| ()).await.expect("a snapshot");
+            assert_eq!(received.applied.last, Some(last));
+        }
+
+        assert!(
+            fault_of_sender(fetch_from(&member, last.index + 1, |_| ()).await).contains("has not applied")
+        );
+        member.set_condition(Condition::StateDiffers, true);
+        assert!(fault_of_sender(fetch_from(&member, 0, |_| ()).await).contains("differs"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_member_is_asked_if_one_is_too_new_or_too_old_or_sends_garbage() {
+        use pb::snapshot_part::Part::{Chunk, Header};
+
+        let member = leader_with_a_key().await;
+        let newer = fetch_from(&member, 0, |part| {
+            if let Header(header) = part {
+                header.format += 1
+            }
+        });
+        assert!(fault_of_sender(newer.await).contains("newer format"));
+        let garbage = fetch_from(&member, 0, |part| {
+            if let Chunk(chunk) = part {
+                *chunk = vec![7; chunk.len()].into()
+            }
+        });
+        assert!(fault_of_sender(garbage.await).contains("snapshot"));
+        assert!(fault_of_sender(Err(Status::unimplemented("").into())).contains("older version"));
+    }
 }

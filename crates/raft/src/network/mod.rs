@@ -3,7 +3,8 @@
 //! - `client` sends the engine's messages: `heartbeat` its heartbeats, `replicate` its entries, and `snapshot`
 //!   the long transfers, with `pacing` and `progress`. `ask` carries the short and frequent ones. `revocable`
 //!   takes messages back from a connection that the engine no longer uses.
-//! - `server` receives messages for the engine. With `fetch`, a node whose engine cannot start gets a snapshot.
+//! - `server` receives messages for the engine, and `install` the leader's snapshot. With `fetch`, a node whose engine
+//!   cannot start gets a snapshot.
 //! - `pool` has each member's `connection`s, which `keep_alive` keeps open. `addresses` has the new addresses of
 //!   members that have moved, and `link_health` the ping statistics for a diagnosis.
 //! - `faults` injects faults into both directions on demand.
@@ -20,6 +21,7 @@ pub mod fetch;
 #[cfg(test)]
 mod fuzz;
 pub(super) mod heartbeat;
+mod install;
 mod keep_alive;
 pub mod link_health;
 mod merge;

@@ -1,16 +1,13 @@
 //! Receives messages for openraft. The caller has checked the header of each message.
 
-use std::io;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use tokio::time::Instant;
 use tonic::Status;
 
 use bellwether_base::proto::peer as pb;
@@ -18,20 +15,14 @@ use bellwether_base::proto::peer as pb;
 use super::super::Consensus;
 use super::super::committed::MissingEntries;
 use super::super::election::Fitness;
-use super::super::state_machine::SnapshotData;
 use super::super::types::{
-    RaftSnapshot, RaftVote, SnapshotMeta, StoredMembership, TypeConfig, decode_membership, entry_from_pb,
-    from_raft_id, log_id_from_pb, log_id_to_pb, to_raft_id, to_raft_vote, vote_from_pb, vote_to_pb,
+    RaftVote, TypeConfig, entry_from_pb, from_raft_id, log_id_from_pb, log_id_to_pb, to_raft_vote,
+    vote_from_pb, vote_to_pb,
 };
-use super::snapshot::{SNAPSHOT_FORMAT, is_fault_of_sender};
 use super::{RefusalKind, refusal};
 
 /// After this time, a heartbeat is answered without the disk. It is short enough for the shortest leases.
 const BUSY_DISK_TIMEOUT: Duration = Duration::from_millis(20);
-/// The time between two attempts at a snapshot that this disk refuses. The leader waits far longer for progress.
-const MIN_SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
-const MAX_SNAPSHOT_PAUSE: Duration = Duration::from_secs(60);
-const RECEIVING: &str = "receive the leader's snapshot";
 
 /// The side of a running engine that answers other members.
 #[derive(Clone)]
@@ -39,7 +30,7 @@ pub struct RaftServer {
     pub(crate) consensus: Consensus,
 }
 
-fn malformed(error: impl ToString) -> Status {
+pub(super) fn malformed(error: impl ToString) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
@@ -188,88 +179,5 @@ impl RaftServer {
         let request = TransferLeaderRequest::new(from, message.to, last);
         let response = self.consensus.inner.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(pb::TransferReply { refused: response.err().map(|error| error.to_string()).unwrap_or_default() })
-    }
-
-    /// Installs a snapshot. `parts` has only chunks, because the caller has read the header.
-    pub async fn install_snapshot<S>(
-        &self,
-        header: pb::SnapshotHeader,
-        mut parts: S,
-    ) -> Result<pb::SnapshotReply, Status>
-    where
-        S: Stream<Item = Result<pb::SnapshotPart, Status>> + Send + Unpin,
-    {
-        if header.format > SNAPSHOT_FORMAT {
-            let why = format!(
-                "snapshot format {} is newer than this version reads ({SNAPSHOT_FORMAT}): upgrade this node first",
-                header.format
-            );
-            return Err(Status::failed_precondition(why));
-        }
-        let vote = vote_from_pb(header.vote).map_err(malformed)?;
-        let membership = decode_membership(&header.membership.unwrap_or_default()).map_err(malformed)?;
-        let meta = SnapshotMeta {
-            last_log_id: header.last.map(log_id_from_pb),
-            last_membership: StoredMembership::new(header.membership_at.map(log_id_from_pb), membership),
-        };
-        tracing::info!(upto = ?header.last.map(|id| id.index), "receiving a snapshot");
-
-        let (store, began) = (self.consensus.inner.store.clone(), Instant::now());
-        let mut writer = self.write_incoming(move || store.receive()).await?;
-        let mut meter = self.consensus.inner.receiving.begin("snapshot from the leader".to_owned());
-        while let Some(part) = parts.next().await {
-            let part = part?;
-            self.consensus.inner.election.note_message(&vote);
-            let Some(pb::snapshot_part::Part::Chunk(chunk)) = part.part else {
-                return Err(malformed("a snapshot part that is not a chunk"));
-            };
-            let bytes = chunk.len();
-            writer = self.write_incoming(move || writer.write(&chunk).map(|()| writer)).await?;
-            meter.add(bytes, part.expected_bytes);
-        }
-
-        let finished = self.consensus.inner.workers.run("snapshot-build", move || writer.finish()).await;
-        let received = match finished.map_err(stopped)? {
-            Ok(received) => received,
-            Err(error) if is_fault_of_sender(&error) => return Err(malformed(error)),
-            // The next attempt may waste as much time, so the pause keeps the link and the disk mostly free.
-            Err(error) => return Err(self.give_up(error, 4 * began.elapsed()).await),
-        };
-        self.consensus.inner.metrics.background.note(RECEIVING, &io::Result::Ok(()));
-
-        if received.applied.last.map(to_raft_id) != meta.last_log_id {
-            return Err(malformed("the snapshot does not match its header"));
-        }
-        let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
-        let response =
-            self.consensus.inner.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        tracing::info!(upto = ?header.last.map(|id| id.index), "installed a snapshot");
-        Ok(pb::SnapshotReply { vote: Some(vote_to_pb(&response.vote)) })
-    }
-
-    /// Runs a write of a snapshot on another thread, because even without a sync it can wait for the disk. One runs at
-    /// a time, so a disk that hangs holds one thread, however often the leader begins again.
-    async fn write_incoming<T: Send + 'static>(
-        &self,
-        write: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> Result<T, Status> {
-        let turn = self.consensus.inner.writing_incoming.clone().lock_owned().await;
-        let in_turn = move || {
-            let _turn = turn;
-            write()
-        };
-        match self.consensus.inner.workers.run_blocking(in_turn).await.flatten() {
-            Ok(written) => Ok(written),
-            Err(error) => Err(self.give_up(error, Duration::ZERO).await),
-        }
-    }
-
-    /// Pauses, because the leader begins again as soon as it has the response.
-    async fn give_up(&self, error: io::Error, pause: Duration) -> Status {
-        tracing::error!("cannot receive the snapshot: {error}");
-        let status = stopped(&error);
-        self.consensus.inner.metrics.background.note(RECEIVING, &io::Result::<()>::Err(error));
-        tokio::time::sleep(pause.clamp(MIN_SNAPSHOT_PAUSE, MAX_SNAPSHOT_PAUSE)).await;
-        status
     }
 }
