@@ -41,7 +41,11 @@ pub async fn leading_node() -> Node {
 }
 
 pub(crate) async fn leading_node_on(disk: &FakeDisk) -> Node {
-    let node = Node::open(config(), world(disk), Arc::default()).expect("opens");
+    leading_node_in(world(disk)).await
+}
+
+pub(crate) async fn leading_node_in(world: World) -> Node {
+    let node = Node::open(config(), world, Arc::default()).expect("opens");
     let running = node.clone();
     tokio::spawn(async move { running.run().await });
     let session = node.session(Caller::Anybody);
