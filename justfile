@@ -57,7 +57,10 @@ fuzz target="--list" seconds="300":
 mutants base="origin/main":
     mkdir -p target
     git diff --merge-base {{base}} > target/mutants.diff
-    cargo mutants --workspace --in-diff target/mutants.diff
+    rm -rf target/mutants.out
+    @# These codes mean that a mutant has survived or hung, which the report judges.
+    cargo mutants --workspace --in-diff target/mutants.diff || case $? in 2 | 3) ;; *) exit 1 ;; esac
+    python3 tools/mutants/report.py target/mutants.out
 
 # The steps of the course chapter, and failures, in containers.
 containers:
