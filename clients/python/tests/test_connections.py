@@ -110,6 +110,8 @@ def test_a_silent_address_of_a_name_leaves_time_for_the_next(form, cluster, monk
 def test_a_burst_of_calls_begins_one_handshake_in_each_turn_of_the_event_loop(secured, monkeypatch):
     options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
     turn, handshakes, wrap_bio = 0, [], ReloadingContext.wrap_bio
+    # A call that has waited for long connects out of turn. How long the turns take depends on the machine.
+    monkeypatch.setattr("bellwether._asyncio_http.WAITING_SHARE", DEADLINE_SECONDS)
 
     def note(*args, **kwargs):
         handshakes.append(turn)
