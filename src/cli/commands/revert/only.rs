@@ -32,17 +32,17 @@ impl Undo {
 
 /// The node's own hints are about its parameters, which the user has not typed.
 fn explain(error: Error, range: &RangeInclusive<u64>) -> PartError {
-    let (before, last) = (range.start() - 1, range.end());
+    let before = range.start() - 1;
     let hint = match &error {
         Error::Invalid { message, .. } if message.contains("unknown parameter") => format!(
-            "this node is too old for --only. `--at {before} --since {last}` does the same, but its preview does not show conflicts"
+            "this node is too old for --only. Name an upgraded one with --endpoint, or undo all changes after revision {before} with `--at {before}`"
         ),
         Error::Invalid { message, .. } if message.to_lowercase().contains("future") => {
             "`bellwether history` with --prefix lists the revisions".to_owned()
         }
-        Error::Compacted { .. } => {
-            format!("the undo needs the state at revision {before}, which only a backup has now; see --from")
-        }
+        Error::Compacted { .. } => format!(
+            "the undo needs the state at revision {before}, which only a backup has now. `--from BACKUP` instead of --only also undoes later changes, so try it with --dry-run"
+        ),
         _ => return error.into(),
     };
     PartError::from(error).hint(hint)
