@@ -1,4 +1,4 @@
-//! What the state machine promises beyond openraft's contract, which `conformance` checks.
+//! The promises of the state machine beyond openraft's contract, which `conformance` checks.
 
 use std::time::Duration;
 
