@@ -60,7 +60,8 @@ mutants base="origin/main":
     rm -rf target/mutants.out
     @# These codes mean that a mutant has survived or hung, which the report judges.
     cargo mutants --workspace --in-diff target/mutants.diff || case $? in 2 | 3) ;; *) exit 1 ;; esac
-    python3 tools/mutants/report.py target/mutants.out
+    @# A diff without mutants leaves no results.
+    [ ! -d target/mutants.out ] || python3 tools/mutants/report.py target/mutants.out
 
 # The steps of the course chapter, and failures, in containers.
 containers:
