@@ -250,7 +250,11 @@ async fn an_undo_that_cannot_be_right_is_refused_with_advice() {
         ("bellwether revert --prefix a/ --only 3,5", 2, "more than one of these ranges"),
         ("bellwether revert --prefix a/ --only 5,7", 2, "more than one of these ranges"),
         ("bellwether revert --prefix a/ --only 99", 2, "lists the revisions"),
-        ("bellwether compact --at 7 --yes; bellwether revert --prefix a/ --only 7", 1, "also undoes later"),
+        (
+            "bellwether compact --at 7 --yes; bellwether revert --prefix a/ --only 7",
+            1,
+            "only a backup has now. `--from BACKUP` instead of --only also undoes later",
+        ),
     ] {
         let refused = user.run(script).await;
         assert!(refused.code == Some(code) && refused.stderr.contains(advice), "{script}: {refused:?}");
