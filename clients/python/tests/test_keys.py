@@ -55,6 +55,7 @@ def test_none_is_the_empty_prefix(client: Client) -> None:
     for key in ("None/a", "b"):
         client.put(key, 1)
     assert client.list(None) == {"None/a": 1, "b": 1}
+    assert client.view(None) == {"None/a": 1, "b": 1}
     with pytest.raises(bellwether.RefusedError):
         client.delete_prefix(None)
     with client.watch(None) as watch:
