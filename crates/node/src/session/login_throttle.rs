@@ -196,6 +196,7 @@ mod tests {
         assert!(is("alice", address("2001:db8::2"), 6, &throttle.guessers), "the same network");
         assert!(is("alice", other, 6, &throttle.guessed_users) && is("bob", other, 6, &throttle.everybody));
         assert!(is("alice", guesser, 5 + GUESSING_MS, &throttle.everybody), "it is forgotten");
+        assert_eq!(address("2001:db8:0:1:f::f").map(network_of), address("2001:db8:0:1::"));
         assert_eq!(address("::ffff:10.0.0.1").map(network_of), other);
 
         (1..MANY_USERS).for_each(|user| throttle.note(&user.to_string(), guesser, 5));

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use futures::stream;
+use tokio::time::Instant;
 
 use super::*;
 use crate::testing::{ME, PROMPT, batch_of, leader_with_a_key, put, start, storage_on};
 use crate::types::{RaftEntry, to_log_entry};
 use bellwether_base::env::fake_disk::FakeDisk;
+use bellwether_base::free_space::SWEEP_BYTES;
 use bellwether_base::proto::BATCH_FORMAT;
-use bellwether_base::proto::log::{ChangeUsers, LeaseTick, change_users::Change};
+use bellwether_base::proto::log::{ChangeUsers, Compact, Delete, LeaseTick, Put, change_users::Change};
 
 fn machine_on(disk: &FakeDisk, workers: Workers) -> StateMachine {
     let (log, store) = storage_on(disk, &workers);
@@ -100,6 +102,45 @@ async fn a_follower_keeps_its_budget_with_the_entries_that_wait_for_it() {
         seen,
         [(false, false, None), (false, false, None), (true, true, None), (true, false, Some(id(2)))]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_finishes_its_sweep_before_the_next_entry_only_if_its_disk_is_nearly_full() {
+    for (capacity, is_sweeping) in [(SWEEP_BYTES * 10, true), (SWEEP_BYTES, false)] {
+        let disk = FakeDisk::new();
+        disk.set_capacity(Some(capacity));
+        let mut machine = machine_on(&disk, PROMPT);
+        let compact = batch_of(Op::Compact(Compact { revision: 3 }));
+        for (index, batch) in (0..).zip([put(1), put(1), compact, put(1)]) {
+            let entry = entry(index, batch);
+            machine.commit(&entry).await;
+            machine.apply_one(entry).await;
+        }
+        assert_eq!(machine.store.is_sweeping(), is_sweeping, "with {capacity} bytes");
+    }
+}
+
+/// These workers take a second for each job, and get a short entry by the toss of a coin.
+#[tokio::test(start_paused = true)]
+async fn a_long_entry_is_always_left_to_a_worker() {
+    let machine = machine_on(&FakeDisk::new(), Workers::Tasks { delay: || Duration::from_secs(1) });
+    let put_key = |number: u32| Op::Put(Put { key: format!("k{number}").into(), ..Put::default() }).into();
+    let puts = CommandBatch {
+        format: BATCH_FORMAT,
+        commands: (0..1000).map(put_key).collect(),
+        ..Default::default()
+    };
+    let delete = Delete { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let batches = [Bytes::from(puts.encode_to_vec()), batch_of(Op::Delete(delete))];
+
+    for index in 0..40 {
+        let (payload, began) = (entry(index, batches[index as usize % 2].clone()).payload, Instant::now());
+        machine.apply_payload(id(index), payload, true).await.expect("applied");
+        assert!(
+            index % 2 == 0 || began.elapsed() >= Duration::from_secs(1),
+            "entry {index} blocked the engine"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

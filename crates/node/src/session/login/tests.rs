@@ -22,6 +22,10 @@ impl Clock for TestClock {
     }
 }
 
+fn new_remote() -> Arc<Remote> {
+    Arc::new(Remote::new(([127, 0, 0, 1], 1).into()))
+}
+
 /// A node on which `root` has the password `secret`.
 struct Secured {
     anybody: Session,
@@ -112,10 +116,29 @@ async fn remembered_passwords_count_only_until_the_password_changes() {
     assert!(!node.accepts(&token).await);
 }
 
+/// So it is on a member that applies the change later than the one that has acknowledged it.
+#[tokio::test(start_paused = true)]
+async fn a_new_password_counts_if_it_arrives_while_the_old_one_is_compared() {
+    let node = Secured::start(None).await;
+    let mut login = std::pin::pin!(node.user_with("root", "next"));
+    assert!(futures::poll!(&mut login).is_pending());
+
+    node.set_password("next").await;
+    assert_eq!(login.await.as_deref(), Some("root"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_remembered_password_gives_no_token_to_a_name_that_contains_its_beginning() {
+    let node = Secured::start(None).await;
+    node.add_user("a", "b\0c").await;
+    node.anybody.login("a", "b\0c", TIMEOUT).await.expect("the right password");
+    node.anybody.login("a\0b", "c", TIMEOUT).await.expect_err("no such user");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_repeated_wrong_password_waits_longer_but_is_no_further_guess() {
     let node = Secured::start(None).await;
-    let remote = Arc::new(Remote::new(([127, 0, 0, 1], 1).into()));
+    let remote = new_remote();
     let (client, logins) = (node.anybody.on(Some(&remote)), &node.anybody.node().logins);
     client.login("root", "outdated", TIMEOUT).await.expect_err("a wrong password");
 
@@ -176,7 +199,7 @@ async fn a_json_web_token_ends_at_its_time_or_with_its_key() {
     let node = Secured::start(Some(jwt.clone())).await;
 
     let token = node.token().await;
-    for is_valid in [true, true, false] {
+    for is_valid in [true, true, false, false] {
         assert_eq!(node.accepts(&token).await, is_valid);
         node.pass(JWT_TTL / 2);
     }
@@ -193,7 +216,7 @@ async fn a_json_web_token_ends_at_its_time_or_with_its_key() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_remembers_its_own_token_briefly_and_until_users_change() {
     let node = Secured::start(None).await;
-    let connect = || node.anybody.on(Some(&Arc::new(Remote::new(([127, 0, 0, 1], 1).into()))));
+    let connect = || node.anybody.on(Some(&new_remote()));
     let (token, connection) = (node.token().await, connect());
     let show = async || connection.identified(Credentials::Token(&token)).await.expect("a valid token");
     let remembered = || connection.identified_before(token.as_bytes()).map(|it| it.caller().clone());
