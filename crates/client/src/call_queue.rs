@@ -90,3 +90,26 @@ impl Client {
         Ok(Turn { _permit: Some(permit), time_left: limit.saturating_sub(began.elapsed()) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn local_reads_borrow_the_ordinary_turns_but_do_not_lend_theirs() {
+        let client = Client::new(["http://127.0.0.1:1"]).expect("an endpoint");
+        let take_all = async |queue| {
+            let mut turns = Vec::new();
+            while let Ok(turn) = client.wait_for_turn(Some(queue), Duration::from_millis(10)).await {
+                turns.push(turn);
+            }
+            turns
+        };
+
+        assert_eq!(take_all(CallQueue::LocalReads).await.len(), MAX_LOCAL_READS + MAX_ORDINARY);
+
+        let ordinary = take_all(CallQueue::Ordinary).await;
+        let local_reads = take_all(CallQueue::LocalReads).await;
+        assert_eq!((ordinary.len(), local_reads.len()), (MAX_ORDINARY, MAX_LOCAL_READS));
+    }
+}

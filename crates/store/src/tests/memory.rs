@@ -1,6 +1,6 @@
 //! A store needs memory for what it holds, not for all that it ever held.
 
-use super::checkpoint::CHECKPOINT_FILE;
+use super::checkpoint::{CHECKPOINT_FILE, NEW_CHECKPOINT_FILE};
 use super::checkpoints::same_as_all_rows;
 use super::compaction::{compact_everything, rows_in_database};
 use super::*;
@@ -102,6 +102,24 @@ async fn a_smaller_file_is_given_up_if_the_memory_needs_the_sweep() {
     }
     assert!(!fixture.store.is_sweeping());
     same_as_all_rows(&fixture.store);
+    same_as_all_rows(&fixture.crash().store);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_checkpoint_is_given_up_if_the_memory_needs_the_sweep() {
+    let mut fixture = Fixture::new();
+    add_jobs(&mut fixture, 1..worker::CHECKPOINT_ROWS);
+    fixture.flush_all().await;
+    // The checkpoint is due with this row, and so small a flush takes only its first step.
+    add_jobs(&mut fixture, 0..1);
+    fixture.flush_all().await;
+    assert!(fixture.disk.contents(NEW_CHECKPOINT_FILE).is_some());
+
+    fixture.store.set_short_of_memory(true);
+    fixture.apply(vec![delete(job(0), ""), compact(fixture.store.revision() + 1)]);
+    fixture.flush_all().await;
+    assert_eq!([NEW_CHECKPOINT_FILE, CHECKPOINT_FILE].map(|name| fixture.disk.contents(name)), [None, None]);
+    compaction::sweep_to_the_end(&fixture).await;
     same_as_all_rows(&fixture.crash().store);
 }
 
