@@ -5,6 +5,7 @@
 use super::checkpoint::{CHECKPOINT_FILE, CheckpointWriter};
 use super::compaction::sweep_to_the_end;
 use super::*;
+use crate::load::{LoadedKeys, LoadedRow};
 
 /// Checks that a store without unflushed changes has the same index as its database, row by row. Returns
 /// the number of rows that the boot had to read.
@@ -69,6 +70,20 @@ async fn without_a_checkpoint_startup_reads_every_row() {
     fixture.disk.boot().remove(CHECKPOINT_FILE).expect("removed");
     let fixture = fixture.kill();
     assert_eq!(same_as_all_rows(&fixture.store), rows(&fixture.store));
+}
+
+/// A boot reads the rows in the order of the file.
+#[tokio::test]
+async fn rows_in_reverse_order_make_the_same_index() {
+    let fixture = with_checkpoint().await;
+    let state = fixture.store.inner.shared.state.read();
+    let mut rows = Vec::new();
+    let mut collect = |id, encoded: &[u8]| LoadedRow::decode(id, encoded).map(|row| rows.insert(0, row));
+    state.view.scan_rows_after(0, &mut collect).expect("readable");
+
+    let mut keys = LoadedKeys::default();
+    keys.add(rows);
+    assert_eq!(testing::compare(&state, &keys.finish(&state.view).expect("loads")), Ok(()));
 }
 
 #[tokio::test]
@@ -188,6 +203,18 @@ async fn a_corrupt_checkpoint_is_ignored() {
     }
     write_checkpoint(&fixture, &whole);
     assert_eq!(same_as_all_rows(&fixture.kill().store), 0, "whole again, it is of use again");
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_repeats_its_keys_is_refused() {
+    let fixture = with_checkpoint().await;
+    let whole = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
+    let edited =
+        snapshots::edit_frames(frame::CHECKPOINT, &whole, |frames| frames.insert(1, frames[1].clone()));
+    write_checkpoint(&fixture, &edited);
+
+    let error = checkpoint::read(&fixture.disk.boot()).map(drop).expect_err("refused");
+    assert_eq!(error.to_string(), "a key of the checkpoint is out of place");
 }
 
 /// The steps of the checkpoint alternate with writes and flushes.

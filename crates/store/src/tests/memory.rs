@@ -65,6 +65,18 @@ async fn a_deletion_turns_the_memory_of_keys_into_history() {
     assert_eq!(fixture.store.index_memory(), memory(240_000, 30_000));
 }
 
+/// A restart divides the history into 4,096 periods, which have two revisions each here.
+#[tokio::test(start_paused = true)]
+async fn a_restart_finds_the_peak_in_a_long_history() {
+    let mut fixture = Fixture::new();
+    fixture.apply((0..5_000).map(|_| put(job(0), "1")).collect());
+    add_jobs(&mut fixture, 1..1_000);
+    fixture.apply((0..10).map(|_| put(job(0), "1")).collect());
+    fixture.apply_one(delete("jobs/", "jobs0"));
+    fixture.flush_all().await;
+    assert_eq!(fixture.kill().store.index_memory().peak_live_bytes, 240_000);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_with_little_memory_keeps_fewer_leases_of_deleted_keys() {
     for (budget, is_one_deletion, unused) in [(u64::MAX, false, 0), (300, false, 1), (300, true, 0)] {

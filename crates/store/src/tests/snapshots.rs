@@ -1,6 +1,12 @@
 //! Snapshots that are complete, cut off, corrupt or interrupted.
 
+use bytes::BytesMut;
+use prost::Message;
+
 use super::*;
+use crate::frame::{self, Footer, Kind, Stream};
+use crate::row::RowId;
+use bellwether_base::free_space::SNAPSHOT_SPARE_BYTES;
 
 /// Copies the flushed state of `from` to `to`, in pieces of an unusual size.
 pub async fn copy(from: &Store, to: &Store) {
@@ -34,6 +40,22 @@ pub fn offer(store: &Store, bytes: &[u8]) -> io::Result<ReceivedSnapshot> {
     let mut writer = store.receive()?;
     writer.write(bytes)?;
     writer.finish()
+}
+
+/// Lets `edit` change the frames of a stream, and gives them valid checksums again.
+pub fn edit_frames(stream: Stream, bytes: &[u8], edit: impl FnOnce(&mut Vec<(Kind, Vec<u8>)>)) -> Vec<u8> {
+    let file = FakeDisk::new().boot().open("stream", true).expect("opens");
+    file.write_at(0, bytes).expect("writes");
+    let mut edited = BytesMut::from(&stream.magic[..]);
+    let mut reader = frame::Reader::new(stream, &file).expect("a stream");
+    let mut frames = Vec::new();
+    while !reader.at_end() {
+        frames.push(reader.next().expect("a frame"));
+    }
+
+    edit(&mut frames);
+    frames.iter().for_each(|(kind, raw)| frame::write(*kind, raw, &mut edited).expect("fits"));
+    edited.into()
 }
 
 /// A store with enough rows for several parts.
@@ -108,6 +130,44 @@ async fn a_part_left_out_is_noticed() {
     assert!(offer(&fixture.store, &chunks.concat()).is_err());
 }
 
+#[tokio::test]
+async fn each_field_of_the_footer_is_compared() {
+    let (bytes, other) = (dump(&filled().await.store), Fixture::new());
+    let offer_with = |edit: fn(&mut Footer)| {
+        let edited = edit_frames(frame::SNAPSHOT, &bytes, |frames| {
+            let (_, raw) = frames.last_mut().expect("a footer");
+            let mut footer = Footer::decode(raw.as_slice()).expect("a footer");
+            edit(&mut footer);
+            *raw = footer.encode_to_vec();
+        });
+        offer(&other.store, &edited).map(drop).map_err(|error| error.to_string())
+    };
+
+    assert_eq!(offer_with(|_| ()), Ok(()));
+    for edit in [
+        |footer: &mut Footer| footer.rows += 1,
+        |footer: &mut Footer| footer.leases += 1,
+        |footer: &mut Footer| footer.answers += 1,
+        |footer: &mut Footer| footer.hash.clear(),
+    ] {
+        assert_eq!(offer_with(edit), Err("the snapshot does not match its footer".to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn a_row_before_the_last_one_or_after_the_revision_is_refused() {
+    let (source, other) = (filled().await, Fixture::new());
+    for revision in [2, source.store.revision() + 1] {
+        let edited = edit_frames(frame::SNAPSHOT, &dump(&source.store), |frames| {
+            let (_, part) = frames.iter_mut().rfind(|(kind, _)| *kind == Kind::Rows).expect("rows");
+            let encoded = frame::take_row(&mut part.as_slice()).expect("a row").1.to_vec();
+            frame::put_row(RowId { revision, sub: 0 }, &encoded, part);
+        });
+        let error = offer(&other.store, &edited).map(drop).expect_err("refused");
+        assert_eq!(error.to_string(), format!("row {revision}.0 of the snapshot is out of place"));
+    }
+}
+
 /// The second snapshot arrives before the first one is installed.
 #[tokio::test]
 async fn two_snapshots_shortly_after_each_other_are_both_installed() {
@@ -171,6 +231,14 @@ async fn a_snapshot_without_room_leaves_the_old_state_and_comes_again() {
     fixture.disk.set_capacity(None);
     fixture.store.install(offer(&fixture.store, &bytes).expect("whole")).await.expect("installs");
     assert_eq!(fixture.store.state_hash().expect("hashes"), source.store.state_hash().expect("hashes"));
+}
+
+#[tokio::test]
+async fn a_snapshot_does_not_take_the_space_that_the_log_needs() {
+    let (bytes, other) = (dump(&filled().await.store), Fixture::new());
+    other.disk.set_capacity(Some(other.store.stats().disk_bytes + SNAPSHOT_SPARE_BYTES));
+    let error = other.store.receive().expect("receives").write(&bytes).expect_err("no room");
+    assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
 }
 
 #[tokio::test]
