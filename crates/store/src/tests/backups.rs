@@ -1,5 +1,6 @@
 //! Tests of backups, of their restore, and of corrupt backups.
 
+use super::compaction::{rows_in_database, sweep_to_the_end};
 use super::*;
 use bellwether_base::env::workers::Workers;
 
@@ -62,6 +63,24 @@ async fn a_restored_store_has_the_keys_their_history_and_the_leases() {
     later.next = 1;
     later.apply_one(put("a", "1"));
     assert_eq!(later.store.revision(), begins_at + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_history_that_a_restore_hides_is_swept() {
+    for live in 0..3 {
+        let mut fixture = Fixture::new();
+        fixture.apply(vec![put("gone", "1"), delete("gone", "")]);
+        for value in ["1", "2"] {
+            for n in 0..live {
+                fixture.apply_one(put(format!("key {n}"), value));
+            }
+        }
+        fixture.flush_all().await;
+
+        let later = restored(&backed_up(&fixture.store), 1000);
+        sweep_to_the_end(&later).await;
+        assert_eq!(rows_in_database(&later.store), live);
+    }
 }
 
 #[tokio::test]

@@ -45,6 +45,21 @@ async fn superseded_rows_and_tombstones_go_and_the_rest_stays() {
     assert_eq!(rows_in_database(&fixture.store), 1);
 }
 
+/// A pass begins at the revision where the last one ended, and so finds the row that this revision replaced again.
+#[tokio::test(start_paused = true)]
+async fn a_row_that_two_passes_remove_takes_no_other_version_with_it() {
+    let mut fixture = Fixture::new();
+    fixture.apply(vec![put("a", "1"), put("a", "2"), compact(3)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(&fixture).await;
+
+    fixture.apply(vec![put("b", "1"), put("a", "3"), compact(4)]);
+    fixture.flush_all().await;
+    sweep_to_the_end(&fixture).await;
+    let then = fixture.store.get(b"a", Some(4)).expect("readable");
+    assert_eq!(then.map(|kv| kv.value), Some("2".into()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_long_sweep_takes_many_steps_and_goes_on_after_a_crash() {
     let mut fixture = Fixture::new();
