@@ -1,7 +1,7 @@
 //! Counts the instructions that a cluster executes for one request, in this version and in the last release.
 //!
 //! Timings vary by a third on a shared machine, so a feature that adds a tenth to each request goes unseen in them.
-//! Here three nodes run under callgrind, and one client sends one request at a time. So batches have the same size in
+//! Here the nodes run under callgrind, and one client sends one request at a time. So batches have the same size in
 //! every run, and the counts repeat within a few percent. The kernel's instructions do not count, and the size of
 //! batches under load is left to `compare`.
 
@@ -25,8 +25,8 @@ const MAX_RATIO: f64 = 1.10;
 const KEYS: usize = 1000;
 /// valgrind translates code when it first runs, so these requests are slow, and heartbeats would count for more.
 const WARM_UP_KEYS: usize = 100;
-/// Only the cheapest part of the gets counts. The others may include the flush of the puts before them, or questions
-/// to a second follower because the first was late. A write counts in full, because its flush belongs to it.
+/// Only the cheapest part of the gets counts, because the others may include the flush of the puts before them.
+/// A write counts in full, because its flush belongs to it.
 const GET_PARTS: usize = 5;
 const VALUE_BYTES: usize = 256;
 /// A node under callgrind is some thirty times slower, which must not look like a lost leader. Rare heartbeats also
@@ -65,9 +65,23 @@ enum Request {
     Swap,
 }
 
-/// The others find the keys that the puts have made.
-const REQUESTS: [(&str, Request); 3] =
-    [("put", Request::Put), ("linearizable get", Request::Get), ("compare-and-swap", Request::Swap)];
+/// The requests that are counted on one cluster.
+struct Workload {
+    name: &'static str,
+    nodes: usize,
+    requests: &'static [(&'static str, Request)],
+}
+
+const WRITES: Workload = Workload {
+    name: "writes",
+    nodes: NODES,
+    requests: &[("put", Request::Put), ("compare-and-swap", Request::Swap)],
+};
+/// A leader asks a second follower to confirm a read if the first takes 2 ms, which is about what it takes under
+/// callgrind. With three nodes, the count would therefore vary by a fifth with the speed of the machine.
+const READS: Workload = Workload { name: "reads", nodes: 2, requests: &[("linearizable get", Request::Get)] };
+/// The prefix of the keys that the gets find. Their puts are not counted.
+const READ_KEYS: &str = "read";
 
 /// The name of a request, and the instructions of all nodes for it.
 type Costs = Vec<(String, u64)>;
@@ -98,26 +112,54 @@ impl RequestCost {
 }
 
 async fn measure(program: &Path, dir: &Path) -> Result<Costs> {
+    let mut costs = Vec::new();
+    for workload in [WRITES, READS] {
+        costs.extend(measure_cluster(program, &dir.join(workload.name), &workload).await?);
+    }
+    Ok(costs)
+}
+
+async fn measure_cluster(program: &Path, dir: &Path, workload: &Workload) -> Result<Costs> {
     let profiles = dir.join("profiles");
     let wrapper = write_wrapper(program, &profiles)?;
     let cluster = Cluster::bellwether(&wrapper, &dir.join("cluster"), &SETTINGS)?;
-    let etcd = EtcdTarget::new(&cluster.urls(), None)?;
-    cluster.launch_all()?;
-    accepted::until_healthy(&etcd).await?;
+    let urls = start(&cluster, workload.nodes).await?;
 
-    let http = HttpTarget::new(&cluster.urls(), Body::Json, None)?;
+    let etcd = EtcdTarget::new(&urls, None)?;
+    let http = HttpTarget::new(&urls, Body::Json, None)?;
+    accepted::until_healthy(&etcd).await?;
+    if workload.requests.iter().any(|(_, request)| matches!(request, Request::Get)) {
+        send(&mut etcd.session(Route::Leader).await?, Request::Put, &keys(READ_KEYS)).await?;
+    }
+
     let mut callgrind = Callgrind { pids: cluster.pids(), profiles, dumps: 0 };
-    let follower = Route::Node((etcd.leader().await? + 1) % NODES);
-    let mut costs = measure_session("gRPC", etcd.session(Route::Leader).await?, &mut callgrind).await?;
-    costs.extend(measure_session("gRPC, follower", etcd.session(follower).await?, &mut callgrind).await?);
-    costs.extend(measure_session("HTTP", http.session(Route::Leader).await?, &mut callgrind).await?);
+    let follower = Route::Node((etcd.leader().await? + 1) % workload.nodes);
+    let mut costs = workload.count("gRPC", etcd.session(Route::Leader).await?, &mut callgrind).await?;
+    costs.extend(workload.count("gRPC, follower", etcd.session(follower).await?, &mut callgrind).await?);
+    costs.extend(workload.count("HTTP", http.session(Route::Leader).await?, &mut callgrind).await?);
 
     let access = log_in(&cluster, etcd.leader().await?).await?;
-    let secured = EtcdTarget::of(Address::parse_all_for(&cluster.urls(), &access)?, None);
-    costs
-        .extend(measure_session("gRPC, login", secured.session(Route::Leader).await?, &mut callgrind).await?);
+    let secured = EtcdTarget::of(Address::parse_all_for(&urls, &access)?, None);
+    costs.extend(workload.count("gRPC, login", secured.session(Route::Leader).await?, &mut callgrind).await?);
     cluster.check()?;
     Ok(costs)
+}
+
+/// Starts the cluster, and removes all but the first `nodes` members. Returns the addresses of those.
+async fn start(cluster: &Cluster, nodes: usize) -> Result<Vec<String>> {
+    let mut urls = cluster.urls();
+    let all = EtcdTarget::new(&urls, None)?;
+    cluster.launch_all()?;
+    accepted::until_healthy(&all).await?;
+
+    for node in nodes..cluster.len() {
+        let path = format!("/v1/members/{}", cluster.name(node));
+        let response = cluster.delete(all.leader().await?, &path).await;
+        ensure!(response.status == 200, "{path}: {}", response.text());
+        cluster.kill9(node);
+    }
+    urls.truncate(nodes);
+    Ok(urls)
 }
 
 /// Turns authentication on, and logs in as an application would.
@@ -140,25 +182,36 @@ async fn log_in(cluster: &Cluster, node: usize) -> Result<Access> {
     Ok(Access { tls: None, token: Some(token.parse()?) })
 }
 
-async fn measure_session(title: &str, mut session: impl Session, callgrind: &mut Callgrind) -> Result<Costs> {
-    let prefix = title.replace(", ", "-");
-    let keys: Vec<_> = (0..WARM_UP_KEYS + KEYS).map(|number| format!("{prefix}-{number:05}")).collect();
-    let (warm_up_keys, counted_keys) = keys.split_at(WARM_UP_KEYS);
+impl Workload {
+    async fn count(
+        &self,
+        title: &str,
+        mut session: impl Session,
+        callgrind: &mut Callgrind,
+    ) -> Result<Costs> {
+        let mut costs = Vec::new();
+        for &(name, request) in self.requests {
+            let (keys, parts) = match request {
+                Request::Get => (keys(READ_KEYS), GET_PARTS),
+                Request::Put | Request::Swap => (keys(&title.replace(", ", "-")), 1),
+            };
+            let (warm_up_keys, counted_keys) = keys.split_at(WARM_UP_KEYS);
+            send(&mut session, request, warm_up_keys).await?;
+            callgrind.take_count()?;
 
-    let mut costs = Vec::new();
-    for (name, request) in REQUESTS {
-        send(&mut session, request, warm_up_keys).await?;
-        callgrind.take_count()?;
-
-        let parts = if matches!(request, Request::Get) { GET_PARTS } else { 1 };
-        let mut least = u64::MAX;
-        for part in counted_keys.chunks(KEYS / parts) {
-            send(&mut session, request, part).await?;
-            least = least.min(callgrind.take_count()? / part.len() as u64);
+            let mut least = u64::MAX;
+            for part in counted_keys.chunks(KEYS / parts) {
+                send(&mut session, request, part).await?;
+                least = least.min(callgrind.take_count()? / part.len() as u64);
+            }
+            costs.push((format!("{title}: {name}"), least));
         }
-        costs.push((format!("{title}: {name}"), least));
+        Ok(costs)
     }
-    Ok(costs)
+}
+
+fn keys(prefix: &str) -> Vec<String> {
+    (0..WARM_UP_KEYS + KEYS).map(|number| format!("{prefix}-{number:05}")).collect()
 }
 
 async fn send(session: &mut impl Session, request: Request, keys: &[String]) -> Result<()> {
