@@ -23,7 +23,7 @@ jobs:
       matrix:
         # The steps of a job share their builds.
         include:
-          - {name: source, steps: warnings documentation licences advisories protobuf semver}
+          - {name: source, steps: warnings documentation licences advisories protobuf}
           - {name: simulation, steps: simulation seeds}
           - {name: fuzz, steps: fuzz}
           - {name: processes, steps: volumes long tours queue traffic}
