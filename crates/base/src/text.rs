@@ -14,6 +14,14 @@ const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
 const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
 
+/// Fails if ansible-vault has encrypted this secret. Its encrypted text is public, so it must not become a secret itself.
+pub fn require_decrypted(secret: &[u8]) -> Result<(), &'static str> {
+    match secret.trim_ascii_start().starts_with(b"$ANSIBLE_VAULT;") {
+        true => Err("it is encrypted with ansible-vault; use a decrypted copy outside the repository"),
+        false => Ok(()),
+    }
+}
+
 pub fn has_utf16_bom(text: &[u8]) -> bool {
     text.starts_with(UTF16_LE_BOM) || text.starts_with(UTF16_BE_BOM)
 }

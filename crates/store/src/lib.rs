@@ -567,6 +567,7 @@ impl Store {
             view: self.inner.shared.state.read().view.clone(),
             is_possibly_stale: false,
             is_partial: false,
+            root_hash_for_etcd: None,
         })
     }
 

@@ -217,7 +217,7 @@ struct Destination<'a>(Option<(Target, &'a Path)>);
 impl<'a> Destination<'a> {
     fn open(file: Option<&'a Path>) -> Result<Self, Failure> {
         let open = |path: &'a Path| -> Result<_, Failure> {
-            Ok((Target::open(path).map_err(cannot("write to", path))?, path))
+            Ok((Target::open_new_private(path).map_err(cannot("write to", path))?, path))
         };
         Ok(Self(file.filter(|path| *path != Path::new("-")).map(open).transpose()?))
     }

@@ -93,7 +93,7 @@ impl Recover {
         }
         let file = tempfile::tempfile_in(&temporary);
         let mut file = file.map_err(cannot("create a temporary file in", &temporary))?;
-        stopped::write_backup((dir, newest), &mut file, &temporary).await?;
+        stopped::write_backup((dir, newest), None, &mut file, &temporary).await?;
         let backup = BackupFile::open(file, false);
         let backup = backup.map_err(cannot("read a temporary file in", &temporary))?;
         self.new.bootstrap(&config, self.new.prepare(backup)?).await?;

@@ -9,16 +9,16 @@ mod status;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Download};
+use bellwether_client::Download;
 use clap::{ArgGroup, Subcommand};
 use serde_json::json;
 
 use self::download::{Destination, SavedBackup, name_of, write_to};
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, Access, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, Call, Endpoints, ROOT};
 use crate::cli::local::restore::Restore;
 use crate::cli::local::stopped;
+use crate::cli::ui::input::new_password;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
 use bellwether_backup::{self as backups, History, PARTIAL, POSSIBLY_STALE};
@@ -26,17 +26,14 @@ use bellwether_base::env::World;
 use bellwether_base::env::disk::directory_of;
 use bellwether_base::env::target::{Target, is_writable};
 use bellwether_config::{Config, WrittenSettings};
+use bellwether_etcd::takeover::password_hash_for_etcd;
+use bellwether_node::Survivor;
 use bellwether_server::serve::{RestorePlan, plan_restore};
 
 /// Files with this ending are compressed.
 const COMPRESSED: &str = "zst";
 /// How long to wait for an unresponsive node while another one could send the backup.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// etcd cannot check our password hashes, so a backup tells it that authentication is off. Its tools do not mention
-/// that.
-const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the users and their passwords. But etcd \
-    restores this backup with authentication off and without passwords: if you use its tools, keep clients away until \
-    you have set them and run `etcdctl auth enable`";
 
 #[derive(Debug, clap::Args)]
 pub struct Snapshot {
@@ -89,6 +86,11 @@ struct Save {
     /// newest log is saved
     #[arg(long, value_name = "DIR", conflicts_with_all = ["every", "follow", "max_rate"])]
     data_dir: Vec<PathBuf>,
+
+    /// For going back to etcd, which cannot check Bellwether's passwords: give root one there, which is read from
+    /// the terminal or from standard input. Without it, nobody can log in to that etcd with a password
+    #[arg(long, requires = "data_dir")]
+    etcd_root_password: bool,
 
     #[command(flatten)]
     format: output::FormatArgs,
@@ -160,9 +162,7 @@ impl Save {
             if received.is_possibly_stale {
                 output::note(format_args!("warning: {}: {POSSIBLY_STALE}", name_of(&self.file).display()));
             }
-            let saved = received.finish().await?;
-            note_if_auth_off_in_etcd(&access, &client).await;
-            Ok(saved)
+            received.finish().await
         };
         self.report(&endpoints::run(Call::Read, saving)?)
     }
@@ -202,12 +202,13 @@ impl Save {
             self.require_new_file(PARTIAL, Exit::Error)?;
         }
 
-        write_to(target.file(), path, async |out| stopped::write_backup((dir, node), out, name).await)
-            .await?;
+        let root_hash = self.etcd_root_password.then(|| root_hash_for_etcd(node)).transpose()?;
+
+        write_to(target.file(), path, async |out| {
+            stopped::write_backup((dir, node), root_hash, out, name).await
+        })
+        .await?;
         target.finish().map_err(cannot("write to", name))?;
-        if node.auth_enabled() {
-            output::note(AUTH_OFF_IN_ETCD);
-        }
         let last = node.last.map_or_else(|| "no entry".to_owned(), |last| format!("entry {last}"));
         let detail = format!("from {} with {last}", dir.display());
         self.report(&SavedBackup { path: path.clone(), revision: node.revision, detail })?;
@@ -226,18 +227,12 @@ impl Save {
     }
 }
 
-/// Warns if authentication is on in the cluster that has just sent a backup.
-async fn note_if_auth_off_in_etcd(access: &Access, client: &Client) {
-    if access.password.is_none() && access.token.is_none() && access.tls.certificate.is_none() {
-        return;
+fn root_hash_for_etcd(node: &Survivor) -> Result<String, Failure> {
+    if !node.auth_enabled() {
+        return Err(Failure::usage("authentication is off in this data, so etcd needs no password")
+            .hint("leave out --etcd-root-password"));
     }
-    // The request needs a quorum, which a backup does not. Without a response, the credentials decide.
-    let request = serde_json::json!({});
-    let status = Admin::Auth("status", &request).send::<serde_json::Value>(client);
-    let status = tokio::time::timeout(FAILOVER_TIMEOUT, status).await.ok().and_then(Result::ok);
-    if status.is_none_or(|status| status["enabled"] == true) {
-        output::note(AUTH_OFF_IN_ETCD);
-    }
+    password_hash_for_etcd(&new_password(ROOT)?).map_err(Failure::error)
 }
 
 impl RestoreFile {

@@ -252,11 +252,7 @@ fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
     match file {
         None => input::ask_password(&format!("Password of {name}: ")),
         Some(file) if file.as_os_str() == "-" => input::password_from_stdin(),
-        Some(file) => std::fs::read_to_string(file)
-            .map(|password| password.trim_end_matches(['\n', '\r']).to_owned())
-            .map_err(|error| {
-                Failure::usage(format!("cannot read the password from {}: {error}", file.display()))
-            }),
+        Some(file) => input::password_from_file(file),
     }
 }
 

@@ -104,10 +104,11 @@ pub fn require_no_gaps(node: &Survivor) -> Result<(), Failure> {
 /// Writes a backup of a node's data. `name` is the file's name in errors.
 pub async fn write_backup(
     (dir, node): (&Path, &Survivor),
+    root_hash_for_etcd: Option<String>,
     file: &mut dyn Write,
     name: &Path,
 ) -> Result<(), Failure> {
-    let mut backup = node.backup().await.map_err(cannot("read", dir))?;
+    let mut backup = node.backup(root_hash_for_etcd).await.map_err(cannot("read", dir))?;
     while let Some(part) = backup.next_chunk().map_err(cannot("read", dir))? {
         file.write_all(&part).map_err(cannot("write to", name))?;
     }

@@ -1,9 +1,12 @@
 //! Reads what the user types or pipes in: values, passwords and confirmations.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Read};
+use std::path::Path;
 
 use crate::cli::Failure;
 use crate::cli::ui::output;
+use bellwether_base::text::require_decrypted;
 
 /// Limit of the bytes that are read from standard input. It is far above what a server accepts, so users see the
 /// server's response with its real limit.
@@ -54,9 +57,17 @@ pub fn ask_password(prompt: &str) -> Result<String, Failure> {
 }
 
 pub fn password_from_stdin() -> Result<String, Failure> {
-    let mut password = String::new();
-    io::stdin()
-        .read_to_string(&mut password)
-        .map_err(|error| Failure::usage(format!("cannot read the password: {error}")))?;
-    Ok(password.trim_end_matches(['\n', '\r']).to_owned())
+    password_in(io::read_to_string(io::stdin()), "standard input")
+}
+
+pub fn password_from_file(file: &Path) -> Result<String, Failure> {
+    password_in(std::fs::read_to_string(file), file.display())
+}
+
+fn password_in(text: io::Result<String>, source: impl Display) -> Result<String, Failure> {
+    let unreadable =
+        |why: &dyn Display| Failure::usage(format!("cannot read the password from {source}: {why}"));
+    let text = text.map_err(|error| unreadable(&error))?;
+    require_decrypted(text.as_bytes()).map_err(|why| unreadable(&why))?;
+    Ok(text.trim_end_matches(['\n', '\r']).to_owned())
 }

@@ -110,8 +110,11 @@ async fn the_owner_of_the_machine_sets_a_new_root_password() {
     let offline = run_ok(&cluster, home, "snapshot save --data-dir old backup.db", "").await;
     let status = run_ok(&cluster, home, "snapshot status backup.db", "").await;
     for said in [online, offline, status] {
-        assert!(said.contains(OPEN_IN_ETCD), "{said}");
+        assert!(!said.contains(OPEN_IN_ETCD), "{said}");
     }
+    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/released/6465bce4.backup.db.zst");
+    fs::copy(released, home.join("released.db.zst")).expect("copied");
+    assert!(run_ok(&cluster, home, "snapshot status released.db.zst", "").await.contains(OPEN_IN_ETCD));
 
     let node =
         format!("--data-dir {} --port {} --node-id {}", dir.display(), cluster.port(0), cluster.name(0));

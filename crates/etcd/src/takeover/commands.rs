@@ -212,12 +212,12 @@ fn op(kind: Kind) -> io::Result<Option<Op>> {
         Kind::Disable(nothing) => Change::Disable(nothing),
         Kind::AddUser(pb::AuthUserAddRequest { name, password, options, hashed_password }) => {
             let no_password = options.is_some_and(|options| options.no_password);
-            let password_hash = password_hash(&password, &hashed_password)?;
+            let password_hash = logged_hash(&password, &hashed_password)?;
             Change::AddUser(log::User { name, password_hash, no_password, ..log::User::default() })
         }
         Kind::DeleteUser(user) => Change::DeleteUser(user.name),
         Kind::ChangePassword(pb::AuthUserChangePasswordRequest { name, password, hashed_password }) => {
-            let password_hash = password_hash(&password, &hashed_password)?;
+            let password_hash = logged_hash(&password, &hashed_password)?;
             Change::ChangePassword(log::User { name, password_hash, ..log::User::default() })
         }
         Kind::GrantRole(role) => Change::GrantRole(role),
@@ -234,11 +234,15 @@ fn op(kind: Kind) -> io::Result<Option<Op>> {
 }
 
 /// Before version 3.5, etcd logs the password itself.
-fn password_hash(password: &str, hash: &str) -> io::Result<String> {
+fn logged_hash(password: &str, hash: &str) -> io::Result<String> {
     match (password, hash) {
         ("", hash) => String::from_utf8(BASE64_STANDARD.decode(hash).map_err(invalid)?).map_err(invalid),
-        (password, _) => bcrypt::hash(password, BCRYPT_COST).map_err(invalid),
+        (password, _) => password_hash_for_etcd(password),
     }
+}
+
+pub fn password_hash_for_etcd(password: &str) -> io::Result<String> {
+    bcrypt::hash(password, BCRYPT_COST).map_err(invalid)
 }
 
 fn set_alarm(member: u64, alarm: AlarmType, raised: bool) -> io::Result<Option<Op>> {
@@ -393,10 +397,10 @@ mod tests {
     #[test]
     fn passwords_come_as_hashes_and_corrupt_data_is_refused() {
         let hash = bcrypt::hash("secret", 4).expect("a hash");
-        assert_eq!(password_hash("", &BASE64_STANDARD.encode(&hash)).expect("base64"), hash);
-        let hashed = password_hash("secret", "").expect("a hash");
+        assert_eq!(logged_hash("", &BASE64_STANDARD.encode(&hash)).expect("base64"), hash);
+        let hashed = logged_hash("secret", "").expect("a hash");
         assert!(bcrypt::verify("secret", &hashed).expect("valid"));
-        assert_eq!(password_hash("", "").expect("no password"), "");
+        assert_eq!(logged_hash("", "").expect("no password"), "");
         assert!(set_alarm(1, AlarmType::Corrupt, true).is_err());
         assert!(set_alarm(1, AlarmType::Corrupt, false).is_ok());
     }

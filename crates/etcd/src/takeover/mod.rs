@@ -34,6 +34,8 @@ use bellwether_base::proto::log::EtcdData;
 use bellwether_node::config::Config;
 use bellwether_node::takeover::{Stage, Takeover};
 
+pub use self::commands::password_hash_for_etcd;
+
 use files::last_entry;
 pub use members::EtcdMember;
 pub use stopped::StoppedEtcd;

@@ -14,6 +14,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use bellwether_base::env::{Jwt, Net, Secret, Security, Tls, random, target, tls};
+use bellwether_base::text::require_decrypted;
 use bellwether_node::config::{AuthToken, Certificates, Config};
 
 /// An attacker could guess a shorter secret.
@@ -82,6 +83,8 @@ fn secret_in(file: &Path) -> anyhow::Result<Secret> {
         target::create_private_once(file, secret.as_bytes()).map_err(failed)?;
     }
     let secret = fs::read(file).map_err(failed)?;
+    require_decrypted(&secret)
+        .map_err(|why| anyhow::anyhow!("BELLWETHER_CLUSTER_SECRET_FILE {}: {why}", file.display()))?;
     let secret = secret.trim_ascii();
     anyhow::ensure!(
         secret.len() >= MIN_SECRET_BYTES,

@@ -15,6 +15,7 @@ use super::{
     HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
     RevisionTime, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
 };
+use crate::ROOT;
 use crate::compression::StoredRow;
 use crate::database::{RowsRange, View, redb_error};
 use crate::row::{RowId, RowRef};
@@ -31,6 +32,8 @@ pub struct BackupSource {
     pub is_possibly_stale: bool,
     /// Whether changes are missing from the middle of the database's history. The backup then says so.
     pub is_partial: bool,
+    /// The bcrypt hash that etcd gets for the user root. Our own restores ignore it.
+    pub root_hash_for_etcd: Option<String>,
 }
 
 /// A consistent image of the store, which is made part by part.
@@ -181,12 +184,11 @@ fn small_buckets(source: &BackupSource) -> io::Result<Vec<SmallBucket>> {
     let users = users.all();
     meta.extend(users.map(|users| (OUR_USERS.to_vec(), users.encode_to_vec())));
     let revision = users.map_or(1, |users| users.revision);
-    // Authentication is off in the backup. etcd cannot check our password hashes, so no user could
-    // log in.
-    let auth = [(ENABLED, vec![0]), (AUTH_REVISION, revision.to_be_bytes().to_vec())];
-    let auth = auth.into_iter().map(|(name, value)| (name.to_vec(), value)).collect();
     let all = users.cloned().unwrap_or_default();
-    let users = all.users.into_iter().map(etcd_user).collect();
+    let auth = [(ENABLED, vec![all.enabled.into()]), (AUTH_REVISION, revision.to_be_bytes().to_vec())];
+    let auth = auth.into_iter().map(|(name, value)| (name.to_vec(), value)).collect();
+    let users =
+        all.users.into_iter().map(|user| etcd_user(user, source.root_hash_for_etcd.as_deref())).collect();
     let roles = all.roles.into_iter().map(etcd_role).collect();
     let bucket = |name, items| SmallBucket { name, items };
     let empty = ["alarm", "cluster", "members", "members_removed"];
@@ -211,10 +213,16 @@ fn times(view: &View) -> io::Result<OurTimes> {
 
 type Item = (Vec<u8>, Vec<u8>);
 
-fn etcd_user(user: log::User) -> Item {
+/// etcd cannot check our hashes, and an empty one matches no password. Only a user who came from etcd keeps theirs.
+fn etcd_user(user: log::User, root_hash: Option<&str>) -> Item {
+    let (password, no_password) = match root_hash.filter(|_| user.name == ROOT) {
+        Some(hash) => (hash.into(), false),
+        None if user.password_hash.starts_with("$2") => (user.password_hash.into(), user.no_password),
+        None => (Vec::new(), user.no_password),
+    };
     let name = user.name.into_bytes();
-    let options = Some(EtcdUserOptions { no_password: user.no_password });
-    let user = EtcdUser { name: name.clone(), password: Vec::new(), roles: user.roles, options };
+    let options = Some(EtcdUserOptions { no_password });
+    let user = EtcdUser { name: name.clone(), password, roles: user.roles, options };
     (name, user.encode_to_vec())
 }
 

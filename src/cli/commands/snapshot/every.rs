@@ -5,9 +5,9 @@ use std::time::Duration;
 use bellwether_client::internal::Admin;
 use bellwether_client::{Client, Download};
 
+use super::Save;
 use super::download::{self, Destination};
 use super::schedule::{self, Schedule};
-use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
@@ -15,12 +15,10 @@ use bellwether_backup::{POSSIBLY_STALE, rotation};
 
 struct Saver<'a> {
     options: &'a Save,
-    access: &'a Access,
     client: Client,
     schedule: Schedule,
     /// Whether the backups of earlier runs have been looked at.
     has_resumed: bool,
-    has_saved: bool,
     /// The number of backups of other clusters that the user was told about.
     known_others: usize,
 }
@@ -28,11 +26,9 @@ struct Saver<'a> {
 pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
     let mut saver = Saver {
         options,
-        access,
         client: access.client()?,
         schedule: Schedule::new(every),
         has_resumed: false,
-        has_saved: false,
         known_others: 0,
     };
     schedule::note_if_login_expires(access);
@@ -89,9 +85,6 @@ impl Saver<'_> {
         let (file, is_stale) = (received.path.clone(), received.is_possibly_stale);
         let saved = received.finish().await?;
 
-        if !std::mem::replace(&mut self.has_saved, true) {
-            note_if_auth_off_in_etcd(self.access, &self.client).await;
-        }
         let others = rotation::delete_oldest(&file, label, if is_stale { 1 } else { *keep as usize });
         if is_stale {
             output::note(format_args!("warning: {}: {POSSIBLY_STALE}", file.display()));

@@ -7,13 +7,17 @@ use bellwether_base::env::Workers;
 use bellwether_node::Restored;
 use serde_json::json;
 
-use super::AUTH_OFF_IN_ETCD;
 use crate::cli::local::etcd_data;
 use crate::cli::ui::output::{self, Format};
 use crate::cli::{Failure, cannot};
 use bellwether_backup::changes::Check;
 use bellwether_backup::coverage::{Coverage, Span};
 use bellwether_backup::{self as backups, History};
+
+/// Backups of 0.10.0 and earlier tell etcd that authentication is off. Its tools do not mention that.
+const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the users and their passwords. But etcd \
+    restores this backup with authentication off and without passwords: if you use its tools, keep clients away until \
+    you have set them and run `etcdctl auth enable`";
 
 pub fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
     match path {

@@ -90,7 +90,7 @@ async fn write_backup(config: &Config, world: &World) -> io::Result<()> {
     let disk = Arc::new(FencedDisk::new(world.disk.clone()));
     let written = async {
         let survivor = Survivor::open(config, disk.clone(), &world.workers).await?;
-        let mut backup = survivor.backup().await?;
+        let mut backup = survivor.backup(None).await?;
         disk.remove(UNFINISHED_BACKUP)?;
         let file = disk.open(UNFINISHED_BACKUP, true)?;
         let mut offset = 0;

@@ -247,10 +247,12 @@ impl Survivor {
         self.store.auth_enabled()
     }
 
-    pub async fn backup(&self) -> io::Result<Backup> {
+    /// An etcd that is restored from the backup gives the user root this bcrypt hash.
+    pub async fn backup(&self, root_hash_for_etcd: Option<String>) -> io::Result<Backup> {
         self.store.flush().await?;
         let mut source = self.store.backup_source()?;
         source.is_partial = self.has_gaps;
+        source.root_hash_for_etcd = root_hash_for_etcd;
         source.backup(&self.workers)
     }
 }

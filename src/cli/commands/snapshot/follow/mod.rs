@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::feed::{Feed, FetchedPage};
+use super::Save;
 use super::download::{self, Destination, cannot_store, is_out_of_space};
 use super::schedule::{self, Schedule, report, report_saved};
-use super::{Save, note_if_auth_off_in_etcd};
 use crate::cli::connect::endpoints::{self, Access, Call};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
@@ -59,12 +59,8 @@ pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
     endpoints::run(Call::Read, async {
         let (mut feed, mut known) = (Feed::new(&client, dir), last_series(dir, options.keep as usize)?);
         let mut schedule = Schedule::new(options.every.unwrap_or(DEFAULT_INTERVAL));
-        let mut is_first = true;
         loop {
             let (writer, first) = Writer::begin(options, dir, &mut feed, known.take()).await?;
-            if std::mem::take(&mut is_first) {
-                note_if_auth_off_in_etcd(access, &client).await;
-            }
             let (series, end) = (writer.series.clone(), writer.end.subscribe());
             tokio::select! {
                 biased;
