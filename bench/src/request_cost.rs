@@ -31,7 +31,8 @@ const GET_PARTS: usize = 5;
 const VALUE_BYTES: usize = 256;
 /// A node under callgrind is some thirty times slower, which must not look like a lost leader. Rare heartbeats also
 /// keep the counts from depending on the duration of the run.
-const SETTINGS: [(&str, &str); 2] = [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEAT_MS", "500")];
+const SETTINGS: [(&str, &str); 3] =
+    [("ELECTION_TIMEOUT_MS", "5000"), ("HEARTBEAT_MS", "500"), bellwether_testkit::SECRET];
 /// Runs a node under callgrind. valgrind removes the vDSO, but `prctl(PR_GET_AUXV)` still gives its address, at which
 /// rustix would crash. So strace lets that call fail, and rustix reads valgrind's `/proc/self/auxv` instead. A node
 /// gets no `PATH`, so the shell exports its default one.

@@ -1,4 +1,5 @@
-//! The headers that let web pages of any origin read replies. The server decides which pages may also write.
+//! The headers that let a web page read a reply. They name no origin, as in the course chapter, because the server
+//! refuses the request of a foreign page before there is a reply.
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, header};
@@ -18,6 +19,8 @@ pub fn allow(headers: &mut HeaderMap) {
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, REQUEST_HEADERS);
     headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
+    // Otherwise a cache could answer a foreign page with the reply to a request that had no origin.
+    headers.append(header::VARY, HeaderValue::from_static("Origin"));
 }
 
 /// The reply to `OPTIONS`. [`allow`] adds the other headers, as to every reply.

@@ -32,7 +32,7 @@ fn strip_scheme<'a>(scheme: &[u8], sent: &'a [u8]) -> Option<&'a [u8]> {
 #[derive(Clone, Copy)]
 pub struct Head<'a> {
     pub headers: &'a HeaderMap,
-    /// The client's connection. The JSON gateway passes on only its address.
+    /// The client's connection. The JSON gateway does not pass on its certificate.
     pub remote: Option<&'a Arc<Remote>>,
 }
 
@@ -95,6 +95,9 @@ pub async fn identify(
         Box::pin(session.wait_for_users(reads_keys)).await?;
     }
     if !session.auth_enabled() {
+        if right != AccessLevel::None {
+            session.require_let_in()?;
+        }
         return Ok(admit(session));
     }
 

@@ -7,6 +7,7 @@
 //! is generated from [`Settings`] (see `cli::docs`).
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+mod exposure;
 mod listen;
 mod memory;
 mod pod;
@@ -28,6 +29,7 @@ use bellwether_wal::LogOptions;
 
 pub use bellwether_base::env::jwt::JwtConfig;
 pub use bellwether_base::env::tls::{Certificates, TlsConfig, TlsVersion};
+pub use exposure::ChosenBy;
 pub use listen::{ListenAddress, ListenSettings, ListenUrl, Listeners};
 pub use memory::Memory;
 pub use pod::Pod;
@@ -56,6 +58,7 @@ pub struct Config {
     pub name: MemberName,
     /// `LISTEN`: the IP address to listen on.
     pub listen: String,
+    pub listen_chosen_by: ChosenBy,
     /// `CLUSTER_SECRET_FILE`: the file with the secret by which members identify each other.
     pub cluster_secret_file: Option<PathBuf>,
     /// `CERT_FILE` and the related settings.

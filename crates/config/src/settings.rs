@@ -89,13 +89,14 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// The IP address to listen on [default: :: (all interfaces, IPv4 and IPv6) with BELLWETHER_CLUSTER_SECRET_FILE,
+    /// The IP address to listen on. Unless you set it, clients on other machines are refused while authentication
+    /// is off [default: :: (all interfaces, IPv4 and IPv6) with BELLWETHER_CLUSTER_SECRET_FILE,
     /// otherwise 127.0.0.1 (this machine only)]
     #[arg(long, env = "BELLWETHER_LISTEN", value_name = "IP")]
     pub listen: Option<String>,
 
     /// A file with a secret of at least 16 bytes, which identifies members to each other. Use the same
-    /// secret on every node. The node creates the file if it is missing
+    /// secret on every node. The node creates the file if it is missing. A cluster needs it for authentication
     #[arg(long, env = "BELLWETHER_CLUSTER_SECRET_FILE", value_name = "FILE")]
     pub cluster_secret_file: Option<PathBuf>,
 
@@ -204,8 +205,8 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_WATCH_PROGRESS_NOTIFY_INTERVAL_MS", value_name = "MS", value_parser = units::milliseconds, default_value_t = WATCH_PROGRESS_INTERVAL_MS)]
     pub watch_progress_notify_interval_ms: u64,
 
-    /// Origins whose web pages may write to this node, comma separated, such as http://localhost:3000; *
-    /// allows all. All pages may read, and the pages of this node may write
+    /// Origins whose web pages may read and write, comma separated, such as https://kv.example.org; * allows all.
+    /// The members' own pages always may, and pages on localhost may read
     #[arg(long, env = "BELLWETHER_CORS_ORIGINS", value_name = "ORIGINS", default_value = "")]
     pub cors_origins: String,
 

@@ -24,7 +24,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use super::sections::section;
 use super::validate::Problem;
-use super::{Config, Problems, Settings};
+use super::{ChosenBy, Config, Problems, Settings};
 
 /// The prefix of every setting's environment variable.
 const PREFIX: &str = "BELLWETHER_";
@@ -252,6 +252,7 @@ impl WrittenSettings {
     /// Returns the settings and the configuration that they make, or everything that is wrong with them.
     pub fn resolve(mut self) -> Result<(Settings, Config), Problems> {
         let ignored_variables = self.ignored_variables();
+        let is_listen_packaged = self.packaged.contains_key("listen") && self.source("listen").is_none();
         for (flag, value) in std::mem::take(&mut self.packaged) {
             self.values.entry(flag).or_insert(value);
         }
@@ -272,6 +273,9 @@ impl WrittenSettings {
                 // A timeout that is set explicitly is fixed, even if it equals the default.
                 config.election_timeout_is_fixed = self.source("election-timeout-ms").is_some();
                 config.ignored_variables = ignored_variables;
+                if is_listen_packaged {
+                    config.listen_chosen_by = ChosenBy::Package;
+                }
                 return Ok((settings, config));
             }
             Ok(_) => {}

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{AuthToken, Config, Listeners, Memory, Settings, TlsConfig};
+use super::{AuthToken, ChosenBy, Config, Listeners, Memory, Settings, TlsConfig};
 use bellwether_base::proto::{BATCH_FORMAT, FIRST_FORMAT};
 use bellwether_base::types::MemberName;
 
@@ -122,8 +122,7 @@ impl Settings {
         let mut check = SettingsCheck::default();
         let name = check.value("NODE_ID", self.name());
         let default_ip = if self.secret_file().is_some() { "::" } else { "127.0.0.1" };
-        let listen = self.listen.as_deref().filter(|ip| !ip.is_empty()).unwrap_or(default_ip);
-        let listen = check.value("LISTEN", listen_address(listen));
+        let listen = check.value("LISTEN", listen_address(self.listen().unwrap_or(default_ip)));
         let listed = check.value("PEERS", peer_urls(&self.peers));
         // `JOIN` replaces `PEERS`, which may be outdated, and then may lead to another cluster.
         let peers = if self.joins() { check.value("JOIN", peer_urls(&self.join)) } else { listed.clone() };
@@ -236,6 +235,7 @@ impl Settings {
             data_dir: self.data_dir(&name),
             name,
             listen,
+            listen_chosen_by: self.listen().map_or(ChosenBy::Nobody, |_| ChosenBy::Operator),
             cluster_secret_file: self.secret_file().cloned(),
             tls: TlsConfig::default(),
             auth_token: AuthToken::default(),
@@ -291,6 +291,10 @@ impl Settings {
             ignored_variables: Vec::new(),
             supervisor: None,
         }
+    }
+
+    fn listen(&self) -> Option<&str> {
+        self.listen.as_deref().filter(|ip| !ip.is_empty())
     }
 
     fn joins(&self) -> bool {

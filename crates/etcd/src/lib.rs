@@ -258,7 +258,9 @@ impl Api {
     async fn identify(&self, call: &Call, head: Head<'_>) -> Result<Api> {
         let session = credentials::identify(&self.session, head, call.terms.right, ("gRPC", call.name)).await;
         let session = match session {
-            Err(error) if call.terms.right == AccessLevel::Write => Err(self.send_elsewhere(error)),
+            Err(error) if call.terms.right == AccessLevel::Write && !self.has_nowhere_to_go(head) => {
+                Err(self.send_elsewhere(error))
+            }
             session => session,
         }?;
         let api = Self { session, common: self.common.clone() };
@@ -268,6 +270,11 @@ impl Api {
             api.refuse_as_learner()?;
         }
         Ok(api)
+    }
+
+    /// Whether the only node keeps this client out. It then needs the reason, which [`Api::send_elsewhere`] replaces.
+    fn has_nowhere_to_go(&self, head: Head<'_>) -> bool {
+        self.session.on(head.remote).is_kept_out() && self.session.status().members.len() == 1
     }
 
     /// Makes a client repeat its call at another node if this one is not ready. Only for a call that has not begun.

@@ -154,13 +154,16 @@ pub fn only_members() -> Response<Body> {
 
 /// The reply of a node that still reads its data.
 pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
-    let path = request.uri().path();
-    let mut response = health::while_opening(path, request.headers()).unwrap_or_else(|| {
-        let error = ApiError::from(Error::NotReady { why: OPENING.to_owned() });
-        let as_stream = EventSource::of(request).and_then(|client| client.refusal(&error));
-        as_stream
-            .unwrap_or_else(|| error.into_response(!request.method().is_safe(), path.starts_with("/v1/")))
-    });
+    let health = health::while_opening(request.uri().path(), request.headers());
+    let mut response = health.unwrap_or_else(|| not_ready(request, OPENING.to_owned()));
     reply::require_revalidation(request.method(), &mut response);
     response
+}
+
+/// The refusal of a request that another node may serve.
+pub fn not_ready<B>(request: &Request<B>, why: String) -> Response<Body> {
+    let error = ApiError::from(Error::NotReady { why });
+    let as_stream = EventSource::of(request).and_then(|client| client.refusal(&error));
+    let is_v1 = request.uri().path().starts_with("/v1/");
+    as_stream.unwrap_or_else(|| error.into_response(!request.method().is_safe(), is_v1))
 }

@@ -90,6 +90,7 @@ pub use self::membership::directory::restore::{REVISIONS_AHEAD, bootstrap_from};
 pub use self::membership::directory::survivors::Survivor;
 pub use self::membership::discovery::roster::Roster;
 pub use self::membership::takeover;
+pub use self::membership::unverified::ACCEPTS_NO_MEMBERS;
 pub use self::peers::still_opening;
 pub use self::relay::{RelayError, RelayHandler, RelayedBody};
 pub use self::requests::SLOW_LOG_TARGET;

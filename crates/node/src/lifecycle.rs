@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use bellwether_base::env::{Disk, Workers, World};
+use bellwether_base::env::{Disk, World};
 use bellwether_base::metrics::Metrics;
-use bellwether_base::types::{LogIndex, MemberName};
+use bellwether_base::types::LogIndex;
 
 use super::health::{Exit, Health};
 use super::maintenance::directory_check::DirectoryCheck;
@@ -28,13 +28,13 @@ use super::membership::directory::repair::repair_database;
 use super::membership::directory::{Directory, NeedsRepair, State};
 use super::membership::discovery::hello::LocalNode;
 use super::membership::guard::{Guard, evidence};
-use super::membership::takeover;
+use super::membership::{takeover, unverified};
 use super::reads::Reads;
 use super::requests::Requests;
 use super::session::{Backups, LeaseOwners, Logins};
 use super::vitals::Vitals;
 use super::watch::WatchEndReason;
-use super::{Node, Roster, Shared, watch};
+use super::{Node, Shared, watch};
 use crate::data_dir::{clean_shutdown, delete_log_and_database};
 use bellwether_base::advice::FREE_SPACE;
 use bellwether_base::env::failing_disk::{DiskFaults, FailingDisk};
@@ -132,12 +132,6 @@ fn storage_failure(error: &io::Error, disk: &dyn Disk) -> Exit {
 }
 
 impl Node {
-    /// Fails if a node with this name could not start on a directory, which is only read. Returns whether it
-    /// has the data of a member.
-    pub fn check_directory(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<bool> {
-        Roster::read(disk, name, workers).map(|roster| roster.is_some())
-    }
-
     /// Reads the directory, and refuses it unchanged unless its parts belong together. Then the workers of the
     /// log and the store start. Nothing is sent yet. A large store takes minutes. Needs a tokio runtime.
     pub fn open(config: Config, mut world: World, metrics: Arc<Metrics>) -> io::Result<Self> {
@@ -425,12 +419,27 @@ impl Node {
     /// Returns when the node must end.
     async fn watch(&self, consensus: &Consensus) -> Exit {
         tokio::select! { biased;
+            Err(why) = check_start(&self.shared, consensus) => Exit::Failed(why.to_owned()),
             why = consensus.stopped() => Exit::Failed(format!("this node stopped: {why}")),
             exit = self.shared.guard.watch(consensus) => exit,
             exit = self.shared.bootstrap.until_abandoned(consensus) => exit,
             why = wait_for_failure(&self.shared, consensus) => Exit::Failed(why),
         }
     }
+}
+
+/// Fails if this node must not run with its state. After a crash, the state is complete only when the node has recovered.
+async fn check_start(node: &Shared, consensus: &Consensus) -> Result<(), &'static str> {
+    let mut ticks = consensus.ticks(FAILURE_POLL_INTERVAL);
+    while node.config.lets_clients_pose_as_members() {
+        let is_complete = node.reads.has_recovered();
+        unverified::check_start(&node.config, &node.store.applied())?;
+        if is_complete {
+            break;
+        }
+        ticks.tick().await;
+    }
+    Ok(())
 }
 
 /// Returns with the reason once some part of the node has reported a failure.

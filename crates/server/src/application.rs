@@ -1,13 +1,17 @@
 //! Decides which protocol answers a request.
 
 use std::future::ready;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
+use axum::extract::State;
+use axum::middleware::{map_request, map_request_with_state};
 use futures::future::Either;
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tower::ServiceExt;
 
 use crate::console_login;
@@ -16,9 +20,9 @@ use crate::routes;
 use crate::transport::Application;
 use bellwether_api::policy::DeadlineClass;
 use bellwether_api::{ReplyBody, RequestBody};
-use bellwether_base::env::net::{Audience, Remote};
+use bellwether_base::env::net::{Audience, Net, Remote};
 use bellwether_http::routes::{KEY_PREFIX, awaits_revision, is_for_diagnosis, is_on_peer_port, is_probe};
-use bellwether_node::{Node, RelayHandler, still_opening};
+use bellwether_node::{ACCEPTS_NO_MEMBERS, Node, RelayHandler, Session, still_opening};
 
 /// The route of messages between members. All other paths are for clients.
 const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
@@ -34,11 +38,32 @@ impl Services {
         let clients = Protocols::new(node);
         let peers = node.peer_service_with(Some(answer_relayed(clients.router.clone())));
         let peers = peers.map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
-        let members = axum::Router::new()
-            .route_service(PEER_ROUTE, peers)
-            .layer(axum::middleware::map_request(refuse_unknown));
+        let mut members =
+            axum::Router::new().route_service(PEER_ROUTE, peers).layer(map_request(refuse_unknown));
+        if node.config().lets_clients_pose_as_members() {
+            members = members.layer(map_request_with_state(clients.session.clone(), refuse_unverified));
+        }
         Self { clients, members }
     }
+}
+
+/// Serves a caller who may be any client only while authentication is off.
+async fn refuse_unverified(
+    State(session): State<Session>,
+    request: Request<Body>,
+) -> Result<Request<Body>, Response<Body>> {
+    let check = move || match session.auth_enabled() {
+        true => Err(Status::permission_denied(ACCEPTS_NO_MEMBERS)),
+        false => Ok(()),
+    };
+    if let Err(refusal) = check() {
+        tracing::warn!("Refused a call for members: {ACCEPTS_NO_MEMBERS}");
+        return Err(refusal.into_http());
+    }
+
+    // A stream may have been opened before authentication was turned on.
+    let checked = move |chunk: Result<_, axum::Error>| check().map_err(axum::Error::new).and(chunk);
+    Ok(request.map(|body| Body::from_stream(body.into_data_stream().map(checked))))
 }
 
 /// The router knows nothing about relays, so a request is passed on at most once.
@@ -57,9 +82,15 @@ async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Respons
     }
 }
 
-/// The application of all addresses for clients or members. Its services exist once the node has read its data.
-/// Cancelling the token closes the connections of clients.
-pub struct MainApplication(pub Arc<OnceLock<Services>>, pub CancellationToken);
+/// The application of all addresses for clients or members.
+pub struct MainApplication {
+    /// Empty until the node has read its data.
+    pub services: Arc<OnceLock<Services>>,
+    /// Cancelling it closes the connections of clients.
+    pub client_shutdown: CancellationToken,
+    pub net: Arc<dyn Net>,
+    pub advertise_url: Option<String>,
+}
 
 /// The handler to which a client's request is routed.
 enum Destination {
@@ -78,11 +109,11 @@ impl MainApplication {
         if remote.audience == Audience::Members && !is_on_peer_port(request.uri().path()) {
             return Destination::Refused(bellwether_http::only_members());
         }
-        let Some(Services { clients, .. }) = self.0.get() else {
+        let Some(Services { clients, .. }) = self.services.get() else {
             return Destination::Refused(while_opening(request));
         };
 
-        if let Some(refusal) = clients.refuse_page(request) {
+        if let Some(refusal) = clients.refuse_page(request).or_else(|| clients.refuse_name(request, remote)) {
             Destination::Refused(refusal)
         } else if let Some(member) = clients.keys.addressee(request) {
             Destination::Member(clients.keys.on(remote), member)
@@ -94,6 +125,24 @@ impl MainApplication {
             Destination::Router(clients.router.clone(), remote.clone())
         }
     }
+
+    /// Whether protected mode keeps this client out. The log says why, because not every client shows that.
+    fn note_if_kept_out<B>(&self, request: &Request<B>, remote: &Arc<Remote>) -> bool {
+        let Some(services) = self.services.get().filter(|_| remote.is_outsider) else { return false };
+        let Err(refusal) = services.clients.session.on(Some(remote)).require_let_in() else { return false };
+        if !is_probe(request.uri().path()) {
+            tracing::warn!(address = %remote.address, "A client was told: {refusal}");
+        }
+        true
+    }
+
+    /// The URL at which the other members reach this node.
+    fn own_url(&self) -> Option<String> {
+        self.advertise_url.clone().or_else(|| {
+            let status = self.services.get()?.clients.session.status();
+            status.members.into_iter().find(|member| Some(member.id) == status.member).map(|me| me.url)
+        })
+    }
 }
 
 impl Application for MainApplication {
@@ -104,6 +153,7 @@ impl Application for MainApplication {
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
         let is_console = console_login::adopt(request.headers_mut());
         let destination = self.classify(&request, remote);
+        let is_kept_out = self.note_if_kept_out(&request, remote) && request.version() <= Version::HTTP_11;
         async move {
             let mut response = match destination {
                 Destination::Refused(refusal) => refusal.map(ReplyBody::from),
@@ -115,6 +165,10 @@ impl Application for MainApplication {
                 Destination::Kv(kv) => kv.dispatch(request).await,
                 Destination::Router(router, remote) => router.handle(request, &remote).await,
             };
+            // This tells our clients to send their writes through another node, even if this one leads.
+            if is_kept_out && response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
             if is_console {
                 console_login::hide_challenge(&mut response);
             }
@@ -139,7 +193,13 @@ impl Application for MainApplication {
     }
 
     fn client_shutdown(&self) -> Option<&CancellationToken> {
-        Some(&self.1)
+        Some(&self.client_shutdown)
+    }
+
+    async fn is_own_address(&self, ip: IpAddr) -> bool {
+        let Some(url) = self.own_url() else { return false };
+        let authority = url.split_once("://").map_or(url.as_str(), |(_, authority)| authority);
+        self.net.look_up(authority).await.iter().any(|own| own.ip().to_canonical() == ip)
     }
 
     fn has_socket(&self, path: &str) -> bool {
@@ -151,7 +211,7 @@ impl Application for MainApplication {
         request: Request<B>,
         remote: &Arc<Remote>,
     ) -> impl Future<Output = Response<ReplyBody>> + Send + 'static + use<B> {
-        match self.0.get() {
+        match self.services.get() {
             Some(services) => Either::Left(services.members.handle(request, remote)),
             None => Either::Right(ready(still_opening().into_http::<Body>().map(ReplyBody::from))),
         }
@@ -170,11 +230,14 @@ impl Application for Probes {
         let refused = match self.0.get() {
             _ if !is_probe(request.uri().path()) => bellwether_http::only_probes(),
             None => while_opening(&request),
-            Some(Services { clients, .. }) => {
-                clients.note_remote(&mut request, remote);
-                let reply = clients.keys.clone().dispatch(request);
-                return Either::Left(reply.map(|reply| reply.map(ReplyBody::from)));
-            }
+            Some(Services { clients, .. }) => match clients.refuse_page(&request) {
+                Some(refusal) => refusal,
+                None => {
+                    clients.note_remote(&mut request, remote);
+                    let reply = clients.keys.clone().dispatch(request);
+                    return Either::Left(reply.map(|reply| reply.map(ReplyBody::from)));
+                }
+            },
         };
         Either::Right(ready(refused.map(ReplyBody::from)))
     }

@@ -6,7 +6,7 @@
 //!    and whether it comes from a member. It also enforces the deadlines of slow clients.
 //! 2. `application` classifies the request: `/key/a` goes to `bellwether_http`, `/etcdserverpb.KV/Put` to
 //!    `bellwether_etcd`, and a member's message to the node. [`routes`] joins their tables.
-//! 3. [`protocols`] holds what both client protocols share on this node, and refuses writes of foreign web pages.
+//! 3. [`protocols`] holds what both client protocols share on this node, and refuses foreign web pages.
 //!
 //! [`serve`] opens the ports, runs the node, and drains it before a stop.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]

@@ -160,7 +160,8 @@ impl Ports {
         let listener = bind(world, accepting, &config.listen, config.port, "PORT").await?;
         let config = Config { port: listener.local_addr()?.port(), ..config.clone() };
         let audience = if config.separates_clients() { Audience::Members } else { Audience::Everybody };
-        let settings = ListenerSettings { audience, ..Default::default() };
+        let settings =
+            ListenerSettings { audience, is_protected: config.is_protected(), ..Default::default() };
         let mut listeners = vec![BoundListener { listener, settings }];
         let Listeners { members, clients, probes, .. } = &config.listeners;
         for url in members {
@@ -180,7 +181,7 @@ impl Ports {
                 (true, false) => TlsMode::ByCertificate,
                 (false, _) => TlsMode::Plain,
             };
-            let settings = ListenerSettings { audience: Audience::Clients, tls };
+            let settings = ListenerSettings { audience: Audience::Clients, tls, is_protected: false };
             listeners.push(BoundListener { listener, settings });
         }
         let services = Arc::<OnceLock<Services>>::default();
@@ -195,7 +196,12 @@ impl Ports {
         let reset_stream_duration = matches!(world.workers, Workers::Tasks { .. }).then_some(Duration::MAX);
         let serving = transport::serve(
             listeners,
-            MainApplication(services.clone(), client_shutdown.clone()),
+            MainApplication {
+                services: services.clone(),
+                client_shutdown: client_shutdown.clone(),
+                net: world.net.clone(),
+                advertise_url: config.advertise_url.clone(),
+            },
             Limits { reset_stream_duration, ..Limits::from(&config) },
             metrics.clone(),
             threads.clone(),
@@ -286,10 +292,12 @@ fn log_startup(config: &Config) {
             config.own_url()
         );
     }
-    let members = config.tls.members.as_ref();
-    let checks_members =
-        config.cluster_secret_file.is_some() || members.is_some_and(|members| members.trusted_ca.is_some());
-    if !checks_members && address.is_ok_and(|address| !address.is_loopback()) {
+    if config.is_protected() {
+        tracing::info!("Clients on other machines are served only while authentication is on");
+    }
+    // Authentication closes the port of a single node to members, but neither that of a cluster nor one for members.
+    let has_members = config.separates_clients() || !config.peers.is_empty();
+    if has_members && !config.verifies_members() && !config.listens_on_loopback() {
         tracing::warn!(
             "Everyone who can reach this port can act as a member of the cluster: set the same BELLWETHER_CLUSTER_SECRET_FILE on all nodes"
         );

@@ -23,7 +23,7 @@ pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
     let (name, dir) = (&config.name, config.data_dir.display());
     let mut is_running = false;
     let roster = match OverlayDisk::open(&config.data_dir, &std::env::temp_dir()) {
-        Ok(disk) => Roster::read(&disk, name, &Workers::Threads).map_err(Failure::error)?,
+        Ok(disk) => Roster::read(&disk, config, &Workers::Threads).map_err(Failure::error)?,
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         // New settings are checked before a restart, while the node still runs.
         Err(error) if error.kind() == ErrorKind::ResourceBusy => {

@@ -58,6 +58,7 @@ class Nodes(OnHosts, contextlib.ExitStack):
             "peers": ",".join(self.urls.values()),
             "data-dir": self.path(i, "disk/data"),
             "cluster-secret-file": self.path(i, "secret"),
+            "listen": "::",
             "audit-log-file": self.path(i, "audit/log"),
             "log-segment-bytes": 4 << 20,
             **self.settings[i],

@@ -49,10 +49,10 @@ class Named(Cluster):
 
 
 class Serve(Named):
-    """Listens on the default address."""
+    """Listens on the address that is the default with a secret, but also serves the test's machine."""
 
     name = "serve"
-    settings = ("--cluster-secret-file=secret",)
+    settings = ("--cluster-secret-file=secret", "--listen=::")
 
 
 class EtcdFlags(Named):

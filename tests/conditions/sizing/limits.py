@@ -87,7 +87,7 @@ def machines(disk_bytes, memory_bytes):
 
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sizing-")))
-        cluster = Machines(os.environ["BELLWETHER"], directory)
+        cluster = Machines(os.environ["BELLWETHER"], directory, "--cluster-secret-file=secret")
         for node in cluster.names:
             mount_disk(stack, cluster.data(node), disk_bytes)
             group = limit_memory(stack, f"{directory.name}-{node}", memory_bytes)

@@ -152,7 +152,7 @@ async fn every_reply_is_json_and_open_to_browsers() {
         assert_eq!(reply.header("access-control-allow-origin"), Some("*"), "{path}");
         reply.expect_json(status, json!({"error": error}));
     }
-    let preflight = Request::new(Method::OPTIONS, "/key/a").header("origin", "http://page.example");
+    let preflight = Request::new(Method::OPTIONS, "/key/a").header("origin", "http://localhost:3000");
     let reply = node.ask(0, preflight).await;
     assert!(reply.status.is_success(), "{}", reply.status);
     let allowed = reply.header("access-control-allow-methods").unwrap_or_default();

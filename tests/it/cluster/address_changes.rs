@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, ProxiedCluster, Route, WAIT_TIMEOUT, eventually, id, others};
+use crate::support::{Cluster, NO_SECRET, ProxiedCluster, Route, WAIT_TIMEOUT, eventually, id, others};
 
 /// Waits until every node reports exactly these addresses.
 async fn wait_for_urls(cluster: &Cluster, expected: &[String]) {
@@ -190,7 +190,7 @@ async fn call(cluster: &Cluster, i: usize) -> PeerClient<Channel> {
 /// whether the member is running or down.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_impostor_cannot_change_a_member_s_address() {
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let leader = cluster.wait_leader().await;
     let [member, other] = others(leader);
     let status = cluster.status(leader).await.expect("answers");

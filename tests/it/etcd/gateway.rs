@@ -76,7 +76,8 @@ async fn paths_and_methods_answer_as_etcds_do() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_accepts_requests_from_browsers() {
     let cluster = Cluster::started(1, &[]).await;
-    let preflight = Request::new(http::Method::OPTIONS, "/v3/kv/range").header("origin", "http://a.example");
+    let preflight =
+        Request::new(http::Method::OPTIONS, "/v3/kv/range").header("origin", "http://localhost:3000");
     for request in [preflight, Request::post("/v3/kv/range", KEY), Request::post("/v3/kv/nothing", "{}")] {
         let reply = cluster.ask(0, request).await;
         assert_eq!(reply.header("access-control-allow-origin"), Some("*"), "{}", reply.text());

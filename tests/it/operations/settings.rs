@@ -99,12 +99,12 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_web_page_from_elsewhere_writes_only_where_it_is_allowed() {
-    const PAGE: &str = "http://page.example";
+async fn a_web_page_reads_and_writes_only_where_it_is_allowed() {
+    const PAGE: &str = "http://localhost:3000";
     let strict = Cluster::started(1, &[]).await;
-    let open = Cluster::started(1, &[("CORS_ORIGINS", "http://other.example,http://page.example/")]).await;
+    let open = Cluster::started(1, &[("CORS_ORIGINS", "http://other.example,http://localhost:3000/")]).await;
     let put = || Request::put("/key/a", "1").header("origin", PAGE);
-    let range = || Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#).header("origin", PAGE);
+    let range = |page| Request::post("/v3/kv/range", r#"{"key":"YQ=="}"#).header("origin", page);
     // A browser sends such a request without a preflight.
     let simple = || {
         let put = Request::post("/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#);
@@ -115,9 +115,11 @@ async fn a_web_page_from_elsewhere_writes_only_where_it_is_allowed() {
             let reply = cluster.ask(0, request).await;
             assert_eq!(reply.status.as_u16(), status, "{}", reply.text());
             assert_eq!(reply.header("access-control-allow-origin"), Some("*"));
-            assert_eq!(reply.text().contains("--cors-origins=http://page.example"), status == 403);
+            assert_eq!(reply.text().contains("--cors-origins=http://localhost:3000"), status == 403);
         }
-        cluster.ask(0, range()).await.expect(200);
+        cluster.ask(0, range(PAGE)).await.expect(200);
+        let foreign = cluster.ask(0, range("http://other.example")).await.expect(status);
+        assert_eq!(foreign.header("access-control-allow-origin").is_some(), status == 200);
     }
     assert_eq!(strict.get(0, "/key/a").await.status.as_u16(), 404, "nothing was written");
 }

@@ -22,8 +22,8 @@ use serde_json::Value;
 pub use baseline::Baseline;
 pub use bellwether_testkit::faults::{cut, slow};
 pub use bellwether_testkit::{
-    Certs, Cluster, Events, Failure, Process, ProxiedCluster, Proxy, Reply, Request, Rng, Route, Session,
-    Settings, SmallDisk, WAIT_TIMEOUT, Workload, eventually, free_ports, others, skip, wait_count,
+    Certs, Cluster, Events, Failure, NO_SECRET, Process, ProxiedCluster, Proxy, Reply, Request, Rng, Route,
+    Session, Settings, SmallDisk, WAIT_TIMEOUT, Workload, eventually, free_ports, others, skip, wait_count,
 };
 pub use etcd::Etcd;
 pub use files::{FileFault, Files, Loss, copy_dir, unpack, unpack_into};

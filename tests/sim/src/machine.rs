@@ -77,6 +77,8 @@ fn config(node: usize, plan: &Plan) -> Config {
         ("listen", "0.0.0.0".to_owned()),
         ("port", PORT.to_string()),
         ("peers", peers.join(",")),
+        // Authentication needs the setting. The file is never read: `Environment` stands for the secret's round trip.
+        ("cluster-secret-file", "secret".to_owned()),
     ];
     let settings = [
         ("election", plan.election.to_owned()),

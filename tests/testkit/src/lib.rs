@@ -52,7 +52,7 @@ use tempfile::TempDir;
 
 pub use self::http::{Failure, Reply, Request, Session, Stream, connected};
 pub use certs::Certs;
-pub use cluster::{Cluster, NODES, etcd_version};
+pub use cluster::{Cluster, NO_SECRET, NODES, SECRET, etcd_version};
 pub use coordinators::Coordinators;
 pub use ports::free_ports;
 pub use process::Process;

@@ -34,6 +34,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Lets the stream fail if the other host has vanished. Must be called every few seconds.
     #[doc(hidden)]
     fn check_peer(&self) {}
+
+    /// The address of this end, if it has one.
+    fn local_ip(&self) -> Option<IpAddr> {
+        None
+    }
 }
 
 pub type BoxStream = Box<dyn Stream>;
@@ -78,6 +83,10 @@ pub struct Remote {
     pub address: SocketAddr,
     /// The purpose of the address to which the other end has connected.
     pub audience: Audience,
+    pub uses_tls: bool,
+    /// A client on another machine, without a verified certificate, at a port in protected mode. It is served only
+    /// while authentication is on.
+    pub is_outsider: bool,
     /// The user whom the certificate names, if certificates identify users.
     pub user: Option<Arc<str>>,
     /// The certificate of a member, if members have certificates.
@@ -99,8 +108,15 @@ pub struct KnownToken {
 
 impl Remote {
     pub fn new(address: SocketAddr) -> Self {
-        let audience = Audience::default();
-        Self { address, audience, user: None, certificate: None, token: Mutex::default() }
+        Self {
+            address,
+            audience: Audience::default(),
+            uses_tls: false,
+            is_outsider: false,
+            user: None,
+            certificate: None,
+            token: Mutex::default(),
+        }
     }
 }
 
@@ -114,6 +130,10 @@ impl Stream for TcpStream {
 
     fn check_peer(&self) {
         super::platform::limit_retransmission(&SockRef::from(self), UNACKNOWLEDGED_TIMEOUT);
+    }
+
+    fn local_ip(&self) -> Option<IpAddr> {
+        self.local_addr().ok().map(|address| address.ip().to_canonical())
     }
 }
 

@@ -142,11 +142,12 @@ pub(super) async fn call(
 ) -> Result<Response<Body>, Failure> {
     let mut request = grpc_request(&method, requests);
     request.headers_mut().extend(metadata(&parts.headers));
-    // A certificate does not identify a user in the gateway, as in etcd, so only the address is passed on. A user
+    // A certificate does not identify a user in the gateway, as in etcd, so it is not passed on. A user
     // without a certificate is one whose login the member that relays this request has checked.
     if let Some(remote) = parts.extensions.get::<Arc<Remote>>() {
         let user = remote.user.clone().filter(|_| remote.certificate.is_none());
-        request.extensions_mut().insert(Arc::new(Remote { user, ..Remote::new(remote.address) }));
+        let remote = Remote { user, is_outsider: remote.is_outsider, ..Remote::new(remote.address) };
+        request.extensions_mut().insert(Arc::new(remote));
     }
     let Ok(response) = services.oneshot(request).await;
     if let Some(status) =

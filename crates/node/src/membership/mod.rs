@@ -8,7 +8,8 @@
 //! - `bootstrap`: creates or joins a cluster, and `takeover` does so with the data of a stopped etcd;
 //! - `guard`: compares a member with its peers, before it serves and whenever one of them is in doubt;
 //! - `boots`: registers each boot with the other members, which exposes older copies of a directory;
-//! - `changes`: adds, promotes and removes members, on the leader.
+//! - `changes`: adds, promotes and removes members, on the leader;
+//! - `unverified`: the rules for members that have neither a secret nor a certificate.
 
 pub mod arbiter;
 pub mod boots;
@@ -18,5 +19,6 @@ pub mod directory;
 pub mod discovery;
 pub mod guard;
 pub mod takeover;
+pub mod unverified;
 
 use bellwether_base::error::invalid;

@@ -9,7 +9,8 @@
 //! - A write is checked by [`Tracked::admit`], and again when it is applied, so all members decide alike.
 //! - A membership change is checked by the leader (`membership/changes/authorize.rs`).
 //!
-//! With authentication off, every caller may do everything, and a check only reads two flags.
+//! With authentication off, every caller that [`super::protected`] lets in may do everything, and a check only reads
+//! three flags.
 //!
 //! Every check belongs to a [`Tracked`] request, which writes a denial to the audit log. [`Session::may`] is only a
 //! question: it denies nothing, and gives no access.
@@ -238,12 +239,14 @@ impl Session {
     fn check(&self, access: Access<'_>) -> Result<()> {
         if !matches!(access, Access::Open) {
             self.require_known_users()?;
+            self.require_let_in()?;
         }
         Ok(self.store().authorize_access(self.caller.who(), access)?)
     }
 
     fn check_command(&self, command: &log::Command) -> Result<()> {
         self.require_known_users()?;
+        self.require_let_in()?;
         Ok(self.store().authorize(command)?)
     }
 

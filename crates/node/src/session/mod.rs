@@ -33,6 +33,7 @@ mod login_throttle;
 mod maintenance;
 pub mod observe;
 pub mod ops;
+mod protected;
 mod relay;
 mod requests;
 mod revert;

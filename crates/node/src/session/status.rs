@@ -18,6 +18,7 @@ use bellwether_raft::{Consensus, LARGE_PACKETS_LOST};
 
 use super::Session;
 use super::ops::AlarmKind;
+use super::protected::PROTECTED;
 
 /// The reason why no node is ready while an operator's alarm forbids all writes.
 const CORRUPT: &str = "alarm activated: CORRUPT; `bellwether alarm disarm` clears it";
@@ -233,6 +234,9 @@ impl Session {
         }
         if !self.node().reads.has_recovered() {
             return Some("catching up with the data from before the restart".to_owned());
+        }
+        if self.is_kept_out() {
+            return Some(PROTECTED.to_owned());
         }
         self.why_connections_are_refused()
     }

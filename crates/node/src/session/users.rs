@@ -67,6 +67,10 @@ impl Session {
     pub async fn change_users(&self, change: UserChange, options: WriteOptions) -> Result<Written<Done>> {
         let what = change.to_string();
         let writing = async {
+            let _change_guard = match change {
+                UserChange::Enable => self.require_running()?.members.allow_authentication().await?,
+                _ => None,
+            };
             let before = self.revocation_before(&change).map(Box::new);
             self.write_after(before, self.hashed(change, options).await?, None, options).await
         };

@@ -1,5 +1,6 @@
 //! Both client protocols on one port.
 
+mod hosts;
 mod origins;
 #[cfg(test)]
 mod tests;
@@ -7,10 +8,12 @@ mod tests;
 use std::sync::Arc;
 
 use axum::body::Body;
-use http::{Request, Response};
+use http::{Request, Response, header};
 use prometheus_client::registry::Registry;
 use tonic::Status;
 
+use self::hosts::Hosts;
+use self::origins::{Origins, RefusedPage};
 use crate::routes;
 use bellwether_api::admission::{Admission, LongCalls};
 use bellwether_api::cors;
@@ -27,8 +30,10 @@ pub struct Protocols {
     /// ([`bellwether_http::Api::is_for_a_key`]) and calls of etcd's KV service ([`bellwether_etcd::Direct::takes`]).
     pub keys: bellwether_http::Api,
     pub kv: bellwether_etcd::Direct,
-    origins: origins::Origins,
-    session: Session,
+    origins: Origins,
+    hosts: Hosts,
+    /// It names no user and no connection.
+    pub(crate) session: Session,
 }
 
 impl Protocols {
@@ -62,7 +67,14 @@ impl Protocols {
                     false => plain.dispatch(request).await,
                 }
             });
-        Self { router, keys, kv, origins: origins::Origins::of(node.config()), session }
+        Self {
+            router,
+            keys,
+            kv,
+            origins: Origins::of(node.config()),
+            hosts: Hosts::of(node.config()),
+            session,
+        }
     }
 
     /// Attaches the client's connection to the request while authentication is on.
@@ -72,28 +84,74 @@ impl Protocols {
         }
     }
 
-    /// Returns a refusal if a page of another origin must not make this request. The refusal has the form of
-    /// the request's protocol.
+    /// Returns a refusal if a web page must not make this request. The refusal has the form of the request's protocol.
     pub fn refuse_page<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
-        let origin = self.origins.refuses(request)?;
-        // The settings of this node do not name the addresses of other members for clients.
-        let members = self.session.status().members;
-        if members.iter().any(|member| origins::is_origin_of(member.client_url(), origin)) {
+        let RefusedPage { origin, may_read } = self.origins.refuses(request)?;
+        if self.has_member_at(|url| origins::is_origin_of(url, origin)) {
             return None;
         }
-        let why =
-            format!("pages of {origin} may only read here; start the nodes with --cors-origins={origin}");
-        let path = request.uri().path();
-        Some(refusal(path, Status::permission_denied(why.clone()), || bellwether_http::forbidden(path, why)))
+
+        let why = match origin {
+            "null" => "a page without an origin, such as a file, gets nothing here; serve it from localhost"
+                .to_owned(),
+            _ if may_read => {
+                format!("pages of {origin} may only read here; start the nodes with --cors-origins={origin}")
+            }
+            _ => format!("pages of {origin} get nothing here; start the nodes with --cors-origins={origin}"),
+        };
+        let mut response = forbidden(request, why);
+        if !may_read {
+            response.headers_mut().remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+        }
+        Some(response)
     }
+
+    /// Returns a refusal if the request may come from a page whose name has come to lead to this node.
+    pub(crate) fn refuse_name<B>(&self, request: &Request<B>, remote: &Remote) -> Option<Response<Body>> {
+        // Asked first, because a store that does not know the users yet says that authentication is off.
+        let knows_users = self.session.knows_users();
+        if remote.uses_tls || self.session.auth_enabled() {
+            return None;
+        }
+        let host = self.hosts.refuses(request)?;
+        if self.has_member_at(|url| hosts::is_host_of(url, host)) {
+            return None;
+        }
+
+        if !knows_users {
+            let why = self.session.not_ready_as_replica();
+            let why = why.unwrap_or_else(|| "this node still receives its data".to_owned());
+            let status = not_ready(&why);
+            return Some(refusal(request.uri().path(), status, || bellwether_http::not_ready(request, why)));
+        }
+        let authority = hosts::authority_of(request).unwrap_or(host);
+        let why = format!(
+            "authentication is off, and no setting of this node has the name {host}, so it may be that of a foreign web \
+             page; use an address, turn authentication on, or start the nodes with --cors-origins=http://{authority}"
+        );
+        Some(forbidden(request, why))
+    }
+
+    /// The settings of this node need not have the members' URLs for clients.
+    fn has_member_at(&self, is_meant: impl Fn(&str) -> bool) -> bool {
+        self.session.status().members.iter().any(|member| is_meant(member.client_url()))
+    }
+}
+
+fn forbidden<B>(request: &Request<B>, why: String) -> Response<Body> {
+    let path = request.uri().path();
+    refusal(path, Status::permission_denied(why.clone()), || bellwether_http::forbidden(path, why))
+}
+
+fn not_ready(why: &str) -> Status {
+    bellwether_etcd::Refused::Other(Error::NotReady { why: why.to_owned() }).into()
 }
 
 /// The reply of a node that still reads its data. Liveness checks succeed, because a restart would only begin
 /// the work again.
 pub fn while_opening<B>(request: &Request<B>) -> Response<Body> {
-    let not_ready =
-        bellwether_etcd::Refused::Other(Error::NotReady { why: bellwether_http::OPENING.to_owned() });
-    refusal(request.uri().path(), not_ready.into(), || bellwether_http::while_opening(request))
+    let status = not_ready(bellwether_http::OPENING);
+    refusal(request.uri().path(), status, || bellwether_http::while_opening(request))
 }
 
 /// A refusal in the form of the request's protocol, which the path shows.

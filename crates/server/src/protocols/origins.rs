@@ -1,13 +1,17 @@
-//! Decides what web pages of other origins may do on this node: they may read keys, but not write.
+//! Decides what a web page may do on this node, by the origin that its browser names. Other clients send no origin.
 //!
-//! For example, a page of `http://elsewhere.example` may send `GET /key/a`, but its `PUT /key/a` is refused.
-//! Every reply carries `Access-Control-Allow-Origin: *`, as in the course chapter, so any page may read. A
-//! page may write only if `--cors-origins` lists its origin. Without this rule, every page that a user opens
-//! could change the data that the user's own machine serves, because browsers send a simple `POST` without a
-//! preflight. Browsers name the page's origin in each such request; other clients send no origin.
+//! | page | may |
+//! |---|---|
+//! | a member's, this node's at an address, or one in `CORS_ORIGINS` | read and write |
+//! | on a loopback address, such as a student's, or this node's under another name | read |
+//! | any other | nothing |
+//!
+//! The request is refused, because CORS headers only hide the reply, and browsers send a simple `POST` without asking.
 
 use http::{Method, Request, header};
+use url::{Host, Url};
 
+use super::hosts::{authority_of, is_localhost};
 use bellwether_api::FromSocket;
 use bellwether_api::policy::AccessLevel;
 use bellwether_etcd::calls;
@@ -20,6 +24,13 @@ pub struct Origins {
     allowed: Vec<String>,
 }
 
+/// A page that must not make its request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct RefusedPage<'a> {
+    pub origin: &'a str,
+    pub may_read: bool,
+}
+
 impl Origins {
     /// The origins of `--cors-origins`, and the URLs of the members.
     pub fn of(config: &Config) -> Self {
@@ -28,12 +39,29 @@ impl Origins {
         Self { allowed: allowed.flat_map(|url| [Some(url.clone()), by_name(url)]).flatten().collect() }
     }
 
-    /// Returns the page's origin if the page must not make this request.
-    pub fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<&'a str> {
+    pub fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<RefusedPage<'a>> {
         let origin = request.headers().get(header::ORIGIN)?.to_str().unwrap_or("null");
-        let allowed = self.allowed.iter().any(|allowed| allowed == "*" || allowed == origin);
-        let refused = !allowed && !is_own(origin, request) && is_for_own_pages(request);
-        refused.then_some(origin)
+        if self.allowed.iter().any(|allowed| allowed == "*" || allowed == origin) {
+            return None;
+        }
+
+        let url = Url::parse(origin).ok();
+        let (is_loopback, is_address) = match url.as_ref().and_then(Url::host) {
+            Some(Host::Domain(name)) => (is_localhost(name), name == "localhost"),
+            Some(Host::Ipv4(ip)) => (ip.is_loopback(), true),
+            Some(Host::Ipv6(ip)) => (ip.is_loopback(), true),
+            None => (false, false),
+        };
+        let is_own = origin.split_once("://").is_some_and(|(_, page)| Some(page) == authority_of(request));
+        // A name proves nothing: its owner can point it to this machine after the page was loaded (DNS rebinding).
+        if is_own && is_address {
+            return None;
+        }
+
+        // A proxy may have replaced the host, but it passes on the browser's own verdict.
+        let is_same_origin = request.headers().get("sec-fetch-site").is_some_and(|it| it == "same-origin");
+        let may_read = is_loopback || is_own || is_same_origin || is_console_file(request);
+        (!may_read || is_for_own_pages(request)).then_some(RefusedPage { origin, may_read })
     }
 }
 
@@ -47,18 +75,9 @@ fn by_name(url: &str) -> Option<String> {
     url.contains("://127.0.0.1:").then(|| url.replacen("127.0.0.1", "localhost", 1))
 }
 
-/// Whether this node served the page. Only addresses and `localhost` count, because a domain name proves
-/// nothing: its owner can point the name to this machine after the page was loaded (DNS rebinding).
-fn is_own<B>(origin: &str, request: &Request<B>) -> bool {
-    let sent = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let host = request.uri().authority().map(|authority| authority.as_str()).or(sent);
-    let Ok(url) = url::Url::parse(origin) else { return false };
-    let is_address = match url.host() {
-        Some(url::Host::Domain(name)) => name == "localhost",
-        Some(url::Host::Ipv4(_) | url::Host::Ipv6(_)) => true,
-        None => false,
-    };
-    is_address && origin.split_once("://").map(|(_, authority)| authority) == host
+/// These are the same on every node, and a browser names the origin when it loads a script as a module.
+fn is_console_file<B>(request: &Request<B>) -> bool {
+    Route::Page.surface().is_at(request.uri().path())
 }
 
 /// Whether only the cluster's own pages may make this request: it changes something, or it opens the event
@@ -91,7 +110,17 @@ mod tests {
     }
 
     #[test]
-    fn a_page_from_elsewhere_reads_and_does_not_write() {
+    fn a_local_page_reads_and_a_foreign_one_gets_nothing() {
+        const LOCAL: [&str; 4] =
+            ["http://localhost:3000", "https://app.localhost", "http://127.0.0.2:80", "http://[::1]:3000"];
+        const FOREIGN: [&str; 6] = [
+            "http://elsewhere.example",
+            "null",
+            "http://localhost.elsewhere.example",
+            "http://127.0.0.1.elsewhere.example",
+            "http://notlocalhost",
+            "http://192.0.2.1:4001",
+        ];
         for (method, path, write) in [
             ("GET", "/key/a", false),
             ("PUT", "/key/a", true),
@@ -106,18 +135,15 @@ mod tests {
             ("GET", "/v1/events", true),
             ("GET", "/v1/changes", false),
             ("GET", "/v1/watch", false),
+            ("GET", "/metrics", false),
             ("POST", "/v1/txn", true),
             ("POST", "/v1/locks/a", true),
             ("DELETE", "/v1/keys", true),
         ] {
-            assert_eq!(
-                refused(method, path, Some("http://elsewhere.example"), "localhost:4001"),
-                write,
-                "{path}"
-            );
-            assert_eq!(refused(method, path, Some("null"), "localhost:4001"), write, "{path}");
-            assert!(!refused(method, path, Some("https://tools.example"), "localhost:4001"), "{path}");
-            assert!(!refused(method, path, None, "localhost:4001"), "{path}");
+            let is_refused = |origin| refused(method, path, origin, "localhost:4001");
+            assert_eq!(LOCAL.map(Some).map(is_refused), [write; 4], "{method} {path}");
+            assert_eq!(FOREIGN.map(Some).map(is_refused), [true; 6], "{method} {path}");
+            assert!(!is_refused(Some("https://tools.example")) && !is_refused(None), "{method} {path}");
         }
     }
 
@@ -127,5 +153,17 @@ mod tests {
         assert!(!refused("PUT", "/key/a", Some("http://[::1]:4001"), "[::1]:4001"));
         assert!(refused("PUT", "/key/a", Some("http://localhost:3000"), "localhost:4001"));
         assert!(refused("PUT", "/key/a", Some("http://rebound.example:4001"), "rebound.example:4001"));
+    }
+
+    #[test]
+    fn the_console_loads_and_logs_in_behind_a_proxy_that_no_setting_names() {
+        let origin = Some("https://kv.example");
+        assert!(!refused("POST", "/v3/auth/authenticate", origin, "kv.example"));
+        assert!(!refused("GET", "/ui/main.js", origin, "node-1:4000"));
+        assert!(refused("POST", "/v3/auth/authenticate", origin, "node-1:4000"));
+
+        let request = Request::post("/v3/auth/authenticate").header(header::ORIGIN, "https://kv.example");
+        let request = request.header("sec-fetch-site", "same-origin").body(()).expect("a request");
+        assert_eq!(Origins::default().refuses(&request), None);
     }
 }

@@ -63,6 +63,8 @@ pub async fn run<A: Application>(
     let AcceptedConnection { stream, address, settings, accepted_on, slot } = accepted;
     let is_here = Handle::current().id() == accepted_on;
     let Ok(stream) = (if is_here { Ok(stream) } else { stream.adopt() }) else { return };
+    let may_be_outsider = settings.is_protected && !address.ip().is_loopback();
+    let is_from_itself = may_be_outsider && stream.local_ip() == Some(address.ip());
     let mut io = MonitoredStream::new(stream, activity.clone(), &server.metrics, slot.client.traffic.clone());
     let identified = tokio::select! {
         biased;
@@ -89,11 +91,18 @@ pub async fn run<A: Application>(
     }
     let must_be_secure = settings.tls == TlsMode::ByCertificate
         && server.security.tls.as_ref().is_some_and(Tls::is_for_clients);
-    let lacks_tls = must_be_secure && tls_peer.is_none();
+    let uses_tls = tls_peer.is_some();
+    let lacks_tls = must_be_secure && !uses_tls;
     let certificate = tls_peer.and_then(|tls_peer| tls_peer.certificate);
     let tls = server.security.tls.clone().zip(certificate.clone());
     let user = tls.as_ref().and_then(|(tls, certificate)| tls.user_of(certificate));
-    let remote = Remote { user, certificate, audience: settings.audience, ..Remote::new(address) };
+    // The node's address alone proves nothing, because it may be that of a proxy or a NAT that others use, too.
+    let is_outsider = may_be_outsider
+        && connection_kind != ConnectionKind::Member
+        && certificate.is_none()
+        && !(is_from_itself && server.app.is_own_address(address.ip()).await);
+    let audience = settings.audience;
+    let remote = Remote { user, certificate, audience, uses_tls, is_outsider, ..Remote::new(address) };
     let remote = Arc::new(remote);
     let requests = Requests { server, activity, slot, connection_kind, remote, lacks_tls };
     let serving = serve(io, requests);

@@ -41,7 +41,7 @@ mod websocket;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,6 +120,11 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 
+    /// Whether this address of the machine is the one by which the node is known.
+    fn is_own_address(&self, _ip: IpAddr) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
+    }
+
     /// Answers a message of another member, on the core's thread.
     fn handle_member<B: RequestBody>(
         &self,
@@ -158,6 +163,8 @@ impl Application for axum::Router {
 pub struct ListenerSettings {
     pub audience: Audience,
     pub tls: TlsMode,
+    /// Whether clients on other machines are outsiders, unless they have a verified certificate.
+    pub is_protected: bool,
 }
 
 /// Whether clients speak TLS at an address.

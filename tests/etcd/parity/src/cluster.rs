@@ -12,7 +12,7 @@ use bellwether_etcd_api::etcdserverpb::kv_client::KvClient;
 use bellwether_etcd_api::etcdserverpb::{MemberListRequest, RangeRequest};
 use bellwether_load::target::etcd::EtcdTarget;
 use bellwether_load::target::{Access, Address, Target};
-use bellwether_testkit::{Certs, Cluster, NODES, WAIT_TIMEOUT, built};
+use bellwether_testkit::{Certs, Cluster, NODES, SECRET, WAIT_TIMEOUT, built};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 
@@ -22,7 +22,7 @@ const TRY: Duration = Duration::from_secs(2);
 /// The answers do not depend on fsyncs.
 const ETCD_FLAGS: [&str; 1] = ["--unsafe-no-fsync"];
 /// Long timeouts, because compilers may run on the same machine and these tests need no elections.
-const LONG_TIMEOUT_FLAGS: [(&str, &str); 2] = [("HEARTBEAT_MS", "100"), ("ELECTION_TIMEOUT_MS", "1000")];
+const SETTINGS: [(&str, &str); 3] = [("HEARTBEAT_MS", "100"), ("ELECTION_TIMEOUT_MS", "1000"), SECRET];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
@@ -71,8 +71,7 @@ impl Programs {
 
     /// Starts three nodes of Bellwether.
     pub async fn start_bellwether(&self) -> Result<Cluster> {
-        started(Cluster::bellwether(&self.bellwether()?, &self.place("bellwether"), &LONG_TIMEOUT_FLAGS)?)
-            .await
+        started(Cluster::bellwether(&self.bellwether()?, &self.place("bellwether"), &SETTINGS)?).await
     }
 
     /// Starts a cluster of etcd with this number of members, in a directory with this name.
@@ -85,7 +84,7 @@ impl Programs {
         // A cluster without TLS may run at the same time.
         let dir = self.place(&format!("{}-tls", system.name()));
         let cluster = match system {
-            System::Bellwether => Cluster::bellwether(&self.bellwether()?, &dir, &LONG_TIMEOUT_FLAGS)?,
+            System::Bellwether => Cluster::bellwether(&self.bellwether()?, &dir, &SETTINGS)?,
             System::Etcd => Cluster::etcd(&self.etcd()?, &dir, NODES, &ETCD_FLAGS)?,
         };
         let cluster = cluster.with_tls(certs.clone(), None);

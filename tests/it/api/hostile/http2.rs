@@ -127,7 +127,7 @@ async fn a_request_whose_authority_is_none_is_served() {
     let cluster = Cluster::started(1, &[]).await;
     for authority in ["#initially=[127.0.0.1:4001;127.0.0.1:4002]", "http://127.0.0.1:4001", ""] {
         let length = u8::try_from(authority.len()).expect("a short one");
-        let block = [b"\x82\x84\x86\x41", [length].as_slice(), authority.as_bytes()].concat();
+        let block = [b"\x82\x04\x06/livez\x86\x41", [length].as_slice(), authority.as_bytes()].concat();
         let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
         let request = frame(HEADERS, END_STREAM | END_HEADERS, 1, &block);
         client.send(&[hello(), request].concat()).await;

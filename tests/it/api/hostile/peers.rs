@@ -11,8 +11,10 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::security::users::enable_auth;
 use crate::support::{
-    Baseline, Cluster, LONGER_ELECTION_TIMEOUT, Peak, Rng, WAIT_TIMEOUT, env_number, exclusive, id,
+    Baseline, Cluster, LONGER_ELECTION_TIMEOUT, NO_SECRET, Peak, Request, Rng, WAIT_TIMEOUT, as_user,
+    env_number, exclusive, id,
 };
 
 /// The methods that any client may call. The node says who it is, or that it lets nobody in.
@@ -176,7 +178,7 @@ async fn wrong_headers(cluster: &Cluster, node: usize) -> Vec<(&'static str, Opt
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_members_without_the_right_header_are_refused() {
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut wrong = Vec::new();
     for node in [baseline.leader(), (baseline.leader() + 1) % 3] {
@@ -194,11 +196,81 @@ async fn non_members_without_the_right_header_are_refused() {
     baseline.expect_untouched(&cluster, "strangers with wrong headers").await;
 }
 
+/// The header with which the node itself would call. While authentication is off, any client can learn it.
+async fn right_header(cluster: &Cluster) -> Option<pb::Header> {
+    let status = cluster.status(0).await.expect("answers");
+    let (group, me) = (id(&status, "clusterId"), id(&status, "memberId"));
+    Some(pb::Header {
+        cluster: group,
+        from: me,
+        to: me,
+        run: Some(pb::Run { starts: 1, nonce: 1 }),
+        ..pb::Header::default()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_authentication_no_call_for_members_is_served_without_the_secret() {
+    let cluster = Cluster::started(1, &[NO_SECRET]).await;
+    let (port, header) = (cluster.port(0), right_header(&cluster).await);
+    let earlier_connection = connect(dial(port).await).await;
+    let hello = call_over(earlier_connection.clone(), &peer_path("Hello"), GRPC, framed(&[])).await;
+    assert!(hello.as_ref().is_some_and(Answer::is_success), "{hello:?}");
+    enable_auth(&cluster, &[]).await;
+
+    for method in methods() {
+        for connection in [earlier_connection.clone(), connect(dial(port).await).await] {
+            let message = framed(&harmful(method, header.clone()));
+            let answer = call_over(connection, &peer_path(method), GRPC, message).await.expect("answered");
+            assert_eq!(answer.grpc.as_deref(), Some("7"), "{method}: {answer:?}");
+            assert!(answer.message.contains("accepts no members"), "{method}: {answer:?}");
+        }
+
+        // The same call on a connection that does not begin like a member's.
+        let client = connect(TcpStream::connect(("127.0.0.1", port)).await.expect("it listens")).await;
+        let answer =
+            call_over(client, &peer_path(method), GRPC, framed(&harmful(method, header.clone()))).await;
+        assert!(!answer.as_ref().is_some_and(Answer::is_success), "{method}: {answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_from_before_authentication_delivers_no_message_after_it() {
+    let cluster = Cluster::started(1, &[NO_SECRET]).await;
+    let message = framed(&harmful("Ask", right_header(&cluster).await));
+    let (mut sender, connection) = h2::client::handshake(dial(cluster.port(0)).await).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let request = |method| {
+        let request = http::Request::post(format!("http://bellwether{}", peer_path(method)));
+        request.header("content-type", GRPC).body(()).expect("a valid request")
+    };
+    let (answer, mut stream) = sender.send_request(request("Ask"), false).expect("an open connection");
+    // The node has begun the stream when it answers a later call on this connection.
+    sender.send_request(request("Hello"), true).expect("an open connection").0.await.expect("answered");
+    enable_auth(&cluster, &[]).await;
+
+    stream.send_data(message.into(), true).expect("sent");
+    let answer = answer.await.expect("answered");
+    assert_eq!(answer.headers()["grpc-status"], "7", "{answer:?}");
+    cluster.ask(0, as_user(Request::get("/key/stranger"), "root")).await.expect(404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_secret_no_call_for_members_is_served_to_a_stranger() {
+    let cluster = Cluster::started(1, &[]).await;
+    let header = right_header(&cluster).await;
+    for method in methods() {
+        let message = framed(&harmful(method, header.clone()));
+        let answer = call(cluster.port(0), &peer_path(method), GRPC, message).await;
+        assert!(answer.is_none(), "{method}: {answer:?}");
+    }
+}
+
 /// A copy of a member's directory repeatedly sends messages with an older boot id. The alarm must appear in the log
 /// only once.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let (leader, other) = (baseline.leader(), (baseline.leader() + 1) % 3);
     let status = cluster.status(other).await.expect("answers");
@@ -223,7 +295,7 @@ async fn a_copy_that_keeps_calling_does_not_flood_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_calls_of_peers_change_nothing() {
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let port = cluster.port(baseline.leader());
     for method in methods() {
@@ -261,7 +333,7 @@ async fn malformed_calls_of_peers_change_nothing() {
 async fn random_messages_of_non_members_change_nothing() {
     let seed = env_number("TEST_SEED", 1);
     println!("reproduce: TEST_SEED={seed} cargo test --workspace --test it random_messages_of_non_members");
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut rng = Rng::new(seed);
     for method in methods() {
@@ -285,7 +357,7 @@ async fn random_messages_of_non_members_change_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_non_member_s_huge_message_is_refused_in_bounded_memory() {
     let _exclusive = exclusive().await;
-    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
+    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT, NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let memory = Peak::watch(cluster.pid(baseline.leader()));
     for method in ["Vote", "Ask", "Append", "InstallSnapshot"] {
@@ -307,7 +379,7 @@ async fn a_non_member_s_huge_message_is_refused_in_bounded_memory() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for timeouts: .ci/run slow"]
 async fn a_non_member_s_stream_without_a_message_is_ended() {
-    let cluster = Cluster::started(3, &[]).await;
+    let cluster = Cluster::started(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let mut silent = Vec::new();
     for method in ["Append", "Ask", "InstallSnapshot"] {
@@ -363,7 +435,7 @@ async fn a_peer_without_the_secret_is_rejected() {
 /// The stolen key of one member gives the rights of that member only, and not those of all members.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_s_certificate_authenticates_only_that_member() {
-    let cluster = Cluster::started_with_tls(3, &[]).await;
+    let cluster = Cluster::started_with_tls(3, &[NO_SECRET]).await;
     let baseline = Baseline::of(&cluster).await;
     let run = |starts| Some(pb::Run { starts, nonce: 1 });
     let asked = cluster.status(0).await.expect("answers");

@@ -31,6 +31,11 @@ pub const NODES: usize = 3;
 const LONG_ELECTION_TIMEOUT: (&str, &str) = ("ELECTION_TIMEOUT_MS", "1000");
 /// Each new node preallocates a segment of its log. At the default size, one run of the tests would write 80 GB.
 const SMALL_SEGMENTS: (&str, &str) = ("LOG_SEGMENT_BYTES", "2097152");
+/// Without a secret, a cluster refuses to turn authentication on.
+pub const SECRET: (&str, &str) =
+    ("CLUSTER_SECRET_FILE", concat!(env!("CARGO_MANIFEST_DIR"), "/cluster-secret"));
+/// Takes the secret away, as in the course chapter.
+pub const NO_SECRET: (&str, &str) = (SECRET.0, "");
 
 /// Gives the command line of one node of another program.
 type CommandOf = dyn Fn(&Cluster, usize) -> Result<Command> + Send + Sync;
@@ -62,7 +67,7 @@ pub struct Cluster {
 impl Cluster {
     /// Prepares a test's cluster of the program under test, without starting a node.
     pub fn new(size: usize, env: &[(&str, &str)]) -> Self {
-        let env = [&[LONG_ELECTION_TIMEOUT, SMALL_SEGMENTS], env].concat();
+        let env = [&[LONG_ELECTION_TIMEOUT, SMALL_SEGMENTS, SECRET], env].concat();
         Self::prepare(program(), temporary_dir(), (0..size).map(node_name).collect(), &env)
     }
 

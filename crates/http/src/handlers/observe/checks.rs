@@ -74,6 +74,8 @@ impl Check {
 /// Whether this node can read its own data or, if the read is not serializable, the newest data of the
 /// cluster.
 pub async fn read(session: &Session, serializable: bool) -> Result<(), String> {
+    session.require_let_in().map_err(|error| error.to_string())?;
+
     let timeout = session.config().request_timeout;
     let options = ReadOptions { awaits_leader: false, ..ReadOptions::newest(serializable, timeout) };
     session.readable(options).await.map_err(|error| error.to_string())

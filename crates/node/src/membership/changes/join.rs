@@ -7,7 +7,7 @@
 //!   is not running there, and the other voters alone must be a majority.
 //! - The slot of a member that an operator has added by URL, or that belonged to an etcd cluster whose data was taken
 //!   over (`takeover`).
-//! - A new slot, if the node was started with `JOIN`.
+//! - A new slot, if the node was started with `JOIN`. As in etcd, a port for members that verifies nobody gives none.
 //!
 //! The leader promotes the learner once it has caught up (`changes`).
 
@@ -218,6 +218,8 @@ async fn add_learner(
     let Ok(_change_guard) = members.changing.try_lock() else {
         return Err(wait("another change of the membership is in progress"));
     };
+    // Authentication may have been turned on since this call arrived.
+    members.require_open_to_members().map_err(|error| refused(error.to_string()))?;
     let view = consensus.view();
     if members.health.is_held() {
         return Err(wait("the cluster is in conflict with another one: see `bellwether doctor`"));
@@ -287,6 +289,12 @@ async fn find_slot(
             "the cluster has no member {}; its members are {}. To add this node as a new member, start it with --join",
             joiner.name,
             names.join(", ")
+        )));
+    }
+    if local.config.separates_clients() && !local.config.verifies_members() {
+        return Err(wait(format!(
+            "members here have no secret and no certificate, so an operator must first run `bellwether member add {}`",
+            joiner.urls[0]
         )));
     }
     let promotion = if joiner.stays_learner { PromotionPlan::StayLearner } else { PromotionPlan::Promote };

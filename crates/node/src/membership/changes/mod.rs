@@ -277,6 +277,7 @@ impl Members {
 
         let (id, step) = match change {
             Change::Add(new) => {
+                self.require_open_to_members()?;
                 check_url_is_free(&view.members, &new.url, None)?;
                 if new.replaces != 0 {
                     find(new.replaces)?;

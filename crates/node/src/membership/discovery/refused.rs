@@ -14,6 +14,7 @@ use bellwether_raft::network::connection::authority;
 
 use crate::membership::bootstrap::decide::NoResponse;
 use crate::membership::discovery::hello::{Hello, LocalNode};
+use crate::membership::unverified::ACCEPTS_NO_MEMBERS;
 use bellwether_base::env::secret::{NO_SECRET, OTHER_SECRET};
 use bellwether_base::env::tls::ConnectFault;
 
@@ -60,6 +61,9 @@ fn reason(uses_tls: bool, plain_response: &str, error: &str) -> String {
         return format!(
             "is another program, not a Bellwether node (it answers {response:?}): check this URL"
         );
+    }
+    if error.contains(ACCEPTS_NO_MEMBERS) {
+        return format!("refuses this node: {ACCEPTS_NO_MEMBERS}");
     }
     let fault = ConnectFault::named_in(error);
     let is_about_secrets = [OTHER_SECRET, NO_SECRET].iter().any(|refusal| error.contains(refusal));

@@ -13,7 +13,7 @@ use bellwether_base::advice::ETCD_FLAGS_DATA_DIR;
 use bellwether_base::env::{Disk, Net, Workers};
 use bellwether_base::proto::log::{Member, Membership};
 use bellwether_base::proto::peer::{HelloReply, HelloRequest};
-use bellwether_base::types::{MemberId, MemberName};
+use bellwether_base::types::MemberId;
 use bellwether_doctor::StaleSettings;
 use bellwether_raft::network::connection::{add_aliases, dial};
 use bellwether_raft::timing::Timing;
@@ -21,7 +21,7 @@ use bellwether_raft::timing::Timing;
 use crate::config::Config;
 use crate::membership::directory::Directory;
 use crate::membership::discovery::addresses;
-use crate::membership::invalid;
+use crate::membership::{invalid, unverified};
 
 /// The members of a node's cluster, at their present addresses.
 #[doc(hidden)]
@@ -31,12 +31,14 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Fails if a node with this name could not start on the directory. `None` if it has no member's data.
-    pub fn read(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> io::Result<Option<Self>> {
-        let found = Directory::inspect(disk, name, workers).usable()?;
+    /// Fails if a node with these settings could not start on the directory. `None` if it has no member's data.
+    pub fn read(disk: &dyn Disk, config: &Config, workers: &Workers) -> io::Result<Option<Self>> {
+        let found = Directory::inspect(disk, &config.name, workers).usable()?;
         let Some((_, me)) = found.identity.member_ids() else { return Ok(None) };
-        let bytes = found.database.map(|database| database.applied.membership.bytes).unwrap_or_default();
+        let state = found.database.map(|database| database.applied).unwrap_or_default();
+        unverified::check_start(config, &state).map_err(invalid)?;
 
+        let bytes = state.membership.bytes;
         let (mut membership, moves) = (Membership::decode(bytes).map_err(invalid)?, addresses::load(disk)?);
         for member in &mut membership.members {
             member.url = moves.find(MemberId(member.id), &member.url);
