@@ -39,7 +39,7 @@ CMD ["etcd"]
 FROM program
 # A number, because Kubernetes cannot tell whether a name is root. OpenShift's random users are in the group root.
 USER 10001
-# Other containers must reach it. /secret is for what members know each other by.
+# Other containers must reach it, and publishing a port is the operator's choice. /secret is for what members know each other by.
 ENV BELLWETHER_DEFAULT_DATA_DIR=/data BELLWETHER_DEFAULT_LISTEN=:: PORT=4000
 VOLUME /data
 EXPOSE 4000

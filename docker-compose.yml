@@ -1,5 +1,6 @@
 # The cluster of the course chapter that README.md names, with the same names, ports and order of leaders:
 # `docker compose up --build`, then http://localhost:4001 to 4003. The data outlives the containers.
+# The nodes have no logins, so only this machine gets their ports.
 
 x-node: &node
   image: bellwether
@@ -23,7 +24,7 @@ services:
   node1:
     <<: *node
     container_name: store-node1
-    ports: ["4001:4000"]
+    ports: ["127.0.0.1:4001:4000"]
     environment:
       <<: *settings
       NODE_ID: node-1
@@ -33,7 +34,7 @@ services:
   node2:
     <<: *node
     container_name: store-node2
-    ports: ["4002:4000"]
+    ports: ["127.0.0.1:4002:4000"]
     environment:
       <<: *settings
       NODE_ID: node-2
@@ -43,7 +44,7 @@ services:
   node3:
     <<: *node
     container_name: store-node3
-    ports: ["4003:4000"]
+    ports: ["127.0.0.1:4003:4000"]
     environment:
       <<: *settings
       NODE_ID: node-3

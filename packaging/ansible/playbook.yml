@@ -29,7 +29,6 @@
   tasks:
     - name: Require logins  # noqa: run-once[task]
       ansible.builtin.import_role: {name: ./bellwether, tasks_from: auth.yml}
-      environment: "{{ bellwether_client }}"
       run_once: true
 
 - name: Back up continuously

@@ -1,12 +1,13 @@
 # Three nodes in Kubernetes. Clients use http://bellwether:4000.
 # Do not edit: packaging/kubernetes/generate makes this file from the Helm chart.
 #
-# Build the image (docs/guides/kubernetes.md), and create the secret that authenticates members:
+# Build the image (docs/guides/kubernetes.md), and create the secret of the members and the password of root:
 #
 #   kubectl create secret generic bellwether --from-literal=cluster="$(openssl rand -base64 32)"
+#   kubectl create secret generic bellwether-root --from-literal=password="$(openssl rand -base64 24)"
 #   kubectl apply -f packaging/kubernetes/bellwether.yaml
 #
-# kustomization.yaml makes the secret, too, and is a base for overlays.
+# kustomization.yaml makes the secrets, too, and is a base for overlays.
 ---
 # The members that remain must be a majority, so no more than one may be stopped on purpose.
 apiVersion: policy/v1
@@ -169,21 +170,34 @@ spec:
             - {name: BELLWETHER_FOLLOW_STATEFUL_SET, value: "true"}
             - {name: TERMINATION_GRACE_PERIOD_SECONDS, value: "600"}
             - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
+            # Without the image's address, a node refuses other pods while authentication is off.
+            - {name: BELLWETHER_DEFAULT_LISTEN, value: ""}
             # Probes and Prometheus have no certificate, so they need a port without TLS.
             - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}
             - name: BELLWETHER_ADVERTISE_URL
               value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
             # For `kubectl exec POD -- bellwether get KEY`.
             - {name: BELLWETHER_ENDPOINT, value: "http://127.0.0.1:4000"}
+            - {name: BELLWETHER_USER, value: root}
+            - {name: BELLWETHER_PASSWORD_FILE, value: /login/password}
             - {name: TMPDIR, value: /data}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
-          # A node answers /livez within a second of its start, also while it reads a large store.
+            - {name: login, mountPath: /login, readOnly: true}
+          # Until this succeeds, the node serves no other pod, and the pod is not ready.
+          # The check needs no login, and so survives a change of the password. It may wait a day for a quorum.
           startupProbe:
-            httpGet: {path: /livez, port: health}
-            failureThreshold: 60
+            exec:
+              command:
+                - sh
+                - -c
+                - >-
+                  [ "$(unset BELLWETHER_USER BELLWETHER_PASSWORD_FILE; bellwether auth status)" = enabled ]
+                  || bellwether auth enable </login/password
+            failureThreshold: 86400
             periodSeconds: 1
+            timeoutSeconds: 15
           livenessProbe:
             httpGet: {path: /livez, port: health}
             periodSeconds: 10
@@ -200,6 +214,7 @@ spec:
       volumes:
         - name: secret
           secret: {secretName: bellwether}
+        - {name: login, secret: {secretName: "bellwether-root"}}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -23,6 +23,7 @@ def kustomize() -> None:
 def build(place: Path, overlay: dict[str, str]) -> list[dict[str, Any]]:
     shutil.copytree("packaging/kubernetes", place / "base")
     (place / "base/cluster").write_text("secret")
+    (place / "base/password").write_text("password")
     (place / "overlay").mkdir()
     (place / "overlay/kustomization.yaml").write_text(yaml.dump({"resources": ["../base"], **overlay}))
     return list(yaml.safe_load_all(subprocess.check_output(["kustomize", "build", place / "overlay"])))
@@ -51,7 +52,7 @@ def test_the_members_find_each_other(tmp_path: Path, overlay: dict[str, str]) ->
 
     assert named["Service", service]["spec"]["clusterIP"] == "None"
     assert environment(pod, f"{name}-1")["BELLWETHER_ADVERTISE_URL"] == f"http://{name}-1.{service}:4000"
-    assert ("Secret", pod["spec"]["volumes"][0]["secret"]["secretName"]) in named
+    assert [("Secret", volume["secret"]["secretName"]) in named for volume in pod["spec"]["volumes"]] == [True, True]
 
     # A node may read the size of its own StatefulSet.
     binding, account = named["RoleBinding", name], named["ServiceAccount", pod["spec"]["serviceAccountName"]]

@@ -39,6 +39,8 @@ clusterSecret: ""
 tlsSecret: ""
 # A Secret whose key `password` is the password of the user root. It turns on authentication.
 rootPasswordSecret: ""
+# Run without rootPasswordSecret, so that any pod can read and write every key. The chart needs one of the two.
+allowAnonymous: false
 
 backup:
   # A PersistentVolumeClaim for backups. It turns on the schedule.

@@ -15,7 +15,7 @@ def prepare(reader, hosts):
 
 
 def secure(reader, writer):
-    for section in ["Issue certificates", "Turn on TLS", "Turn on authentication", "Rotate a password"]:
+    for section in ["Issue certificates", "Turn on TLS", "Give each application a user", "Rotate a password"]:
         reader.follow(f"security: {section}")
     reader.site["backup"].run("""
         sudo mkfs.ext4 -q /disk; sudo mkdir /var/lib/bellwether-backup
@@ -132,5 +132,6 @@ def test_the_life_of_a_cluster(site):
     assert reader.unread == {
         "deployment: Install from the archive",
         "deployment: Set up a cluster with Ansible",
+        "deployment: Work on a decrypted copy",
         "versions: Move the secret and the certificate",
     }

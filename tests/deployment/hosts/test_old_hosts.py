@@ -53,6 +53,8 @@ def upgraded_cluster(site, scheme):
         site[node].run(f"scheme={scheme}{NODE}{TLS if scheme == 'https' else ''}sudo systemctl enable --now bellwether")
     admin.run("BELLWETHER_ENDPOINT=" + ",".join(f"{scheme}://{node}:4000" for node in NODES))
     admin.wait("bellwether status --all-ready")
+    admin.run("echo change-me | tee root.password | bellwether auth enable")
+    admin.run("BELLWETHER_USER=root BELLWETHER_PASSWORD_FILE=$PWD/root.password")
 
     reader, writer = Reader(site), Writer(admin)
     for node in NODES:

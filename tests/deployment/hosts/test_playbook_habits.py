@@ -2,7 +2,8 @@
 
 import subprocess
 
-from guides import Reader
+import pytest
+from guides import NODES, Reader
 from playbook import PLAYBOOK, SHORTEN_CERTIFICATE, Operator
 from writer import Writer
 
@@ -78,6 +79,36 @@ def test_the_collection_with_encrypted_secrets(site, tmp_path):
     assert plain_secrets(operator) == []
     headers = admin.run("cd .secrets; head --quiet --lines 1 secret *.key *.password node-1.crt")
     assert set(headers.split()) == {"$ANSIBLE_VAULT;1.1;AES256"}
+
+
+@pytest.mark.parametrize("site", ["trixie"], indirect=True)
+def test_the_guides_to_recovery_with_encrypted_secrets(site):
+    operator = Operator(site, "current.deb")
+    admin, reader = operator.admin, Reader(site)
+    operator.play()
+    operator.log_in()
+    admin.run("echo sesame > ~/vault; export ANSIBLE_VAULT_PASSWORD_FILE=~/vault")
+    admin.run("ansible-vault encrypt secret *.key *.password 2>&1; . ./cluster.env; bellwether put kept 1")
+
+    # A reader who misses the step loses nothing, and is told the cause.
+    with pytest.raises(AssertionError, match="--reset-root-password"):
+        reader.follow("security: If root's password is lost")
+    assert site["node-1"].run("head --lines 1 root.password").startswith("$ANSIBLE_VAULT")
+    assert admin.run("head --lines 1 root.password").startswith("$ANSIBLE_VAULT")
+    for node in NODES:
+        site[node].run("sudo sh -c 'mv /var/lib/bellwether/old-* /var/lib/bellwether/data'")
+    admin.run("rm -r all.db tmp.*")
+
+    first, last = reader.sections["deployment: Work on a decrypted copy"]
+    admin.pipe(first[1])
+    reader.follow("security: If root's password is lost")
+    reader.follow("recovery: Start the restored cluster")
+    operator.secrets.add(admin.run("cat root.password"))
+    admin.pipe(last[1])
+
+    assert admin.run("bellwether get kept") == "1"
+    assert plain_secrets(operator) == []
+    operator.play()
 
 
 def take_over_from_the_first_playbook(operator):

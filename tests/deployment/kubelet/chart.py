@@ -4,17 +4,21 @@ Each scenario has a namespace that enforces the restricted Pod Security Standard
 """
 
 import base64
+import http.client
 import json
 import os
 import socket
+import ssl
 import subprocess
 import sys
+from contextlib import closing
 from functools import partial
 
 import incidents
 from harness import (
     ALL_OPTIONS,
     CHART,
+    OPEN,
     PASSWORD,
     SCRATCH,
     Cluster,
@@ -26,12 +30,13 @@ from harness import (
     upgrade,
 )
 
-# The commit of version 0.3.0, whose manifest was written by hand.
-RELEASE = "d3958dc"
+LAST_RELEASE = run("bash -c 'source bench/releases.sh && echo $LAST_RELEASE'").strip()
 
 
 def lifecycle() -> None:
-    run(f"helm install kv {CHART} --wait")
+    refused(f"helm install kv {CHART}", "allowAnonymous=true")
+    assert not run("kubectl get all,secrets --output name")
+    run(f"helm install kv {CHART} {OPEN} --wait")
     cluster, secret = Cluster("kv"), "kubectl get secret kv -o jsonpath={.data}"
     cluster.settle(3)
     generated = run(secret)
@@ -57,7 +62,7 @@ def lifecycle() -> None:
     with cluster.step("all pods are deleted", may_fail=True):
         run("kubectl delete pods -l app=kv")
 
-    refused(f"helm template kv {CHART} --show-only templates/secret.yaml | kubectl apply -f -", "immutable")
+    refused(f"helm template kv {CHART} {OPEN} --show-only templates/secret.yaml | kubectl apply -f -", "immutable")
     assert run(secret) == generated
     with cluster.step("stopped and started", may_fail=True):
         upgrade("kv", "replicas=0")
@@ -79,8 +84,24 @@ def lifecycle() -> None:
         signal(1, "CONT")
 
     run("helm uninstall kv && kubectl wait --for=delete pods -l app=kv --timeout=90s")
-    run(f"helm install other {CHART} --set name=kv --wait")
+    run(f"helm install other {CHART} {OPEN} --set name=kv --wait")
     assert run(secret) == generated and not cluster.lost(3)
+
+
+def first_responses(pod: str) -> set[int]:
+    """The statuses that a stranger gets at a new pod's own address, up to the first demand for a login."""
+    address = eventually(lambda: run(f"kubectl get pod {pod} -o jsonpath={{.status.podIP}}"))
+    trust, statuses = ssl.create_default_context(), set()
+    trust.check_hostname, trust.verify_mode = False, ssl.CERT_NONE
+
+    def demands_login() -> bool:
+        with closing(http.client.HTTPSConnection(address, 4000, timeout=10, context=trust)) as connection:
+            connection.request("GET", "/v1/keys")
+            statuses.add(connection.getresponse().status)
+        return 401 in statuses
+
+    eventually(demands_login, interval=0.02)
+    return statuses
 
 
 def secure() -> None:
@@ -93,6 +114,7 @@ def secure() -> None:
 
     run(f"helm install kv {CHART} {ALL_OPTIONS}")
     old, statuses = Cluster("kv", is_secure=True), []
+    assert first_responses("kv-0") <= {401, 503}
     # The very first response of the Service already demands a login.
     eventually(lambda: not statuses.append(old.ask("GET", "/key/a", password="")[0]))
     assert statuses == [401], statuses
@@ -153,37 +175,40 @@ def image_tag() -> str:
 def released_chart() -> None:
     """An upgrade from the released chart, which also sets clusterSecret to the generated Secret."""
     old = SCRATCH / "released"
-    last_release = run("bash -c 'source bench/releases.sh && echo $LAST_RELEASE'").strip()
-    run(f"mkdir -p {old} && git archive {last_release} {CHART} | tar -x -C {old}")
+    run(f"mkdir -p {old} && git archive {LAST_RELEASE} {CHART} | tar -x -C {old}")
     create_claim("backups")
     run(f"helm install kv {old}/{CHART} --set backup.claim=backups,image.tag={image_tag()} --wait")
     cluster = Cluster("kv")
     cluster.settle(3)
 
+    refused(f"helm upgrade kv {CHART} --reuse-values", "rootPasswordSecret")
+    assert len(json.loads(run("helm history kv --output json"))) == 1
     with cluster.step("upgraded with the old values"):
-        upgrade("kv", "clusterSecret=kv,terminationGracePeriodSeconds=90")
+        upgrade("kv", "allowAnonymous=true,clusterSecret=kv,terminationGracePeriodSeconds=90")
     assert run("kubectl get pod kv-0 -o jsonpath={.spec.securityContext.runAsUser}") == "10001"
     with cluster.step("rolled back"):
         run("helm rollback kv")
 
 
 def manifest() -> None:
-    """The generated manifest replaces the released one."""
+    """The generated manifest replaces the released one, which had no password."""
     run("kubectl create secret generic bellwether --from-literal=cluster=0123456789abcdef")
-    released = f"git show {RELEASE}:packaging/kubernetes/bellwether.yaml | sed s/:0.3.0/:{image_tag()}/"
-    run(f"{released} | kubectl apply -f -")
+    released = f"git show {LAST_RELEASE}:packaging/kubernetes/bellwether.yaml"
+    run(f"{released} | sed '/image:/s/:[0-9.]*$/:{image_tag()}/' | kubectl apply -f -")
     run("kubectl rollout status statefulset/bellwether")
     cluster = Cluster("bellwether")
-    # The old pods have no preStop hook.
-    with cluster.step("applied over the release", may_fail=True):
+    with cluster.step("applied over the release, and held up by the missing password"):
         run("kubectl apply -f packaging/kubernetes/bellwether.yaml")
+        eventually(lambda: '"bellwether-root" not found' in run("kubectl events --for pod/bellwether-2"))
+        run(f"kubectl create secret generic bellwether-root --from-literal=password={PASSWORD}")
+    assert cluster.ask("GET", "/v1/keys", password="")[0] == 401
     with cluster.step("kubectl scale to 4", size=4):
         run("kubectl scale statefulset bellwether --replicas=4")
 
 
 def traefik() -> None:
     """Traefik reads its routes through etcd's API, and keeps following them when the leader is killed."""
-    run(f"helm install kv {CHART} --set etcdPort=true --wait")
+    run(f"helm install kv {CHART} {OPEN} --set etcdPort=true --wait")
     cluster = Cluster("kv")
     cluster.settle(3)
     flags = [f"--providers.etcd.endpoints={cluster.address}:2379", "--entrypoints.web.address=127.0.0.1:8000"]

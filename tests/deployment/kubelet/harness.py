@@ -17,6 +17,7 @@ import testkit
 
 CHART = "packaging/helm/bellwether"
 ALL_OPTIONS = "--values tests/deployment/kubelet/all-options.yaml"
+OPEN = "--set allowAnonymous=true"
 PASSWORD = "root-password"
 # Generous, because the machine may be busy and DNS answers are cached.
 TIMEOUT_SECONDS = 180
@@ -64,7 +65,8 @@ class Cluster:
                 connection.sock = trust.wrap_socket(
                     connection.sock, server_hostname=f"{self.name}.{self.namespace}.svc"
                 )
-            if self.is_secure and password:
+            # An open cluster ignores the login.
+            if password:
                 headers["Authorization"] = "Basic " + base64.b64encode(f"root:{password}".encode()).decode()
             connection.request(method, path, body, headers)
             response = connection.getresponse()

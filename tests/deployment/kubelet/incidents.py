@@ -26,7 +26,7 @@ class Release:
         if tool == "template" and "clusterSecret" not in values:
             run(f"kubectl create secret generic {name}-own --from-literal=cluster=0123456789abcdef")
             values["clusterSecret"] = f"{name}-own"
-        self.apply(**values)
+        self.apply(allowAnonymous=True, **values)
         self.cluster = Cluster(name)
         self.cluster.settle(int(str(values.get("replicas", 3))))
 

@@ -51,6 +51,12 @@ chart behind those of the earlier one, and only there does a missing key not mea
 {{- hasKey $values "chartDefaults" | ternary $value (mergeOverwrite (last .) $value) | toYaml }}
 {{- end }}
 
+{{- define "bellwether.checkAccess" -}}
+{{- if not (or .Values.rootPasswordSecret .Values.allowAnonymous) }}
+  {{- fail "any pod could read and write every key; add --set rootPasswordSecret=NAME with a Secret whose key `password` is that of root, or --set allowAnonymous=true if the store is to be open" }}
+{{- end }}
+{{- end }}
+
 {{/* This only fails early. The pods themselves do not leave while that would cost the quorum. */}}
 {{- define "bellwether.checkScaleDown" -}}
 {{- $name := include "bellwether.name" . }}

@@ -4,6 +4,7 @@
 
 {{/* A node's settings. They must not depend on `replicas`, or scaling would restart every pod. */}}
 {{- define "bellwether.nodeEnv" -}}
+{{- $settings := .Values.settings | default dict -}}
 - name: MEMBERS_SERVICE
   valueFrom: {fieldRef: {fieldPath: "metadata.annotations['bellwether-members-service']"}}
 - name: BELLWETHER_NODE_ID
@@ -14,6 +15,13 @@
 - {name: RESTORE_REQUESTED, value: "true"}
 {{- end }}
 - {name: BELLWETHER_CLUSTER_SECRET_FILE, value: /secret/cluster}
+{{- if .Values.rootPasswordSecret }}
+# Without the image's address, a node refuses other pods while authentication is off.
+- {name: BELLWETHER_DEFAULT_LISTEN, value: ""}
+{{- else if not (or (hasKey $settings "LISTEN") (hasKey $settings "BELLWETHER_LISTEN")) }}
+# Anybody may use the store, under any of the Service's names.
+- {name: BELLWETHER_LISTEN, value: "::"}
+{{- end }}
 # Probes and Prometheus have no certificate, so they need a port without TLS.
 - {name: BELLWETHER_LISTEN_METRICS_URLS, value: "http://[::]:4001"}
 {{- if .Values.tlsSecret }}
@@ -26,7 +34,7 @@
 - name: BELLWETHER_ADVERTISE_URL
   value: http://$(BELLWETHER_NODE_ID).$(MEMBERS_SERVICE):4000
 {{- end }}
-{{- range $setting, $value := .Values.settings }}
+{{- range $setting, $value := $settings }}
 - {name: BELLWETHER_{{ trimPrefix "BELLWETHER_" $setting }}, value: {{ include "bellwether.text" $value | quote }}}
 {{- end }}
 # For `kubectl exec POD -- bellwether get KEY`.

@@ -1,4 +1,5 @@
 {{- $name := include "bellwether.name" . -}}
+{{- include "bellwether.checkAccess" . -}}
 {{- include "bellwether.checkScaleDown" . -}}
 # The members that remain must be a majority, so no more than one may be stopped on purpose.
 apiVersion: policy/v1
@@ -67,7 +68,7 @@ spec:
           volumeMounts:
             {{- include "bellwether.nodeMounts" . | nindent 12 }}
           {{- if .Values.rootPasswordSecret }}
-          # A pod is not ready before this succeeds, so the Service never leads to a node without authentication.
+          # Until this succeeds, the node serves no other pod, and the pod is not ready.
           # The check needs no login, and so survives a change of the password. It may wait a day for a quorum.
           startupProbe:
             exec:
@@ -106,7 +107,7 @@ spec:
         {{- with .Values.tlsSecret }}
         - {name: tls, secret: {secretName: {{ quote . }}}}
         {{- end }}
-        {{- with include "bellwether.loginVolume" . }}{{ indent 8 . }}{{ end }}
+        {{- with include "bellwether.loginVolume" . }}{{ trim . | nindent 8 }}{{ end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}

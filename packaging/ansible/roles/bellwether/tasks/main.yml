@@ -2,7 +2,7 @@
 - name: Refuse to run without the playbook
   ansible.builtin.fail:
     msg: >-
-      The role alone would leave the cluster open to anybody, and without a backup. Nothing was changed. Replace it in
+      The role alone would leave the cluster without authentication and a backup. Nothing was changed. Replace it in
       your playbook with an entry beside your plays, `- import_playbook: {{ _playbook }}`.
   vars:
     _playbook: "{{ 'bellwether.cluster.deploy' if '/ansible_collections/' in role_path else role_path | dirname | dirname ~ '/playbook.yml' }}"

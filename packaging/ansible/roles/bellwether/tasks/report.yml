@@ -12,8 +12,8 @@
   ansible.builtin.assert:
     that: not item.stdout_lines | last | from_json | bellwether_may_be_open
     fail_msg: >-
-      {{ item.item }} does not confirm that authentication is on, so anybody may be able to write. Run the playbook
-      without --check and --limit. If this failure remains, run `bellwether auth enable` against that node.
+      {{ item.item }} does not confirm that authentication is on. Run the playbook without --check and --limit.
+      If this failure remains, run `bellwether auth enable` on that node.
     quiet: true
   loop: "{{ bellwether_last_inspection.results }}"
   loop_control: {label: "{{ item.item }}"}

@@ -1,3 +1,7 @@
+- name: Require logins, without which the other nodes would not answer this host
+  ansible.builtin.include_tasks: enable_auth.yml
+  when: bellwether_host.auth == 'disabled'
+
 # Only a user sees all members, and `status` alone would go on without a login. They are asked at the addresses from
 # before this run, which it may be changing.
 - name: Ask the members whether they are ready

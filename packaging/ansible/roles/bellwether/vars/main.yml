@@ -13,6 +13,15 @@ bellwether_node_urls: "{{ bellwether_nodes | map('extract', bellwether_urls) | l
 bellwether_client:
   BELLWETHER_ENDPOINT: "{{ bellwether_node_urls | join(',') }}"
   BELLWETHER_CACERT: /etc/bellwether/ca.crt
+# Defines `on_node`, a command against this host's node. Until authentication is on, that refuses other machines, and
+# so also a client whose way to the node's URL leads through NAT. No certificate has the name localhost.
+bellwether_on_node: |
+  url=$(sed -n 's/^advertise_url = "\(.*\)"/\1/p' /etc/bellwether/node.toml)
+  if grep -q '^listen =' /etc/bellwether/node.toml; then
+      on_node() { bellwether "$@" --endpoint "$url" --cacert /etc/bellwether/ca.crt; }
+  else
+      on_node() { bellwether "$@" --endpoint "https://localhost:${url##*:}" --insecure-skip-tls-verify; }
+  fi
 
 # bellwether_hosts has the output of files/inspect for each host that was reached, from before any change.
 bellwether_host: "{{ bellwether_hosts[inventory_hostname] }}"
