@@ -93,6 +93,7 @@ class Bellwether(Cluster):
     name = "Bellwether"
     settings = (
         "--cluster-secret-file=secret",
+        "--listen=0.0.0.0",
         "--peer-cert-file=certs/{name}.peer.crt",
         "--peer-key-file=certs/{name}.peer.key",
         "--peer-trusted-ca-file=certs/peer-ca.crt",
