@@ -31,6 +31,11 @@ impl Config {
             && !self.is_opened()
     }
 
+    /// Whether a client can prove who it is with a certificate.
+    pub fn verifies_clients(&self) -> bool {
+        self.tls.clients.as_ref().is_some_and(|clients| clients.trusted_ca.is_some())
+    }
+
     /// Whether members must prove what they are, with the cluster secret or with a certificate.
     pub fn verifies_members(&self) -> bool {
         let has_ca = self.tls.members.as_ref().is_some_and(|members| members.trusted_ca.is_some());

@@ -454,7 +454,13 @@ impl Peer for PeerService {
         }
         let relayed =
             self.relayed.as_ref().ok_or_else(|| Status::unimplemented("this node serves no HTTP"))?;
-        Ok(Response::new(Box::pin(relay::answer(relayed, &running.writes.store, message)?)))
+        // The sender may be open while this node is protected, as in the middle of an upgrade.
+        let config = &self.local.config;
+        let is_outsider = |client: IpAddr| {
+            let is_on_a_node = client.is_loopback() || Some(client) == sender.ip.map(|ip| ip.to_canonical());
+            config.is_protected() && !config.verifies_clients() && !is_on_a_node
+        };
+        Ok(Response::new(Box::pin(relay::answer(relayed, &running.writes.store, &is_outsider, message)?)))
     }
 }
 

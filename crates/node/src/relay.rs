@@ -8,7 +8,7 @@
 //! the lab do not apply to it, because the web console must show both sides of a partition.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -165,6 +165,7 @@ fn headers_from_pb(headers: Vec<pb::HttpHeader>) -> HeaderMap {
 pub fn answer(
     (handler, threads): &(RelayHandler, Threads),
     store: &Store,
+    is_outsider: &dyn Fn(IpAddr) -> bool,
     message: pb::RelayRequest,
 ) -> Result<impl Stream<Item = Result<pb::RelayPart, Status>> + use<>, Status> {
     // The sender may be behind, and still accept a password that has been changed.
@@ -176,12 +177,14 @@ pub fn answer(
         }
         _ => None,
     };
-    let address = message.client.parse().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
+    let client: Option<SocketAddr> = message.client.parse().ok();
+    let is_outsider = client.is_some_and(|client| is_outsider(client.ip().to_canonical()));
+    let address = client.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
     let request = Request::builder().method(&message.method[..]).uri(message.target).body(message.body);
     let mut request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
     *request.headers_mut() = headers_from_pb(message.headers);
 
-    let (handler, remote) = (handler.clone(), Arc::new(Remote { user, ..Remote::new(address) }));
+    let (handler, remote) = (handler.clone(), Arc::new(Remote { user, is_outsider, ..Remote::new(address) }));
     let (parts, mut sent) = mpsc::channel(1);
     threads.next_serving().spawn(async move {
         tokio::select! { biased;

@@ -209,6 +209,11 @@ impl Save {
         })
         .await?;
         target.finish().map_err(cannot("write to", name))?;
+        if node.auth_enabled() && !self.etcd_root_password {
+            output::note(
+                "note: etcd cannot check Bellwether's passwords. To restore into etcd, add --etcd-root-password",
+            );
+        }
         let last = node.last.map_or_else(|| "no entry".to_owned(), |last| format!("entry {last}"));
         let detail = format!("from {} with {last}", dir.display());
         self.report(&SavedBackup { path: path.clone(), revision: node.revision, detail })?;

@@ -28,6 +28,8 @@ use crate::cli::{Exit, Failure};
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The address of a member for a user who has not logged in.
 const HIDDEN: &str = "-";
+/// The words by which a node in protected mode is recognised.
+const REFUSES_OTHER_MACHINES: &str = "refuses clients on other machines";
 const READY_REPLICA: &str = "ok, as a read replica";
 
 #[derive(Debug, clap::Args)]
@@ -176,9 +178,16 @@ async fn require_all_voters(rows: &[Row], silent: &[MemberStatus]) -> Result<(),
         // A follower is ready while it hears its leader. The next election also needs its own connections, which a
         // linearizable read proves.
         let probe = client.exchange(endpoint, Method::GET, "/readyz/linearizable_read", String::new()).await;
-        if !matches!(probe, Ok((200, _))) {
-            return Err(Failure::error(format!("the voter {name} cannot reach the leader"))
-                .hint("`bellwether doctor` names the cause"));
+        match probe {
+            Ok((200, _)) => {}
+            Ok((_, why)) if why.contains(REFUSES_OTHER_MACHINES) => {
+                let why = why.trim_start_matches("[-]linearizable_read failed: ");
+                return Err(Failure::error(format!("the voter {name} is {}", output::cell(why))));
+            }
+            _ => {
+                return Err(Failure::error(format!("the voter {name} cannot reach the leader"))
+                    .hint("`bellwether doctor` names the cause"));
+            }
         }
     }
     Ok(())

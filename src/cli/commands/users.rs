@@ -12,11 +12,11 @@ use clap::{Subcommand, ValueEnum};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ROOT};
 use crate::cli::ui::input::{self, new_password};
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::ui::pointers;
+use crate::cli::{Exit, Failure};
 use bellwether_node::session::ops::KeyRange;
 
 /// Turn authentication on or off
@@ -201,6 +201,30 @@ fn change(client: &Client, format: FormatArgs, path: &str, body: &Value, done: &
     format.done(done, json!({"message": done}))
 }
 
+/// Turns authentication on, after it has created the user root if that is missing.
+fn enable(client: &Client, format: FormatArgs) -> Result<(), Failure> {
+    let has_root = |response: &Value, field: &str| {
+        response[field].as_array().into_iter().flatten().any(|name| name == ROOT)
+    };
+    let is_new = !has_root(&call(client, "user/list", &json!({}))?, "users");
+    if is_new {
+        call(client, "user/add", &json!({"name": ROOT, "password": new_password(ROOT)?}))?;
+    } else {
+        output::note("The user root exists, and keeps its password.");
+    }
+    if !has_root(&call(client, "user/get", &json!({"name": ROOT}))?, "roles") {
+        call(client, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
+    }
+
+    let enabled =
+        change(client, format, "enable", &json!({}), "Authentication is on. Log in with --user root");
+    // After a refusal, the next attempt must ask for a password again. If this fails too, that one says so.
+    if is_new && enabled.as_ref().is_err_and(|failure| failure.exit() == Exit::Usage) {
+        let _ = call(client, "user/delete", &json!({"name": ROOT}));
+    }
+    enabled
+}
+
 /// Prints the strings of a field. A response omits a field that is empty.
 fn print_all(response: &Value, field: &str, format: FormatArgs) -> Result<(), Failure> {
     let names: Vec<&str> =
@@ -245,20 +269,14 @@ impl Auth {
     pub fn run(self) -> Result<(), Failure> {
         let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
-            AuthAction::Enable => {
-                let has_root = |response: &Value, field: &str| {
-                    response[field].as_array().into_iter().flatten().any(|name| name == ROOT)
-                };
-                if !has_root(&call(client, "user/list", &json!({}))?, "users") {
-                    let password = new_password(ROOT)?;
-                    call(client, "user/add", &json!({"name": ROOT, "password": password}))?;
-                }
-                if !has_root(&call(client, "user/get", &json!({"name": ROOT}))?, "roles") {
-                    call(client, "user/grant", &json!({"user": ROOT, "role": ROOT}))?;
-                }
-                change(client, format, "enable", &json!({}), "Authentication is on. Log in with --user root")
+            AuthAction::Enable => enable(client, format),
+            AuthAction::Disable => {
+                change(client, format, "disable", &json!({}), "Authentication is off")?;
+                output::note(
+                    "Unless `listen` is set, the nodes now serve only clients on their own machines.",
+                );
+                Ok(())
             }
-            AuthAction::Disable => change(client, format, "disable", &json!({}), "Authentication is off"),
             AuthAction::RotateKey => {
                 endpoints::request(Call::Write, Admin::RotateKey.perform(client))?;
                 let done = "A new key signs tokens. Earlier tokens and saved logins are invalid for new requests, but open watches continue";

@@ -3,7 +3,10 @@
 use serde_json::json;
 
 use super::users::{call, enable_auth};
-use crate::support::{Cluster, NO_SECRET, Request, as_user, bare_command, free_ports, output_text, run_ok};
+use crate::support::{
+    Cluster, NO_SECRET, Request, WAIT_TIMEOUT, as_user, bare_command, eventually, free_ports, output_text,
+    run_ok,
+};
 
 const ADVICE: &str = "Copy one secret to all nodes";
 
@@ -24,11 +27,17 @@ async fn a_single_node_with_authentication_accepts_no_member() {
     let add = Request::post(format!("/v1/members?url={}", cluster.url(1)), "");
     assert!(cluster.ask(0, as_user(add, "root")).await.expect(400).text().contains(ADVICE));
 
-    // It still starts, and is still alone.
+    // It still starts, also at another address, and is still alone.
     cluster.stop(0).await;
+    cluster.move_to_another_port(0);
     cluster.start_alone(0).await;
     let members = cluster.ask_until(0, as_user(Request::get("/v1/members"), "root"), 200).await.json();
     assert_eq!(members["members"].as_array().map(Vec::len), Some(1), "{members}");
+    eventually(WAIT_TIMEOUT, || async {
+        let status = cluster.ask(0, as_user(Request::get("/status"), "root")).await.json();
+        if status["leaderUrl"] == cluster.url(0) { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

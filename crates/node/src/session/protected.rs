@@ -7,10 +7,11 @@ use bellwether_base::error::{Error, Result};
 
 use super::Session;
 
-/// Clients of every version show this text, also in the middle of an upgrade, so it must name both remedies.
-pub(super) const PROTECTED: &str = "authentication is off, so this node refuses clients on other machines. Run \
-    `bellwether auth enable` on a node. To serve anybody without a login instead, set listen = \"::\" \
-    (BELLWETHER_LISTEN) on each node, and restart it";
+/// Clients of every version show this text, also in the middle of an upgrade, so it must name both remedies. The
+/// command has no backticks, because the command line would add the `--endpoint` that was just refused.
+pub(super) const PROTECTED: &str = "authentication is off, so this node refuses clients on other machines. To require \
+    a login from all clients, run 'bellwether auth enable' on a node. To serve anybody without a login, set listen = \
+    \"::\" (BELLWETHER_LISTEN) on each node, and restart it";
 
 impl Session {
     /// Whether protected mode refuses the caller now.

@@ -8,7 +8,7 @@
 //!
 //! The request is refused, because CORS headers only hide the reply, and browsers send a simple `POST` without asking.
 
-use http::{Method, Request, header};
+use http::{HeaderName, Method, Request, header};
 use url::{Host, Url};
 
 use super::hosts::{authority_of, is_localhost};
@@ -17,6 +17,8 @@ use bellwether_api::policy::AccessLevel;
 use bellwether_etcd::calls;
 use bellwether_http::routes::Route;
 use bellwether_node::config::Config;
+
+const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Origins whose pages may write.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +42,11 @@ impl Origins {
     }
 
     pub fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<RefusedPage<'a>> {
-        let origin = request.headers().get(header::ORIGIN)?.to_str().unwrap_or("null");
+        let origin = match request.headers().get(header::ORIGIN) {
+            Some(origin) => origin.to_str().unwrap_or("null"),
+            None if is_embedded(request) => "null",
+            None => return None,
+        };
         if self.allowed.iter().any(|allowed| allowed == "*" || allowed == origin) {
             return None;
         }
@@ -48,8 +54,9 @@ impl Origins {
         let url = Url::parse(origin).ok();
         let (is_loopback, is_address) = match url.as_ref().and_then(Url::host) {
             Some(Host::Domain(name)) => (is_localhost(name), name == "localhost"),
-            Some(Host::Ipv4(ip)) => (ip.is_loopback(), true),
-            Some(Host::Ipv6(ip)) => (ip.is_loopback(), true),
+            // `python -m http.server` prints the unspecified address, which leads to this machine.
+            Some(Host::Ipv4(ip)) => (ip.is_loopback() || ip.is_unspecified(), true),
+            Some(Host::Ipv6(ip)) => (ip.is_loopback() || ip.is_unspecified(), true),
             None => (false, false),
         };
         let is_own = origin.split_once("://").is_some_and(|(_, page)| Some(page) == authority_of(request));
@@ -59,7 +66,7 @@ impl Origins {
         }
 
         // A proxy may have replaced the host, but it passes on the browser's own verdict.
-        let is_same_origin = request.headers().get("sec-fetch-site").is_some_and(|it| it == "same-origin");
+        let is_same_origin = request.headers().get(SEC_FETCH_SITE).is_some_and(|it| it == "same-origin");
         let may_read = is_loopback || is_own || is_same_origin || is_console_file(request);
         (!may_read || is_for_own_pages(request)).then_some(RefusedPage { origin, may_read })
     }
@@ -73,6 +80,14 @@ pub fn is_origin_of(url: &str, origin: &str) -> bool {
 /// The URL with `localhost` in place of `127.0.0.1`: a browser may have opened the page by either name.
 fn by_name(url: &str) -> Option<String> {
     url.contains("://127.0.0.1:").then(|| url.replacen("127.0.0.1", "localhost", 1))
+}
+
+/// Whether a page of another site loads this as an object, a script or the like. The browser then names no origin, and
+/// the page learns whether the request has succeeded, and so whether a key exists.
+fn is_embedded<B>(request: &Request<B>) -> bool {
+    let header = |name| request.headers().get(name);
+    header(SEC_FETCH_SITE).is_some_and(|site| site == "cross-site")
+        && header(HeaderName::from_static("sec-fetch-dest")).is_some_and(|it| it != "document")
 }
 
 /// These are the same on every node, and a browser names the origin when it loads a script as a module.
@@ -110,9 +125,23 @@ mod tests {
     }
 
     #[test]
+    fn another_site_may_link_to_a_key_but_not_embed_it() {
+        for (destination, is_refused) in [("document", false), ("object", true), ("script", true)] {
+            let request = Request::get("/key/a").header(SEC_FETCH_SITE, "cross-site");
+            let request = request.header("sec-fetch-dest", destination).body(()).expect("a request");
+            assert_eq!(Origins::default().refuses(&request).is_some(), is_refused, "{destination}");
+        }
+    }
+
+    #[test]
     fn a_local_page_reads_and_a_foreign_one_gets_nothing() {
-        const LOCAL: [&str; 4] =
-            ["http://localhost:3000", "https://app.localhost", "http://127.0.0.2:80", "http://[::1]:3000"];
+        const LOCAL: [&str; 5] = [
+            "http://0.0.0.0:8000",
+            "http://localhost:3000",
+            "https://app.localhost",
+            "http://127.0.0.2:80",
+            "http://[::1]:3000",
+        ];
         const FOREIGN: [&str; 6] = [
             "http://elsewhere.example",
             "null",
@@ -141,7 +170,7 @@ mod tests {
             ("DELETE", "/v1/keys", true),
         ] {
             let is_refused = |origin| refused(method, path, origin, "localhost:4001");
-            assert_eq!(LOCAL.map(Some).map(is_refused), [write; 4], "{method} {path}");
+            assert_eq!(LOCAL.map(Some).map(is_refused), [write; 5], "{method} {path}");
             assert_eq!(FOREIGN.map(Some).map(is_refused), [true; 6], "{method} {path}");
             assert!(!is_refused(Some("https://tools.example")) && !is_refused(None), "{method} {path}");
         }

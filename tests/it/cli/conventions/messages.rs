@@ -1,7 +1,7 @@
 //! Messages show other people's text as text, and say what to do next.
 
 use super::user::User;
-use crate::support::{Up, WAIT_TIMEOUT, eventually};
+use crate::support::{Cluster, NO_SECRET, Up, WAIT_TIMEOUT, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_command_passes_an_escape_sequence_to_the_terminal() {
@@ -74,7 +74,16 @@ async fn a_watched_status_is_redrawn_in_its_place() {
 async fn a_command_of_several_requests_reads_its_password_once() {
     let user = User::new().await;
     user.run_ok("echo secret | bellwether auth enable").await;
-    user.run_ok("echo secret | bellwether auth enable --user root --password-file -").await;
+    let again = user.run_ok("echo secret | bellwether auth enable --user root --password-file -").await;
+    assert!(again.stderr.contains("keeps its password"), "{again:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_auth_enable_leaves_no_password_behind() {
+    let user = User::of(Cluster::started(3, &[NO_SECRET]).await);
+    let refused = user.run("echo first | bellwether auth enable").await;
+    assert!(refused.stderr.contains("Copy one secret to all nodes"), "{refused:?}");
+    assert_eq!(user.run_ok("bellwether user list").await.out, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -33,7 +33,11 @@ pub struct ScriptOutput {
 
 impl User {
     pub async fn new() -> Self {
-        Self { node: Cluster::started(1, &[]).await, home: tempfile::tempdir().expect("a directory") }
+        Self::of(Cluster::started(1, &[]).await)
+    }
+
+    pub fn of(node: Cluster) -> Self {
+        Self { node, home: tempfile::tempdir().expect("a directory") }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -181,7 +181,9 @@ impl Registration {
             if is_accepted {
                 self.prune_old_boots().await;
             }
-            let is_found = !others.is_empty() || self.locator.locate_itself().await;
+            let serves_hello =
+                !(self.local.config.lets_clients_pose_as_members() && self.store.auth_enabled());
+            let is_found = !others.is_empty() || self.locator.locate_itself(serves_hello).await;
             // A node that comes back with an empty disk does not know the members yet.
             if !members.is_empty() && is_found && asked.iter().all(Result::is_ok) {
                 return;

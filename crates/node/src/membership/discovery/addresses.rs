@@ -188,12 +188,17 @@ impl Locator {
     }
 
     /// Finds the URL of a node that is the only member, and so has no peer to report it. Returns false if the node is
-    /// unreachable.
-    pub async fn locate_itself(&self) -> bool {
+    /// unreachable. A node that serves no hello cannot try the URLs, and believes its settings.
+    pub async fn locate_itself(&self, serves_hello: bool) -> bool {
         let me = self.consensus.me();
         let config = &self.local.config;
         let Some(known) = self.consensus.url_in_membership(me) else { return false };
         let moved = with_port(&known, config.port.into());
+        if !serves_hello {
+            self.note_move(me, &config.advertise_url.clone().or(moved).unwrap_or(known)).await;
+            return true;
+        }
+
         let urls: Vec<String> = config.advertise_url.iter().cloned().chain([known]).chain(moved).collect();
         let found = self.responding_urls(me, None, &urls).await;
         let Some((url, _)) = found.first() else { return false };
