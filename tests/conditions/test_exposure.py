@@ -221,7 +221,7 @@ def test_clients_go_through_the_open_nodes_while_the_leader_is_protected(hosts, 
         gate = command("status", "--all-ready", "--endpoint", f"http://{hosts.near(1)}:4000")
         assert gate.returncode and "listen =" in gate.stdout, f"through an open node: {gate}"
         gate = command("status", "--all-ready", on=hosts.inside(1))
-        assert gate.returncode and "node-0 is not ready: authentication is off" in gate.stderr, f"on an open node: {gate}"
+        assert gate.returncode and "node-0 is not ready: authentication is off" in gate.stderr, gate
         assert command("put", "a", "1", "--endpoint", endpoints).returncode == 0
         with bellwether.Client(endpoints) as client:
             assert client.increment("a") == 2
