@@ -85,8 +85,8 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
         let is_in_name = |c: &char| c.is_ascii_uppercase() || *c == '_';
         after.map(|rest| rest.chars().take_while(is_in_name).collect()).collect()
     };
-    // ENDPOINT is for the command line.
-    for name in [names(&pods), names(&unit)].concat().into_iter().filter(|name| name != "ENDPOINT") {
+    let is_for_commands = |name: &str| ["ENDPOINT", "USER", "PASSWORD_FILE"].contains(&name);
+    for name in [names(&pods), names(&unit)].concat().into_iter().filter(|name| !is_for_commands(name)) {
         assert!(settings.contains(&format!("| `BELLWETHER_{name}` |")), "there is no setting {name}");
     }
     assert!(pods.contains(&format!("image: bellwether:{}\n", env!("CARGO_PKG_VERSION"))));

@@ -28,9 +28,10 @@ async fn a_single_node_with_authentication_accepts_no_member() {
     assert!(cluster.ask(0, as_user(add, "root")).await.expect(400).text().contains(ADVICE));
 
     // It still starts, also at another address, and is still alone.
+    cluster.kill9(1);
     cluster.stop(0).await;
     cluster.move_to_another_port(0);
-    cluster.start_alone(0).await;
+    cluster.start_with(0, &cluster.env_alone(0)).await;
     let members = cluster.ask_until(0, as_user(Request::get("/v1/members"), "root"), 200).await.json();
     assert_eq!(members["members"].as_array().map(Vec::len), Some(1), "{members}");
     eventually(WAIT_TIMEOUT, || async {
