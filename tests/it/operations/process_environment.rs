@@ -31,7 +31,10 @@ async fn next_notification(supervisor: &UnixDatagram) -> String {
 
 fn serve(cluster: &Cluster) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_bellwether"));
-    command.arg("serve").env_clear().envs(cluster.env_of(0));
+    command
+        .arg("serve")
+        .env_clear()
+        .envs(cluster.env_of(0).into_iter().map(|(name, value)| (format!("BELLWETHER_{name}"), value)));
     command
 }
 
