@@ -78,7 +78,12 @@ WAYS = {
     "compose": ("serve", compose, "keys", "refused"),
     "the chart": ("serve", lambda: pod(render("rootPasswordSecret=root").stdout), "refused", "refused"),
     "the chart, opened": ("serve", lambda: pod(render("allowAnonymous=true").stdout), "keys", "keys"),
-    "the manifest": ("serve", lambda: pod(Path("packaging/kubernetes/bellwether.yaml").read_text()), "refused", "refused"),
+    "the manifest": (
+        "serve",
+        lambda: pod(Path("packaging/kubernetes/bellwether.yaml").read_text()),
+        "refused",
+        "refused",
+    ),
     "etcd": (ETCD.format("127.0.0.1"), dict, "no connection", "refused"),
     "etcd, opened": (ETCD.format("0.0.0.0"), dict, "keys", "keys"),
 }
@@ -92,7 +97,18 @@ def hosts():
 
 def ask(url, *flags, on=()):
     """The status and the whole response. The status is 0 without a connection."""
-    command = [*on, "curl", "--silent", "--include", "--noproxy", "*", "--max-time", "20", "--write-out", "%{http_code}"]
+    command = [
+        *on,
+        "curl",
+        "--silent",
+        "--include",
+        "--noproxy",
+        "*",
+        "--max-time",
+        "20",
+        "--write-out",
+        "%{http_code}",
+    ]
     text = subprocess.run([*command, url, *flags], capture_output=True, check=False).stdout.decode("latin-1")
     return int(text[-3:]), text
 
@@ -108,7 +124,9 @@ def outcome(base, *flags, on=()):
 
 def command(*words, on=(), stdin=""):
     environment = {"PATH": os.environ["PATH"], "HOME": "/nonexistent"}
-    return subprocess.run([*on, PROGRAM, *words], input=stdin, capture_output=True, text=True, env=environment, check=False)
+    return subprocess.run(
+        [*on, PROGRAM, *words], input=stdin, capture_output=True, text=True, env=environment, check=False
+    )
 
 
 @contextmanager
@@ -149,7 +167,9 @@ def test_nothing_is_open_unless_its_operator_has_opened_it(way, hosts, tmp_path)
         assert command("auth", "enable", "--endpoint", local, on=there, stdin=PASSWORD).returncode == 0
         is_reachable = for_a_stranger != "no connection"
         assert list(seen().values()) == ["refused" if is_reachable else "no connection"] + 4 * ["refused"], seen()
-        assert outcome(outside, "--user", f"root:{PASSWORD}", "--header", "Host: any.name") == "keys" or not is_reachable
+        assert (
+            outcome(outside, "--user", f"root:{PASSWORD}", "--header", "Host: any.name") == "keys" or not is_reachable
+        )
 
         # A stranger's node gets no further, not even on the same machine.
         members = "http://127.0.0.1:2380" if way.startswith("etcd") else "http://127.0.0.1:4000"
