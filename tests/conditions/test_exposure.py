@@ -237,7 +237,9 @@ def test_clients_go_through_the_open_nodes_while_the_leader_is_protected(hosts, 
         eventually(lambda: '"role":"leader"' in ask(f"http://{hosts.near(0)}:4000/status")[1])
 
         gate = command("status", "--all-ready", "--endpoint", endpoints)
-        assert gate.returncode and "auth enable" in gate.stdout and "listen =" in gate.stdout, gate
+        assert gate.returncode and "auth enable" in gate.stdout and "listen =" in gate.stderr, gate
+        report = command("doctor", "--endpoint", endpoints).stdout
+        assert "authentication is off" in report and "3 of 3 voters" in report, report
         gate = command("status", "--all-ready", "--endpoint", f"http://{hosts.near(1)}:4000")
         assert gate.returncode and "listen =" in gate.stdout, f"through an open node: {gate}"
         gate = command("status", "--all-ready", on=hosts.inside(1))

@@ -178,7 +178,9 @@ pub fn answer(
         _ => None,
     };
     let client: Option<SocketAddr> = message.client.parse().ok();
-    let is_outsider = client.is_some_and(|client| is_outsider(client.ip().to_canonical()));
+    // The sender has let the client in, so only readiness tells that this node would not. That stops an upgrade.
+    let is_outsider = message.target.starts_with("/readyz")
+        && client.is_some_and(|client| is_outsider(client.ip().to_canonical()));
     let address = client.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
     let request = Request::builder().method(&message.method[..]).uri(message.target).body(message.body);
     let mut request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;

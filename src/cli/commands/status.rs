@@ -28,8 +28,8 @@ use crate::cli::{Exit, Failure};
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The address of a member for a user who has not logged in.
 const HIDDEN: &str = "-";
-/// The words by which a node in protected mode is recognised.
-const REFUSES_OTHER_MACHINES: &str = "refuses clients on other machines";
+/// The words with which a node in protected mode begins its refusal.
+const PROTECTED: &str = "authentication is off, so this node refuses";
 const READY_REPLICA: &str = "ok, as a read replica";
 
 #[derive(Debug, clap::Args)]
@@ -152,6 +152,9 @@ async fn require_all_voters(rows: &[Row], silent: &[MemberStatus]) -> Result<(),
         voter: bool,
     }
 
+    // Such a node may lead, and then names no members either.
+    rows.iter().try_for_each(|row| require_open(&row.status.node_id, row.ready.as_ref().err()))?;
+
     let newest =
         rows.iter().max_by_key(|row| (row.status.leads(), row.status.term)).expect("a node has responded");
     let voters: Vec<String> = match get::<Members>(&newest.client, Admin::Members).await {
@@ -178,19 +181,21 @@ async fn require_all_voters(rows: &[Row], silent: &[MemberStatus]) -> Result<(),
         // A follower is ready while it hears its leader. The next election also needs its own connections, which a
         // linearizable read proves.
         let probe = client.exchange(endpoint, Method::GET, "/readyz/linearizable_read", String::new()).await;
-        match probe {
-            Ok((200, _)) => {}
-            Ok((_, why)) if why.contains(REFUSES_OTHER_MACHINES) => {
-                let why = why.trim_start_matches("[-]linearizable_read failed: ");
-                return Err(Failure::error(format!("the voter {name} is {}", output::cell(why))));
-            }
-            _ => {
-                return Err(Failure::error(format!("the voter {name} cannot reach the leader"))
-                    .hint("`bellwether doctor` names the cause"));
-            }
+        require_open(&name, probe.as_ref().ok().map(|(_, text)| text))?;
+        if !matches!(probe, Ok((200, _))) {
+            return Err(Failure::error(format!("the voter {name} cannot reach the leader"))
+                .hint("`bellwether doctor` names the cause"));
         }
     }
     Ok(())
+}
+
+/// Fails if this response to a probe comes from a node in protected mode.
+fn require_open(name: &str, response: Option<&String>) -> Result<(), Failure> {
+    match response.and_then(|text| Some(&text[text.find(PROTECTED)?..])) {
+        Some(why) => Err(Failure::error(format!("{name} is not ready: {}", output::cell(why)))),
+        None => Ok(()),
+    }
 }
 
 impl Health {
