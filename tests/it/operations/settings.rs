@@ -90,9 +90,10 @@ fn the_packaged_files_name_settings_and_ports_that_exist() {
         assert!(settings.contains(&format!("| `BELLWETHER_{name}` |")), "there is no setting {name}");
     }
     assert!(pods.contains(&format!("image: bellwether:{}\n", env!("CARGO_PKG_VERSION"))));
-    // All probes use the port that needs no certificate.
+    // The probes use the port that needs no certificate, except for the first, which turns on authentication.
     assert!(pods.contains("{name: health, containerPort: 4001}") && pods.contains("http://[::]:4001"));
-    assert_eq!(pods.matches("port: health}").count(), 3);
+    assert_eq!(pods.matches("port: health}").count(), 2);
+    assert!(pods.contains("bellwether auth enable"));
     for line in ["StartLimitIntervalSec=0", "ProcSubset=all", "enableServiceLinks: false"] {
         assert!(unit.contains(line) || pods.contains(line), "{line} is missing");
     }
