@@ -157,9 +157,9 @@ pub const KNOWN: &[Known] = &[
         rewrites: &[],
     },
     Known {
-        what: "If a backup of ours is restored in etcd, users have no passwords, and authentication is off.",
-        why: "etcd cannot check our password hashes. Users and roles are there: set the passwords, then turn \
-              authentication on.",
+        what: "If a backup of ours is restored in etcd, authentication stays on, but the passwords that Bellwether has set do not work.",
+        why: "etcd cannot check our password hashes. \
+              [Give root a password](../guides/migrating-from-etcd.md#keep-the-writes) when you save the backup.",
         rewrites: &[],
     },
 ];
