@@ -16,13 +16,13 @@ pub struct Header {
     /// The sender's addresses for clients. Empty: clients use the same address as members.
     #[prost(string, repeated, tag = "6")]
     pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The nonces of the runs directly before `run`, oldest first. Older versions send none.
+    /// The nonces of the runs directly before `run`, oldest first.
     #[prost(fixed64, repeated, tag = "7")]
     pub ancestors: ::prost::alloc::vec::Vec<u64>,
     /// The term of the sender's vote when `run` began. 0: unknown.
     #[prost(uint64, tag = "8")]
     pub first_term: u64,
-    /// The index of the sender's last log entry when `run` began. Older versions send none.
+    /// The index of the sender's last log entry when `run` began.
     #[prost(uint64, optional, tag = "9")]
     pub log_end: ::core::option::Option<u64>,
 }
@@ -73,7 +73,7 @@ pub struct RegisterReply {
     #[prost(message, optional, tag = "3")]
     pub version: ::core::option::Option<Version>,
 }
-/// The version of a member. Absent: version 0.1.0.
+/// The version of a member.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Version {
     #[prost(string, tag = "1")]
@@ -219,7 +219,7 @@ pub struct Ping {
     /// Makes the message larger than one packet.
     #[prost(bytes = "bytes", tag = "1")]
     pub padding: ::prost::bytes::Bytes,
-    /// Only in the pings that measure the round trip, and only under ELECTION=raft. Older versions send none.
+    /// Only in the pings that measure the round trip, and only under ELECTION=raft.
     #[prost(message, optional, tag = "2")]
     pub candidacy: ::core::option::Option<Candidacy>,
     /// The sender's wall clock, in milliseconds since the Unix epoch, for the diagnosis of wrong clocks. 0: unknown.
@@ -422,9 +422,6 @@ pub struct ForwardRequest {
     /// The format of a CommandBatch with these commands. An older leader refuses newer formats.
     #[prost(uint32, tag = "6")]
     pub format: u32,
-    /// Ignored. Only 0.6.0 sets it, and its Rust API has the field.
-    #[prost(uint32, tag = "7")]
-    pub patience_ms: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardReply {
@@ -467,9 +464,6 @@ pub struct Written {
     /// One reply for each command. Empty if the leader answered before it applied the commands.
     #[prost(message, repeated, tag = "14")]
     pub replies: ::prost::alloc::vec::Vec<Reply>,
-    /// Ignored, like `patience_ms` of the request.
-    #[prost(uint32, tag = "15")]
-    pub deferred_ms: u32,
 }
 /// The result of a command. `revision` is the revision of the store after it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -627,7 +621,7 @@ pub struct HelloRequest {
     #[prost(message, optional, tag = "1")]
     pub me: ::core::option::Option<Identity>,
     /// Only from a member that compares its directory with its peers. `to` is the member that it expects at this
-    /// address, or 0. Older versions send none.
+    /// address, or 0.
     #[prost(message, optional, tag = "2")]
     pub header: ::core::option::Option<Header>,
     /// The sender has the receiver's address in `PEERS` or `JOIN`.
@@ -714,7 +708,7 @@ pub struct HelloReply {
     /// Entries up to this term may have come with a repair of the database, which any member sends without asking.
     #[prost(uint64, tag = "14")]
     pub repaired_term: u64,
-    /// Present if `begun`. Older versions send none.
+    /// Present if `begun`.
     #[prost(message, optional, tag = "15")]
     pub report: ::core::option::Option<Report>,
     /// Subdirectories with data that this node has set aside, unless it is `begun`.
@@ -769,7 +763,7 @@ pub struct Report {
     pub side_has_quorum: bool,
     #[prost(enumeration = "report::Overlap", tag = "18")]
     pub overlap: i32,
-    /// The members of other clusters that have responded to it. Empty from version 0.5.0.
+    /// The members of other clusters that have responded to it.
     #[prost(uint64, repeated, tag = "19")]
     pub seen: ::prost::alloc::vec::Vec<u64>,
     /// The members in `seen` that it names.
@@ -927,7 +921,7 @@ pub mod join_reply {
 pub struct ChangeMembersRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<Header>,
-    /// Empty for a client that has not logged in. Versions up to 0.5.0 send none.
+    /// Empty for a client that has not logged in.
     #[prost(message, optional, tag = "6")]
     pub caller: ::core::option::Option<super::super::log::v1::Caller>,
     #[prost(oneof = "change_members_request::Change", tags = "2, 3, 4, 5")]
@@ -1221,7 +1215,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "Join"));
             self.inner.unary(req, path, codec).await
         }
-        /// Asks whether Register would be accepted, and changes nothing. Older versions do not have this call.
+        /// Asks whether Register would be accepted, and changes nothing.
         pub async fn check_start(
             &mut self,
             request: impl tonic::IntoRequest<super::RegisterRequest>,
@@ -1406,7 +1400,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "InstallSnapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Returns a snapshot to a member whose database is corrupt. Older versions do not have this call.
+        /// Returns a snapshot to a member whose database is corrupt.
         pub async fn fetch_snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FetchRequest>,
@@ -1478,7 +1472,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("bellwether.peer.v1.Peer", "ChangeMembers"));
             self.inner.unary(req, path, codec).await
         }
-        /// Passes on an HTTP request of a client that cannot reach the receiver. Older versions do not have this call.
+        /// Passes on an HTTP request of a client that cannot reach the receiver.
         pub async fn relay(
             &mut self,
             request: impl tonic::IntoRequest<super::RelayRequest>,
@@ -1528,7 +1522,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::JoinRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::JoinReply>, tonic::Status>> + Send;
-        /// Asks whether Register would be accepted, and changes nothing. Older versions do not have this call.
+        /// Asks whether Register would be accepted, and changes nothing.
         fn check_start(
             &self,
             request: tonic::Request<super::RegisterRequest>,
@@ -1589,7 +1583,7 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Returns a snapshot to a member whose database is corrupt. Older versions do not have this call.
+        /// Returns a snapshot to a member whose database is corrupt.
         fn fetch_snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::FetchRequest>>,
@@ -1616,7 +1610,7 @@ pub mod peer_server {
             >
             + std::marker::Send
             + 'static;
-        /// Passes on an HTTP request of a client that cannot reach the receiver. Older versions do not have this call.
+        /// Passes on an HTTP request of a client that cannot reach the receiver.
         fn relay(
             &self,
             request: tonic::Request<super::RelayRequest>,

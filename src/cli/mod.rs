@@ -192,7 +192,6 @@ impl Cli {
     }
 
     /// Whether the command makes this process a node.
-    #[doc(hidden)]
     pub fn is_node(&self) -> bool {
         matches!(self.command, Command::Serve(_) | Command::Etcd(_))
     }

@@ -170,7 +170,7 @@ def test_a_folder_is_exported_deleted_and_imported(page, cluster, tmp_path):
     expect(page.get_by_text("2 keys imported.")).to_be_visible()
     assert (cluster.get("folder/a"), cluster.get("folder/b/c")) == ({"long": 12345678901234567890}, "text")
     # The program reads and writes the same file.
-    assert cluster.run("export", "folder/", "--format", "jsonl") == file.read_text()
+    assert cluster.run("export", "folder/", "--output", "jsonl") == file.read_text()
 
 
 def test_the_list_shows_the_beginning_of_each_value(page, cluster):

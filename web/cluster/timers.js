@@ -37,8 +37,7 @@ on("reset", () => begun.clear());
 export function waitOf({ name, voter, says }) {
   const { electionTimeoutMs: timeout, role } = says;
   const begin = begun.get(name);
-  // Members of an earlier version do not tell their timeout.
-  if (!timeout || begin === undefined || !voter || role === "leader" || says.elected) return null;
+  if (begin === undefined || !voter || role === "leader" || says.elected) return null;
   const end = Math.min(begin + LONGEST * timeout, foresee(name));
   const left = (end - now()) / (end - begin) / (1 - FULL_FOR);
   return { left: Math.max(0, Math.min(1, left)), isDue: now() > begin + SHORTEST * timeout };

@@ -24,10 +24,7 @@ export async function readChanges({ node, prefix, headers, revision }, parameter
   const query = new URLSearchParams({ ...always, ...parameters });
   const reply = await ask(node, `/v1/history/${keyInPath(prefix)}?${query}`, { headers, quiet: true });
   if (reply.ok) return reply;
-
-  const isOlder = reply.status === 400 && why(reply).includes("unknown parameter");
-  const message = isOlder ? `${node.name} has an older version. Choose another under Request options.` : why(reply);
-  throw Object.assign(new Error(message), { status: reply.status });
+  throw Object.assign(new Error(why(reply)), { status: reply.status });
 }
 
 /** `rows` are the first changes of one revision. */

@@ -61,8 +61,6 @@ export function isLab() {
 /** Whether the cluster hears a member that this page does not. */
 export function isOutOfSight(node) {
   if (isReached(node)) return false;
-  // An older version answers, but cannot be relayed.
-  if (node.isOutdated) return true;
   // A student who kills a member must see it at once, so in the lab only a later contact counts.
   const since = isLab() ? node.heardAt + BETWEEN_EVENTS_MS : -Infinity;
   return reached().some(({ says, heardAt }) => {

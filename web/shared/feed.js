@@ -100,7 +100,7 @@ function untilLogin() {
 
 /**
  * Calls `onEvent(name, data)` for each event of a member, and `onEnd()` whenever no way to it is left. Keeps
- * `node.isDirect` and `node.isOutdated` up to date. Returns a function that stops all this.
+ * `node.isDirect` up to date. Returns a function that stops all this.
  */
 export function follow(node, onEvent, onEnd) {
   const { name } = node;
@@ -135,7 +135,6 @@ class Follower {
   hearRelayed(event, data) {
     const isGone = event === "gone";
     this.#relayedAt = isGone ? -Infinity : performance.now();
-    this.node.isOutdated = isGone && data.outdated === true;
     if (this.isStopped || isRecent(this.#heardDirectlyAt)) return;
 
     // The relay is the direct stream of the member at the origin.

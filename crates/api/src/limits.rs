@@ -146,7 +146,6 @@ impl Limits {
     }
 
     /// The time for the first byte or for a head, which is `usual` unless the connection limit is reached.
-    #[doc(hidden)]
     pub fn opening_timeout(usual: Duration, is_full: bool) -> Duration {
         if is_full { usual.min(OPENING_TIMEOUT_WHEN_FULL) } else { usual }
     }

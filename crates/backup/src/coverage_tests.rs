@@ -248,7 +248,7 @@ async fn a_state_has_the_last_users_before_the_next_change() {
             (FakeDisk::new(), choice::select(dir, point, History::Short, drop).expect("a state"));
         backup
             .file
-            .restore(&(Arc::new(disk.clone()) as _), &Workers::Threads, "members".into(), 0)
+            .restore(None, &(Arc::new(disk.clone()) as _), &Workers::Threads, "members".into(), 0)
             .expect("restored");
         let users = store_on(disk).users();
         assert_eq!(String::from_iter(users.users().iter().map(|user| &user.name[..])), name, "case {place}");

@@ -8,7 +8,6 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
 use bellwether_base::env::Workers;
 use bellwether_base::types::Revision;
-use bellwether_client::internal::Authorship;
 use bellwether_client::{History, KeyValue, KeyVersion, LeaseId, Page, Value};
 use bellwether_store::{Author, Change};
 use bytes::Bytes;
@@ -70,17 +69,14 @@ fn value_of(bytes: Bytes) -> Value {
     json.unwrap_or(Value::Bytes(bytes))
 }
 
-pub(super) fn version_of(change: Change, time_ms: Option<u64>) -> KeyVersion {
+pub(super) fn version_of(change: Change, time_ms: Option<u64>, author: Option<&Author>) -> KeyVersion {
     let (revision, value, version, create_revision) = match change {
         Change::Put(kv) => (kv.mod_revision, Some(value_of(kv.value)), kv.version, kv.create_revision),
         Change::Delete { revision, .. } => (revision, None, 0, 0),
     };
-    KeyVersion { revision, time: time_ms.map(time), value, version, create_revision }
-}
-
-pub(super) fn authorship(author: Option<&Author>) -> Authorship {
     let user = if let Some(Author::User(name)) = author { Some(name.clone()) } else { None };
-    Authorship { user, expired: author == Some(&Author::Expiry) }
+    let expired = author == Some(&Author::Expiry);
+    KeyVersion { revision, time: time_ms.map(time), value, version, create_revision, user, expired }
 }
 
 impl Backup {
@@ -88,7 +84,7 @@ impl Backup {
         let (mut keys, mut written) = (BTreeMap::<Box<[u8]>, KeyMetadata>::new(), 0);
         let mut values = BufWriter::new(SpooledTempFile::new(SPOOLED_BYTES));
         let no_room = |error| io::Error::other(format!("its values do not fit into TMPDIR: {error}"));
-        let read = self.file.for_each_change(&Workers::Threads, &mut |change, _| {
+        let read = self.file.for_each_change(&Workers::Threads, &mut |change, _, _| {
             match change {
                 _ if !wanted.contains(change.key()) => {}
                 Change::Delete { key, .. } => drop(keys.remove(&key[..])),
@@ -122,30 +118,22 @@ impl Backup {
 
     /// Like [`bellwether_client::Client::history`].
     pub fn history(self, key: &str, limit: usize, before: Option<u64>) -> Result<Option<History>, Problem> {
-        Ok(self.authored_history(key, limit, before)?.map(|(history, _)| history))
-    }
-
-    /// Like [`Backup::history`], with the author of each version.
-    #[doc(hidden)]
-    pub fn authored_history(
-        self,
-        key: &str,
-        limit: usize,
-        before: Option<u64>,
-    ) -> Result<Option<(History, Vec<Authorship>)>, Problem> {
         let (mut versions, mut more) = (VecDeque::new(), false);
-        let read = self.file.for_each_authored_change(&Workers::Threads, &mut |change, time_ms, author| {
+        let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms, author| {
             if change.key() == key && before.is_none_or(|before| change.revision() < before) {
-                versions.push_front((version_of(change, time_ms), authorship(author)));
+                versions.push_front(version_of(change, time_ms, author));
                 more |= versions.len() > limit;
                 versions.truncate(limit);
             }
             Ok(())
         });
         let revision = read.map_err(cannot("read", &self.path))?;
-        let (versions, authors): (Vec<_>, _) = versions.into_iter().unzip();
-        Ok((!versions.is_empty())
-            .then_some((History { revision, oldest_revision: 0, more, versions }, authors)))
+        Ok((!versions.is_empty()).then(|| History {
+            revision,
+            oldest_revision: 0,
+            more,
+            versions: versions.into(),
+        }))
     }
 }
 

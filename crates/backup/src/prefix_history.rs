@@ -14,7 +14,7 @@ use bellwether_store::{Author, Change};
 use bytes::Bytes;
 
 use super::Backup;
-use super::keys::{authorship, version_of};
+use super::keys::version_of;
 
 /// A change, without its value.
 #[derive(Clone, Copy)]
@@ -69,7 +69,6 @@ impl Selection {
 
 impl Backup {
     /// Like [`PrefixHistory::read`].
-    #[doc(hidden)]
     pub fn prefix_history(
         self,
         prefix: &str,
@@ -93,15 +92,14 @@ impl Backup {
         let mut changes = Vec::new();
         self.for_each_below(prefix, |id, change, time_ms, author| {
             if let Some(value) = replaced.get_mut(&id) {
-                *value = version_of(change.clone(), time_ms).value;
+                *value = version_of(change.clone(), time_ms, author).value;
             }
             if let Some(old) = newest.get(&id) {
                 changes.push(KeyChange {
                     key: change.key().clone().into(),
                     cursor: id.to_string(),
                     lease: lease_of(&change).and_then(LeaseId::new),
-                    version: version_of(change, time_ms),
-                    author: authorship(author),
+                    version: version_of(change, time_ms, author),
                     previous: old.and_then(|old| replaced.remove(&old)?),
                 });
             }
@@ -119,7 +117,7 @@ impl Backup {
         mut each: impl FnMut(ChangeId, Change, Option<u64>, Option<&Author>),
     ) -> Result<(), Problem> {
         let mut id = ChangeId::first_of(0);
-        let read = self.file.for_each_authored_change(&Workers::Threads, &mut |change, time_ms, author| {
+        let read = self.file.for_each_change(&Workers::Threads, &mut |change, time_ms, author| {
             let revision = change.revision();
             id = ChangeId { revision, sub: if revision == id.revision { id.sub + 1 } else { 0 } };
             if change.key().starts_with(prefix.as_bytes()) {

@@ -18,15 +18,12 @@
 pub mod advice;
 pub mod at;
 pub mod clients;
-#[doc(hidden)]
 pub mod diff;
 pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
-#[doc(hidden)]
 pub mod free_space;
-#[doc(hidden)]
 pub mod history;
 pub mod limits;
 pub mod metrics;

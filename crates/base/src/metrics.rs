@@ -70,7 +70,6 @@ pub struct Metrics {
     pub request_seconds: Family<RequestLabels, Histogram, fn() -> Histogram>,
     pub refused: Family<RefusalLabels, Counter>,
     pub responses: Responses,
-    #[doc(hidden)]
     pub background: BackgroundWork,
     pub clients: Clients,
     /// Requests that were not done when their time was up.
@@ -84,8 +83,6 @@ pub struct Metrics {
     /// The time at which the first certificate in each file expires, in seconds since 1970.
     pub certificate_ends: Family<CertificateLabels, Gauge>,
     pub counts: Counts,
-    #[deprecated(note = "use `counts`, which shares these counters")]
-    pub etcd: Counts,
     pub peers: Peers,
 }
 
@@ -136,11 +133,6 @@ impl Counts {
     pub fn peer(&self, id: String) -> PeerMetrics {
         self.peers.member(id)
     }
-
-    /// See [`Peers::incoming`].
-    pub fn peers_that_connect(&self) -> Traffic {
-        self.peers.incoming()
-    }
 }
 
 /// Counts a write, or other work, as pending until it is dropped.
@@ -186,7 +178,6 @@ pub fn request_histogram() -> Histogram {
 }
 
 impl Default for Metrics {
-    #[expect(deprecated, reason = "released versions have the field")]
     fn default() -> Self {
         let counts = Counts::default();
         // From 50 microseconds (a fast NVMe fdatasync) to 1.6 seconds (a stalled disk).
@@ -213,7 +204,6 @@ impl Default for Metrics {
             slow_watchers: Gauge::default(),
             watch_events: Counter::default(),
             certificate_ends: Family::default(),
-            etcd: counts.clone(),
             peers: counts.peers.clone(),
             counts,
         }

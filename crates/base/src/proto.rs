@@ -34,19 +34,12 @@ pub use bellwether::peer::v1 as peer;
 
 /// The newest format of a `CommandBatch` that this version reads. `log.proto` says what each format added.
 pub const BATCH_FORMAT: u32 = 7;
-/// The newest format that a member is assumed to read if it has not reported its version. Development builds between
-/// 0.1.0 and 0.2.0 read this format before members reported versions. The release 0.1.0 reads only up to format 2.
-pub const FIRST_FORMAT: u32 = 4;
+/// The oldest format that this version writes. Every member reads it, because the previous release does.
+pub const MIN_FORMAT: u32 = 7;
 
 impl log::CommandBatch {
-    /// Whether this entry only advances the lease clock.
-    pub fn is_only_ticks(&self) -> bool {
-        self.commands.iter().all(|command| matches!(command.op, Some(log::command::Op::LeaseTick(_))))
-    }
-
     /// Whether this entry only advances the lease clock and renews leases, which no local read shows. An idle cluster
     /// with sessions writes such entries all day.
-    #[doc(hidden)]
     pub fn only_keeps_time(&self) -> bool {
         use log::command::Op::{LeaseRenew, LeaseTick};
         self.commands.iter().all(|command| matches!(command.op, Some(LeaseTick(_) | LeaseRenew(_))))

@@ -1,18 +1,14 @@
 //! Keys, values and files as people read and save them. Nodes and commands must treat them alike.
 
 use std::borrow::Cow;
+use std::io;
 
-use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8};
 
 /// The characters of an excerpt: as many as fit into a line beside a key.
 pub const EXCERPT_CHARS: usize = 60;
 /// The part of an excerpt that comes before a difference.
 const CONTEXT_CHARS: usize = EXCERPT_CHARS / 4;
-
-/// Byte-order marks: of UTF-8, and of both forms of UTF-16.
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
-const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
 
 /// Fails if ansible-vault has encrypted this secret. Its encrypted text is public, so it must not become a secret itself.
 pub fn require_decrypted(secret: &[u8]) -> Result<(), &'static str> {
@@ -22,28 +18,26 @@ pub fn require_decrypted(secret: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-pub fn has_utf16_bom(text: &[u8]) -> bool {
-    text.starts_with(UTF16_LE_BOM) || text.starts_with(UTF16_BE_BOM)
+/// Whether the bytes begin with the byte-order mark of UTF-16.
+pub fn is_utf16(bytes: &[u8]) -> bool {
+    Encoding::for_bom(bytes).is_some_and(|(encoding, _)| encoding != UTF_8)
 }
 
-/// Returns the text without its byte-order mark, as UTF-8. Text without a mark is returned as it is. For
-/// example, PowerShell saves `"é"` as `ff fe 22 00 e9 00 22 00`.
-pub fn strip_bom(text: Bytes) -> Bytes {
-    if text.starts_with(UTF8_BOM) {
-        return text.slice(UTF8_BOM.len()..);
+/// The text in these bytes, which are UTF-8 unless a byte-order mark says otherwise. For example, PowerShell saves
+/// `"é"` as `ff fe 22 00 e9 00 22 00`. An error names the line and the encoding.
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    if !has_errors {
+        return Ok(text);
     }
-    if !has_utf16_bom(&text) {
-        return text;
-    }
-    let unit = if text.starts_with(UTF16_LE_BOM) { u16::from_le_bytes } else { u16::from_be_bytes };
-    let (pairs, rest) = text[UTF16_LE_BOM.len()..].as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    // JSON begins with an ASCII character. If this text does not, some of its bytes are missing.
-    let is_whole = rest.is_empty() && units.first().is_some_and(|first| *first < 0x80);
-    match String::from_utf16(&units) {
-        Ok(decoded) if is_whole => decoded.into(),
-        _ => text,
-    }
+    let line =
+        text.chars().take_while(|it| *it != char::REPLACEMENT_CHARACTER).filter(|it| *it == '\n').count() + 1;
+    Err(format!("line {line}: it is not {}; save it as UTF-8", encoding.name()))
+}
+
+/// [`decode`] for the result of reading a file.
+pub fn of_file(read: io::Result<Vec<u8>>) -> io::Result<String> {
+    decode(&read?).map(Cow::into_owned).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
 }
 
 /// The beginning of a value in one line, for people.
@@ -53,7 +47,6 @@ pub fn excerpt(bytes: &[u8]) -> String {
 }
 
 /// Whether the beginnings of two different values show their first difference, and enough of what follows it.
-#[doc(hidden)]
 pub fn differ_early(one: &[u8], other: &[u8]) -> bool {
     let is_whole = |value: &[u8]| !excerpt(value).ends_with('…');
     // A character has up to four bytes, so this is enough to tell.
@@ -136,6 +129,18 @@ pub fn part_end(key: &[u8], prefix: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_byte_order_mark_names_the_encoding() {
+        let units = || "\u{feff}Ü=1".encode_utf16();
+        let little = Vec::from_iter(units().flat_map(u16::to_le_bytes));
+        let big = Vec::from_iter(units().flat_map(u16::to_be_bytes));
+        for bytes in ["Ü=1".as_bytes(), "\u{feff}Ü=1".as_bytes(), &little, &big] {
+            assert_eq!(decode(bytes).as_deref(), Ok("Ü=1"));
+        }
+        assert!(decode(b"a\nK\xf6ln").is_err_and(|why| why.starts_with("line 2: it is not UTF-8")));
+        assert!(decode(&little[..5]).is_err_and(|why| why.contains("not UTF-16LE")));
+    }
 
     #[test]
     fn excerpts_of_long_strings_keep_their_quotes() {

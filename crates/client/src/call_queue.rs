@@ -84,8 +84,8 @@ impl Client {
         // Without a rest of their time, the oldest calls of a backlog would only make attempts that cannot succeed.
         let began = Instant::now();
         let permit = timeout(limit - limit / 10, acquire_either(own, shared)).await;
-        let permit = permit
-            .map_err(|_| Error::Timeout { why: "too many earlier calls are not finished".to_owned() })?;
+        let permit =
+            permit.map_err(|_| Error::Timeout { why: "too many earlier calls are not finished".into() })?;
         let permit = permit.expect("nobody closes the semaphore");
         Ok(Turn { _permit: Some(permit), time_left: limit.saturating_sub(began.elapsed()) })
     }

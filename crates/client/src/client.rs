@@ -13,9 +13,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::call_queue::CallQueues;
-use crate::download::Download;
-use crate::download::{Headers, RECEIPT};
+use crate::download::{Download, RECEIPT};
 use crate::idempotency::IdempotencyKeys;
+use crate::internal::parse_endpoints;
 use crate::leader::Route;
 use crate::one_cluster::HomeCluster;
 use crate::options::DEFAULT_TIMEOUT;
@@ -23,7 +23,7 @@ use crate::password::Password;
 use crate::reply::{self, Cluster, NodeStatus};
 use crate::token::Token;
 use crate::transport::{Authorization, RawRequest, SendError, Transport};
-use crate::{Error, Tls, parse_endpoints};
+use crate::{Error, Tls};
 
 /// The timeout of a call to etcd's API: a node waits for a leader, and then for a majority.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,8 +63,6 @@ pub(crate) struct Inner {
     pub listed: Mutex<(u64, Cluster)>,
     /// Whether the cluster uses idempotency keys, as the last status said.
     pub uses_idempotency_keys: AtomicBool,
-    /// Whether the cluster accepts an idempotency key that the caller has chosen, even if it uses none yet.
-    pub accepts_keys: AtomicBool,
     pub idempotency_keys: IdempotencyKeys,
     /// Each lease that is being revoked in the background holds a receiver.
     pub pending_revokes: watch::Sender<()>,
@@ -94,7 +92,7 @@ impl Login {
 
 impl Client {
     /// `endpoints` are the addresses of some nodes of one cluster, such as `localhost:4001` or
-    /// `https://node-1:4000`. [`crate::parse_endpoint`] describes all forms.
+    /// `https://node-1:4000`. [`crate::internal::parse_endpoint`] describes all forms.
     pub fn new<I, S>(endpoints: I) -> Result<Self, Error>
     where
         I: IntoIterator<Item = S>,
@@ -126,6 +124,7 @@ impl Client {
     }
 
     /// Calls `save` with the old token and the new one whenever this client has exchanged its [`Login::Token`].
+    #[doc(hidden)]
     pub fn on_token_renewal(&self, save: impl Fn(&str, &str) + Send + Sync + 'static) {
         if let Some(Authorization::Token(token)) = &self.inner.transport.authorization {
             *lock(&token.on_renewal) = Some(Box::new(save));
@@ -147,7 +146,6 @@ impl Client {
             reader: AtomicUsize::new(0),
             listed: Mutex::default(),
             uses_idempotency_keys: AtomicBool::new(false),
-            accepts_keys: AtomicBool::new(false),
             idempotency_keys: IdempotencyKeys::new()?,
             pending_revokes: watch::Sender::new(()),
         };
@@ -155,6 +153,7 @@ impl Client {
     }
 
     /// Creates the same client for other nodes.
+    #[doc(hidden)]
     pub fn of<I, S>(&self, endpoints: I) -> Result<Self, Error>
     where
         I: IntoIterator<Item = S>,
@@ -165,7 +164,8 @@ impl Client {
     }
 
     /// Creates a client whose requests the node at `endpoint` passes on to the member with this name, for a member
-    /// that this machine cannot reach. A node of an older version answers them itself.
+    /// that this machine cannot reach.
+    #[doc(hidden)]
     pub fn through(&self, endpoint: &str, member: &str) -> Result<Self, Error> {
         let mut transport = self.inner.transport.clone();
         transport.member =
@@ -180,6 +180,7 @@ impl Client {
 
     /// Whether requests may go to an address that a node has advertised. Behind a tunnel, an unrelated server may
     /// listen there. So a client with a login uses only its endpoints, and addresses that TLS verifies.
+    #[doc(hidden)]
     pub fn trusts(&self, url: &str) -> bool {
         let Inner { transport, endpoints, .. } = &*self.inner;
         transport.authorization.is_none()
@@ -188,11 +189,13 @@ impl Client {
     }
 
     /// Posts JSON to a path for operators, and returns the JSON of the reply.
+    #[doc(hidden)]
     pub async fn call(&self, path: &str, body: String) -> Result<Bytes, Error> {
         self.request(Method::POST, path, body).await
     }
 
     /// Sends a request with any method. Unless that is `GET`, tries another node only if nothing can have changed.
+    #[doc(hidden)]
     pub async fn request(&self, method: Method, path: &str, body: String) -> Result<Bytes, Error> {
         let request = RawRequest::json(method, path, body);
         self.reach_cluster(CALL_TIMEOUT).await?;
@@ -211,14 +214,14 @@ impl Client {
                 Err(error) if request.method == Method::GET || matches!(error, SendError::NotConnected) => {
                     unanswered = Some(error.why(endpoint));
                 }
-                Err(error) => return Err(Error::Unknown { why: error.why(endpoint) }),
+                Err(error) => return Err(Error::Unknown { why: error.why(endpoint).to_string() }),
             }
         }
         if let Some(refusal) = unready {
             return reply::call_result(&refusal);
         }
         Err(unanswered.map_or_else(
-            || Error::Unreachable { why: unreachable.join("; ") },
+            || Error::Unreachable { why: unreachable.into_iter().collect() },
             |why| self.inner.transport.timed_out(self.endpoints(), why),
         ))
     }
@@ -238,6 +241,7 @@ impl Client {
 
     /// Sends one request to one node, and returns the status and text of any reply. This is for tools that
     /// show replies.
+    #[doc(hidden)]
     pub async fn exchange(
         &self,
         endpoint: &str,
@@ -251,18 +255,10 @@ impl Client {
         Ok((response.status().as_u16(), String::from_utf8_lossy(response.body()).trim().to_owned()))
     }
 
-    /// Starts to receive a long reply, such as a backup, in parts.
-    pub async fn download(&self, path: &str) -> Result<Download, Error> {
-        self.download_with(path, Vec::new()).await
-    }
-
-    /// Like [`Client::download`]. The node counts this backup only once its [`Download::receipt`] is returned.
+    /// Starts to receive a long reply in parts. A node counts a backup only once its [`Download::receipt`] is returned.
     #[doc(hidden)]
-    pub async fn download_with_receipt(&self, path: &str) -> Result<Download, Error> {
-        self.download_with(path, vec![(RECEIPT, "wanted".to_owned())]).await
-    }
-
-    async fn download_with(&self, path: &str, headers: Headers) -> Result<Download, Error> {
+    pub async fn download(&self, path: &str) -> Result<Download, Error> {
+        let headers = vec![(RECEIPT, "wanted".to_owned())];
         let mut request = RawRequest::get(path);
         request.headers.extend(headers.iter().cloned());
         self.check_endpoints().await?;
@@ -289,20 +285,27 @@ impl Client {
                 refused => refusal = refusal.or(refused.err()),
             }
         }
-        Err(refusal.unwrap_or_else(|| Error::Unreachable { why: unreachable.join("; ") }))
+        Err(refusal.unwrap_or_else(|| Error::Unreachable { why: unreachable.into_iter().collect() }))
     }
 
     /// Posts JSON to a path at the node that leads.
+    #[doc(hidden)]
     pub async fn call_leader(&self, path: &str, body: String) -> Result<Bytes, Error> {
         self.at_leader().await?.call(path, body).await
     }
 
     /// The status of the node at `endpoint`.
+    #[doc(hidden)]
     pub async fn status_of(&self, endpoint: &str) -> Result<NodeStatus, Error> {
-        reply::parse_status(&self.get_from(endpoint, "/status", DEFAULT_TIMEOUT).await?)
+        self.status_within(endpoint, DEFAULT_TIMEOUT).await
+    }
+
+    pub(crate) async fn status_within(&self, endpoint: &str, limit: Duration) -> Result<NodeStatus, Error> {
+        reply::parse_status(&self.get_from(endpoint, "/status", limit).await?)
     }
 
     /// Whether the node at `endpoint` is ready to serve, with the body of its response (`/readyz`).
+    #[doc(hidden)]
     pub async fn readiness_of(&self, endpoint: &str) -> Result<Result<String, String>, Error> {
         let response = self.get_from(endpoint, "/readyz", DEFAULT_TIMEOUT).await?;
         let words = String::from_utf8_lossy(response.body()).trim().to_owned();

@@ -2,9 +2,9 @@
 
 use std::fmt::{Debug, Formatter, Result};
 
+use crate::internal::Download;
 use crate::{
-    Client, Download, Held, KeptLease, Login, Observer, Pages, Registration, SharedView, Snapshot, View,
-    Watch,
+    Client, Held, KeptLease, Login, Observer, Pages, Registration, SharedView, Snapshot, View, Watch,
 };
 
 macro_rules! debug_by_getters {

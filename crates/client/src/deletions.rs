@@ -12,8 +12,9 @@ use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 
 use crate::admin::unreadable;
+use crate::internal::Download;
 use crate::transport::RawRequest;
-use crate::{Client, Download, Error};
+use crate::{Client, Error};
 
 /// The time for which a node may search its history without sending anything.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,11 +57,12 @@ impl Deletions {
 
     async fn read_from(&mut self, client: &Client, endpoint: &str) -> Result<(), Error> {
         let [key, end] = &self.range;
-        let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {IDLE_TIMEOUT:?}") };
+        let silent =
+            |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {IDLE_TIMEOUT:?}").into() };
         // A watch ends at the node's own revision, which a linearizable read brings up to date.
         let read = json!({"key": key, "count_only": true}).to_string();
         client.of([endpoint])?.call("/v3/kv/range", read).await.map_err(|error| match error {
-            Error::Unknown { why } => Error::Timeout { why },
+            Error::Unknown { why } => Error::Timeout { why: why.into() },
             error => error,
         })?;
 
@@ -85,7 +87,7 @@ impl Deletions {
             }
         }
         Err(Error::Unreachable {
-            why: format!("{endpoint} has ended a watch: {}", String::from_utf8_lossy(&line)),
+            why: format!("{endpoint} has ended a watch: {}", String::from_utf8_lossy(&line)).into(),
         })
     }
 

@@ -9,11 +9,11 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::Error;
 use crate::jitter::jittered;
 use crate::reply::CLUSTER;
 use crate::target::Target;
-use crate::transport::{RawRequest, Transport, root_cause};
+use crate::transport::{RawRequest, SendError, Transport};
+use crate::{Error, Reason};
 
 /// The default time for which the client tries to resume a download from an unreachable node.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
@@ -88,12 +88,6 @@ impl Download {
         self.resume_timeout = timeout;
     }
 
-    /// The former name of [`Self::set_resume_timeout`].
-    #[deprecated(since = "0.5.0", note = "renamed to `set_resume_timeout`")]
-    pub fn set_patience(&mut self, timeout: Duration) {
-        self.set_resume_timeout(timeout);
-    }
-
     /// The revision of the store, as the reply reports it.
     pub fn revision(&self) -> Option<u64> {
         self.revision
@@ -109,8 +103,7 @@ impl Download {
         self.may_be_older
     }
 
-    /// Older nodes give none, and neither does a reply that may lack acknowledged writes.
-    #[doc(hidden)]
+    /// A reply that may lack acknowledged writes has none.
     pub fn receipt(&self) -> Option<Receipt> {
         let target = Target::new("/v1/snapshot/stored").with("receipt", self.receipt.as_ref()?);
         let mut request = RawRequest::json(Method::POST, target.as_str(), String::new());
@@ -134,14 +127,14 @@ impl Download {
                     return Ok(Some(part));
                 }
                 Ok(Err(_trailers)) => {}
-                Err(error) => self.body = self.rest(root_cause(&error)).await?,
+                Err(error) => self.body = self.rest(Reason::of_connection(&error)).await?,
             }
         }
         Ok(None)
     }
 
-    async fn rest(&self, why: String) -> Result<Incoming, Error> {
-        let broke = || Error::Unreachable { why: format!("the connection to {} broke: {why}", self.node) };
+    async fn rest(&self, why: Reason) -> Result<Incoming, Error> {
+        let broke = || Error::Unreachable { why: SendError::Broken(why.clone()).why(&self.node) };
         let mut request = RawRequest::get(&self.target);
         request.headers.extend(self.headers.iter().cloned());
         request.headers.push(("range", format!("bytes={}-", self.received)));

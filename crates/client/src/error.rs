@@ -1,11 +1,6 @@
 //! Errors of the client, named for what the caller does next.
 
-/// Begins the reason of an [`Error::NoLeader`] if the client could not reach the leader, or not even ask who leads.
-pub const NOT_SENT: &str = "the request was not sent";
-/// Follows the address of a node that may only be slow.
-pub const NOT_IN_TIME: &str = "did not answer in time";
-/// The reason of an [`Error::Timeout`] if a lock was free, but could not have been kept.
-pub const SLOW_RENEWALS: &str = "renewals are too slow for this TTL";
+use crate::{Cause, Reason};
 
 /// The reason for which a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -15,7 +10,7 @@ pub enum Error {
     BadEndpoint { text: String, why: String },
     /// The request is invalid, and a retry gets the same response. Fix the request.
     #[error("{message}")]
-    Invalid { message: String, hint: Option<String> },
+    Invalid { message: Reason, hint: Option<String> },
     /// The key changed (or exists) since it was read. Read it again, then decide.
     #[error("{message}")]
     PreconditionFailed { message: String },
@@ -28,22 +23,25 @@ pub enum Error {
     Compacted { message: String, oldest: Option<u64> },
     /// The credentials were not accepted, or the user may not do this.
     #[error("{message}")]
-    Unauthenticated { message: String },
+    Unauthenticated { message: Reason },
     /// No node accepts connections. Nothing was changed.
     #[error("no node can be reached: {why}")]
-    Unreachable { why: String },
+    Unreachable { why: Reason },
     /// No leader was found within the time allowed. Nothing was changed.
-    #[error("{}{why}", if .why.starts_with(NOT_SENT) { "" } else { "no leader: " })]
-    NoLeader { why: String },
+    #[error("no leader: {why}")]
+    NoLeader { why: Reason },
+    /// The time ran out before the client could send the write, or even ask who leads. Nothing was changed.
+    #[error("the request was not sent: {why}")]
+    NotSent { why: Reason },
     /// Within the time limit, every node was too busy or not ready. Nothing was changed; ask again later.
     #[error("refused: {message}")]
-    Refused { message: String, hint: Option<String> },
+    Refused { message: Reason, hint: Option<String> },
     /// The write may or may not have taken effect. Read before you repeat it.
     #[error("outcome unknown: {why}")]
     Unknown { why: String },
     /// A read got no response in time. Reads change nothing.
     #[error("timed out: {why}")]
-    Timeout { why: String },
+    Timeout { why: Reason },
     /// The lease has ended, and the lock or the leadership with it. Stop the work that it protects.
     #[error("lost: {why}")]
     Lost { why: String },
@@ -53,14 +51,14 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<Reason>) -> Self {
         Error::Invalid { message: message.into(), hint: None }
     }
 
     /// The error of a write that was never sent. A timeout would leave its outcome in doubt.
     pub(crate) fn before_write(self) -> Self {
         match self {
-            Error::Timeout { why } => Error::NoLeader { why: format!("{NOT_SENT}: {why}") },
+            Error::Timeout { why } => Error::NotSent { why },
             error => error,
         }
     }
@@ -72,6 +70,7 @@ impl Error {
             self,
             Error::Unreachable { .. }
                 | Error::NoLeader { .. }
+                | Error::NotSent { .. }
                 | Error::Refused { .. }
                 | Error::Unknown { .. }
                 | Error::Timeout { .. }
@@ -88,6 +87,20 @@ impl Error {
     /// Whether a write may have been applied, or may still be. Read before you repeat it.
     pub fn is_outcome_unknown(&self) -> bool {
         matches!(self, Error::Unknown { .. } | Error::Server { .. })
+    }
+
+    /// What lies behind this error, if that calls for another remedy than its kind alone.
+    pub fn cause(&self) -> Option<Cause> {
+        match self {
+            Error::Invalid { message: reason, .. }
+            | Error::Unauthenticated { message: reason }
+            | Error::Refused { message: reason, .. }
+            | Error::Unreachable { why: reason }
+            | Error::NoLeader { why: reason }
+            | Error::NotSent { why: reason }
+            | Error::Timeout { why: reason } => reason.cause(),
+            _ => None,
+        }
     }
 
     /// The server's hint, if there is one.

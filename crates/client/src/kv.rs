@@ -99,11 +99,7 @@ pub struct KeyVersion {
     /// The number of writes since the key was missing.
     pub version: u64,
     pub create_revision: u64,
-}
-
-/// The cause of a change, as far as the cluster knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Authorship {
+    /// The user who made the change. `None` if authentication was off.
     pub user: Option<String>,
     /// Whether the key was deleted because its lease had expired.
     pub expired: bool,
@@ -161,10 +157,6 @@ pub(crate) struct VersionRow<'a> {
 }
 
 impl VersionRow<'_> {
-    pub fn author(&self) -> Authorship {
-        Authorship { user: self.user.clone(), expired: self.expired }
-    }
-
     pub fn read(self) -> Result<KeyVersion, String> {
         let time = self.time.map(|time| humantime::parse_rfc3339(&time)).transpose();
         Ok(KeyVersion {
@@ -173,6 +165,8 @@ impl VersionRow<'_> {
             value: self.value.map(|value| Value::from_fields(value, self.encoding)).transpose()?,
             version: self.version,
             create_revision: self.create_revision,
+            user: self.user,
+            expired: self.expired,
         })
     }
 }
@@ -279,29 +273,17 @@ impl Client {
         limit: usize,
         before: Option<u64>,
     ) -> Result<Option<History>, Error> {
-        Ok(self.authored_history(key, limit, before).await?.map(|(history, _)| history))
-    }
-
-    /// Like [`Client::history`], with the author of each version.
-    #[doc(hidden)]
-    pub async fn authored_history(
-        &self,
-        key: &str,
-        limit: usize,
-        before: Option<u64>,
-    ) -> Result<Option<(History, Vec<Authorship>)>, Error> {
         let target = Target::of("/v1/history", key)?.with("limit", limit).with_some("before", before);
         let Some(response) = self.read(Read::new(self.with_consistency(target), DEFAULT_TIMEOUT)).await?
         else {
             return Ok(None);
         };
         let body: HistoryBody = parse(&response)?;
-        let authors = body.versions.iter().map(VersionRow::author).collect();
         let versions: Result<Vec<_>, _> = body.versions.into_iter().map(VersionRow::read).collect();
         let versions = versions.map_err(|why| unexpected_reply(&response, why))?;
         let (revision, oldest_revision, more) = (body.revision, body.oldest_revision, body.more);
         let is_empty = versions.is_empty();
-        Ok((!is_empty).then_some((History { revision, oldest_revision, more, versions }, authors)))
+        Ok((!is_empty).then_some(History { revision, oldest_revision, more, versions }))
     }
 
     pub(crate) fn key_write(&self, method: Method, target: Target, options: &WriteOptions) -> Write {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::client::{CALL_TIMEOUT, lock};
-use crate::one_cluster::ANOTHER_CLUSTER;
+use crate::internal::{NodeStatus, parse_endpoint};
+use crate::one_cluster::another_cluster;
 use crate::status_poll::{StatusPoll, reasons, require_response};
 use crate::transport::{OVERDUE, SendError};
-use crate::{Client, Error, NodeStatus, parse_endpoint};
+use crate::{Client, Error, Reason};
 
 /// The target of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +51,7 @@ impl Client {
         }
         let Ok(_searching) = timeout(limit, self.inner.searching.lock()).await else {
             return Err(
-                Error::Timeout { why: SendError::TimedOut.why(&self.endpoints().join(", ")) }.before_write()
+                Error::Timeout { why: Reason::silence_of(&self.endpoints().join(", ")) }.before_write()
             );
         };
         self.route(poll).await
@@ -88,21 +89,20 @@ impl Client {
             if let Ok(status) = &answer
                 && !self.accepts(status.cluster_id.as_deref()).await
             {
-                answer = Err(Error::Unreachable { why: format!("{url}: {ANOTHER_CLUSTER}") });
+                answer = Err(Error::Unreachable { why: SendError::NotSent(another_cluster()).why(&url) });
             }
             if let Ok(status) = &answer {
-                self.inner.uses_idempotency_keys.store(status.node.idempotency_keys, Ordering::Relaxed);
-                self.inner.accepts_keys.store(status.accepts_keys(), Ordering::Relaxed);
+                self.inner.uses_idempotency_keys.store(status.idempotency_keys, Ordering::Relaxed);
                 // A node without room for a client still answers for its status, and still has its members' connections.
                 let is_usable = match &full_node {
-                    Some(full) => *full != url && (status.node.leads() || status.node.leader_id.is_some()),
-                    None => status.node.leads(),
+                    Some(full) => *full != url && (status.leads() || status.leader_id.is_some()),
+                    None => status.leads(),
                 };
                 if is_usable {
-                    return Ok(Route { node: url, forwards: !status.node.leads() });
+                    return Ok(Route { node: url, forwards: !status.leads() });
                 }
             }
-            answers.insert(url, answer.map(|status| status.node));
+            answers.insert(url, answer);
         }
         poll.add_silent(&mut answers);
 
@@ -129,10 +129,10 @@ fn reported_leader(
     // The reason that a responding node gives is more informative than the timeouts of the others.
     if let Some((_, status)) = heard().find(|(_, status)| status.not_ready.is_some()) {
         let why = status.not_ready.as_deref().unwrap_or_default();
-        return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id) });
+        return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id).into() });
     }
     require_response(answers).map_err(Error::before_write)?;
     let why = reasons(answers);
-    let why = if why.is_empty() { "no node knows one".to_owned() } else { why };
+    let why = if why.is_empty() { "no node knows one".into() } else { why };
     Err(Error::NoLeader { why })
 }

@@ -29,6 +29,7 @@ mod options;
 mod password;
 mod prefix_history;
 mod queue;
+mod reason;
 mod register;
 mod reply;
 mod requests;
@@ -49,40 +50,41 @@ mod view;
 mod watch;
 mod wire_text;
 
+pub use bellwether_x509::ConnectFault;
 pub use client::{Client, Login};
-pub use download::Download;
-pub use endpoint::{parse_endpoint, parse_endpoints};
 pub use error::Error;
 pub use hold::{Held, Leader, LockOptions};
 pub use kept_lease::KeptLease;
-pub use key::{InvalidKey, Key, KeyRange, encode_key};
+pub use key::{InvalidKey, Key, KeyRange};
 pub use kv::{Count, Deleted, History, KeyVersion, Listing, Page, Pages};
 pub use lease::{Lease, LeaseId, LeaseStatus};
 pub use lock_status::{Holder, LockStatus};
 pub use options::{Ack, Condition, ReadOptions, Ttl, WriteOptions};
+pub use reason::{Cause, Reason};
 pub use register::Registration;
-pub use reply::{Entry, LeaderReason, MemberStatus, NodeStatus, Written};
-pub use revert::{Difference, Moment, Revert, RevertAction};
+pub use reply::{Entry, Written};
+pub use revert::Moment;
 pub use rows::{Change, KeyValue};
 pub use shared_view::SharedView;
 pub use tls::Tls;
 pub use txn::{Compare, Is, Op, OpReply, Txn, TxnReply};
-pub use upgrade::LogFormat;
 pub use value::{InvalidJson, Value};
 pub use view::{Observer, Snapshot, View};
 pub use watch::{Changes, Watch};
 
-/// For the commands of the program. Any version may change this.
+/// For the commands of the program, like the hidden methods of [`Client`]. Any version may change this.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::deletions::Deletions;
-    pub use crate::download::Receipt;
-    pub use crate::error::{NOT_IN_TIME, NOT_SENT, SLOW_RENEWALS};
+    pub use crate::download::{Download, Receipt};
+    pub use crate::endpoint::{parse_endpoint, parse_endpoints};
     pub use crate::jitter::jittered;
-    pub use crate::kv::Authorship;
-    pub use crate::one_cluster::ANOTHER_CLUSTER;
+    pub use crate::key::encode_key;
     pub use crate::password::{should_retry, should_retry_login};
     pub use crate::prefix_history::{KeyChange, PrefixHistory, RevisionSummary};
-    pub use crate::wire_text::{is_disk_full, is_leaderless, is_permission_denied, is_refusal};
+    pub use crate::reply::{LeaderReason, MemberStatus, NodeStatus};
+    pub use crate::revert::{Difference, Revert, RevertAction};
+    pub use crate::upgrade::LogFormat;
+    pub use crate::wire_text::{is_leaderless, is_refusal, reason_of};
 }

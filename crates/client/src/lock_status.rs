@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::options::DEFAULT_TIMEOUT;
 use crate::queue::Queue;
 use crate::reply::{found, parse};
-use crate::requests::{Read, Write};
+use crate::requests::Read;
 use crate::{Client, Condition, Error, KeyRange, LeaseId, ReadOptions, Ttl, Value};
 
 /// The state of a lock.
@@ -58,16 +58,10 @@ impl Client {
         Ok((LockStatus { fencing_token: fencing_token.filter(|_| held), lease, waiting }, holder))
     }
 
-    /// Takes a lock away from the holder with this lease. Returns false if that one no longer has it. The next waiter
-    /// gets the lock at once, while the holder may still be working.
-    pub async fn release_lock_of(&self, name: &str, lease: LeaseId) -> Result<bool, Error> {
-        let target = Queue::Locks.target(name)?.with("lease", lease);
-        Ok(self.write(Write::new(Method::DELETE, target, DEFAULT_TIMEOUT)).await?.is_some())
-    }
-
-    /// Like [`Client::release_lock_of`], but names the holder by its fencing token. This also works for a key that
-    /// has lost its lease, for example in a copy, and that would hold the lock forever.
-    pub async fn release_lock_with_token(&self, name: &str, fencing_token: u64) -> Result<bool, Error> {
+    /// Takes a lock away from the holder with this fencing token. Returns false if that one no longer has it. The next
+    /// waiter gets the lock at once, while the holder may still be working. This also works for a key that has lost
+    /// its lease, for example in a copy, and that would hold the lock forever.
+    pub async fn release_lock(&self, name: &str, fencing_token: u64) -> Result<bool, Error> {
         let range = KeyRange::prefix(Queue::Locks.prefix(name));
         let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
         loop {

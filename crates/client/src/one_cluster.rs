@@ -18,7 +18,7 @@ use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::CLUSTER;
 use crate::status_poll::{Status, StatusPoll, require_response};
 use crate::transport::{OVERDUE, RawRequest, SendError};
-use crate::{Client, Error};
+use crate::{Cause, Client, Error, Reason};
 
 /// The time for the other endpoints after the first one has answered, so that a paused node costs little.
 const GRACE: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ impl Client {
         }
 
         let deadline = Instant::now() + timeout.max(OVERDUE);
-        let silence = || transport.timed_out(endpoints, SendError::TimedOut.why(&endpoints.join(", ")));
+        let silence = || transport.timed_out(endpoints, Reason::silence_of(&endpoints.join(", ")));
         timeout_at(deadline, transport.keep_login(endpoints)).await.map_err(|_| silence())?;
         if endpoints.len() == 1 || lock(&self.inner.home).is_some() {
             return Ok(());
@@ -75,7 +75,8 @@ impl Client {
         if clusters.len() > 1 {
             let groups: Vec<String> = clusters.values().map(|endpoints| endpoints.join(",")).collect();
             return Err(Error::Invalid {
-                message: format!("the endpoints belong to different clusters: {}", groups.join(" and ")),
+                message: format!("the endpoints belong to different clusters: {}", groups.join(" and "))
+                    .into(),
                 hint: Some(
                     "name only the nodes of one cluster; `bellwether doctor` shows each of them".to_owned(),
                 ),
@@ -99,11 +100,14 @@ impl Client {
     /// Begins a backup at this endpoint, unless another cluster has taken that address.
     #[doc(hidden)]
     pub async fn download_at(&self, endpoint: &str, path: &str) -> Result<Download, Error> {
-        let download = self.of([endpoint])?.download_with_receipt(path).await?;
+        let download = self.of([endpoint])?.download(path).await?;
         match self.accepts(download.cluster()).await {
             true => Ok(download),
             false => Err(Error::Unreachable {
-                why: format!("{endpoint}: {ANOTHER_CLUSTER}. To back that one up, start this command again"),
+                why: another_cluster().reworded(format!(
+                    "{endpoint}: {}. To back that one up, start this command again",
+                    another_cluster()
+                )),
             }),
         }
     }
@@ -122,13 +126,13 @@ impl Client {
         }
 
         // The same status reports a compacted revision.
-        let theirs = self.full_status_of(node).await.ok().and_then(|status| status.cluster_id);
+        let theirs = self.status_of(node).await.ok().and_then(|status| status.cluster_id);
         if theirs.is_none() || theirs == id {
             return Ok(response);
         }
         match self.accepts(theirs.as_deref()).await {
             true => send(with_cluster_header(request, theirs)).await,
-            false => Err(SendError::NotSent(ANOTHER_CLUSTER.to_owned())),
+            false => Err(SendError::NotSent(another_cluster())),
         }
     }
 
@@ -175,7 +179,9 @@ fn cluster_ids(statuses: BTreeMap<String, Status>) -> EndpointClusters {
 }
 
 /// Follows the address in an [`Error::Unreachable`].
-pub const ANOTHER_CLUSTER: &str = "it belongs to another cluster than the other endpoints";
+pub(crate) fn another_cluster() -> Reason {
+    Reason::new("it belongs to another cluster than the other endpoints", Cause::AnotherCluster)
+}
 
 /// The endpoints of each cluster.
 fn clusters(survey: &EndpointClusters) -> BTreeMap<&String, Vec<String>> {

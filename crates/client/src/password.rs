@@ -13,8 +13,7 @@ use http::{HeaderValue, StatusCode};
 
 use crate::client::lock;
 use crate::transport::Authorization;
-use crate::wire_text::is_permission_denied;
-use crate::{Client, Error};
+use crate::{Cause, Client, Error};
 
 /// Long enough to distribute a file, and short enough that a supervisor soon learns of a wrong password.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,16 +36,18 @@ enum LoginState {
 /// Whether work that runs for a long time should try again after this error.
 pub fn should_retry(client: &Client, error: &Error) -> bool {
     match error {
-        Error::Unauthenticated { message } => should_retry_login(client, message),
+        Error::Unauthenticated { .. } => should_retry_login(client, error.cause()),
         error => error.is_temporary(),
     }
 }
 
-/// Like [`should_retry`], for the message of an [`Error::Unauthenticated`]. The first refusal starts the time that a
+/// Like [`should_retry`], for the cause of an [`Error::Unauthenticated`]. The first refusal starts the time that a
 /// rotation may take.
-pub fn should_retry_login(client: &Client, refusal: &str) -> bool {
+pub fn should_retry_login(client: &Client, cause: Option<Cause>) -> bool {
     let Some(Authorization::Password(password)) = &client.inner.transport.authorization else { return false };
-    !is_permission_denied(refusal) && password.rereadable_file().is_some() && password.record_refusal()
+    cause != Some(Cause::PermissionDenied)
+        && password.rereadable_file().is_some()
+        && password.record_refusal()
 }
 
 impl Password {

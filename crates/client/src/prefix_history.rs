@@ -8,7 +8,7 @@ use http::Response;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::kv::{Authorship, VersionRow};
+use crate::kv::VersionRow;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::Read;
@@ -30,7 +30,6 @@ pub struct KeyChange {
     /// The position of the change in the history.
     pub cursor: String,
     pub version: KeyVersion,
-    pub author: Authorship,
     pub lease: Option<LeaseId>,
     /// The value that the change replaced, unless there was none or it is compacted.
     pub previous: Option<Value>,
@@ -102,7 +101,7 @@ impl PrefixHistory {
         loop {
             let target = first.clone().with("limit", limit - history.changes.len());
             let target = target.with_some("cursor", cursor).with_some("min_revision", revision);
-            let response = ask_a_newer_node(client, &target, &cluster).await?;
+            let response = read_page(client, target, &cluster).await?;
             cluster.learn(response.headers());
 
             let page: PageBody = parse(&response)?;
@@ -137,7 +136,7 @@ impl RevisionSummary {
         let (mut summaries, mut oldest) = (Vec::<Self>::new(), 0);
 
         while let Some(before) = cursor.filter(|_| summaries.len() < limit) {
-            let response = ask_a_newer_node(client, &target.clone().with("cursor", before), &cluster).await?;
+            let response = read_page(client, target.clone().with("cursor", before), &cluster).await?;
             cluster.learn(response.headers());
 
             let page: PageBody = parse(&response)?;
@@ -155,9 +154,9 @@ impl RevisionSummary {
     }
 
     fn of_row(json: &RawValue) -> Result<Self, String> {
-        let KeyChange { version: KeyVersion { revision, time, .. }, author, .. } = read_change(json)?;
+        let KeyVersion { revision, time, user, .. } = read_change(json)?.version;
         let GroupRow { omitted } = serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
-        Ok(Self { revision, time, user: author.user, changes: 1 + omitted.map_or(0, |it| it.changes) })
+        Ok(Self { revision, time, user, changes: 1 + omitted.map_or(0, |it| it.changes) })
     }
 }
 
@@ -174,32 +173,11 @@ fn read_change(json: &RawValue) -> Result<KeyChange, String> {
         key: rows::key(row.key, row.key_encoding)?,
         cursor: row.cursor,
         lease: row.lease,
-        author: version.author(),
         version: version.read()?,
         previous: row.previous.map(|old| Value::from_fields(old.value, old.encoding)).transpose()?,
     })
 }
 
-/// During an upgrade, some nodes refuse the parameter `prefix`.
-async fn ask_a_newer_node(
-    client: &Client,
-    target: &Target,
-    cluster: &Cluster,
-) -> Result<Response<Bytes>, Error> {
-    let read = || Read { headers: cluster.headers(), ..Read::new(target.clone(), DEFAULT_TIMEOUT) };
-    match client.read(read()).await {
-        Err(Error::Invalid { message, .. }) if message.contains("unknown parameter") => {}
-        response => return found(response?),
-    }
-
-    for endpoint in client.responsive_first() {
-        match client.of([endpoint])?.read(read()).await {
-            Err(error) if error.is_temporary() || matches!(error, Error::Invalid { .. }) => {}
-            response => return found(response?),
-        }
-    }
-    Err(Error::Invalid {
-        message: "the nodes that responded are too old to list the changes of a prefix".to_owned(),
-        hint: Some("upgrade them, or name a newer node with --endpoint".to_owned()),
-    })
+async fn read_page(client: &Client, target: Target, cluster: &Cluster) -> Result<Response<Bytes>, Error> {
+    found(client.read(Read { headers: cluster.headers(), ..Read::new(target, DEFAULT_TIMEOUT) }).await?)
 }

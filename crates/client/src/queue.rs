@@ -14,7 +14,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::error::SLOW_RENEWALS;
 use crate::jitter::jittered;
 use crate::options::DEFAULT_TIMEOUT;
 use crate::password::should_retry;
@@ -22,8 +21,8 @@ use crate::reply::{Cluster, found, parse};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::{
-    Ack, Client, Condition, Error, KeptLease, Key, KeyRange, LockOptions, ReadOptions, Ttl, Value,
-    WriteOptions,
+    Ack, Cause, Client, Condition, Error, KeptLease, Key, KeyRange, LockOptions, ReadOptions, Reason, Ttl,
+    Value, WriteOptions,
 };
 
 /// The time for which a node holds a poll back, and the time for its response. Together they are less than the five
@@ -123,10 +122,7 @@ impl Client {
 fn check_name(name: &str) -> Result<(), Error> {
     if name.contains('/') {
         let hint = "write a-b instead of a/b: a client that waits for a would also wait for a/b";
-        return Err(Error::Invalid {
-            message: "a name has no slash".to_owned(),
-            hint: Some(hint.to_owned()),
-        });
+        return Err(Error::Invalid { message: "a name has no slash".into(), hint: Some(hint.to_owned()) });
     }
     match name.len() {
         1..=MAX_NAME_BYTES => Ok(()),
@@ -185,8 +181,12 @@ impl Waiter<'_> {
                 Err(error) if should_retry(self.client, &error) && !is_over => {
                     sleep(jittered(RETRY_INTERVAL)).await;
                 }
-                Err(outage @ (Error::Unreachable { .. } | Error::NoLeader { .. })) => {
-                    return Err(Error::Timeout { why: format!("not acquired: {outage}") });
+                Err(
+                    outage @ (Error::Unreachable { .. } | Error::NoLeader { .. } | Error::NotSent { .. }),
+                ) => {
+                    return Err(Error::Timeout {
+                        why: Reason::new(format!("not acquired: {outage}"), outage.cause()),
+                    });
                 }
                 Err(error) => return Err(error),
             }
@@ -253,7 +253,7 @@ impl Waiter<'_> {
         if self.slow_renewals == MAX_SLOW_RENEWALS {
             self.next = Step::Grant;
         }
-        Err(Error::Timeout { why: SLOW_RENEWALS.to_owned() })
+        Err(Error::Timeout { why: Reason::new("renewals are too slow for this TTL", Cause::SlowRenewals) })
     }
 
     /// Returns when the key `before` has changed, or this waiter's own is gone.

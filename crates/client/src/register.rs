@@ -92,7 +92,7 @@ impl Entry {
                 Ok(Version { value, lease: Some(lease), revision: written.revision.unwrap_or_default() })
             }
             Err(Error::Server { status: 404, .. }) => Err(Error::Refused {
-                message: "the lease has ended, and the key is about to be written again".to_owned(),
+                message: "the lease has ended, and the key is about to be written again".into(),
                 hint: None,
             }),
             Err(error) => Err(error),

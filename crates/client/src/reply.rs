@@ -8,8 +8,9 @@ use http::{HeaderMap, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::upgrade::LogFormat;
 use crate::value::{Encoding, OCTETS};
-use crate::wire_text::{is_leaderless, is_refusal};
+use crate::wire_text::{is_leaderless, is_refusal, reason_of};
 use crate::{Error, LeaseId, Value};
 
 /// The value of a key on one node.
@@ -18,8 +19,6 @@ pub struct Entry {
     pub value: Value,
     /// The revision of the key's last write (`ETag`). [`crate::Condition::IfMatch`] takes this number.
     pub revision: Option<u64>,
-    /// The earlier name of `revision`. Both fields have the same value.
-    pub mod_revision: Option<u64>,
     /// The revision that the answering node had applied (`X-Bellwether-Revision`).
     pub store_revision: Option<u64>,
     /// The key is deleted when this lease ends. `None` also for a raw read.
@@ -41,7 +40,7 @@ pub struct Written {
 }
 
 /// The status of a node, from `/status`.
-#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     pub node_id: String,
@@ -73,10 +72,19 @@ pub struct NodeStatus {
     /// The cluster's members, as this node knows them.
     #[serde(default)]
     pub members: Vec<MemberStatus>,
-    /// Whether the cluster uses idempotency keys, so that the client adds one to each write. After an upgrade it
-    /// does not, until [`crate::Client::finish_upgrade`].
+    /// Whether the cluster uses idempotency keys, so that the client adds one to each write. A cluster of
+    /// 0.10.0 does not while its log has a format below 5.
     #[serde(default)]
     pub idempotency_keys: bool,
+    /// `None` while the node has no cluster.
+    pub log_format: Option<LogFormat>,
+    pub cluster_id: Option<String>,
+    /// The names of the members that this node does not hear from.
+    #[serde(default)]
+    pub silent_members: Vec<String>,
+    /// `None` unless this node leads.
+    #[serde(flatten)]
+    pub leader_reason: Option<LeaderReason>,
 }
 
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
@@ -176,26 +184,26 @@ pub(crate) fn classify(response: &Response<Bytes>, write: bool) -> ReplyKind {
     match status {
         StatusCode::NOT_FOUND if body.is_not_found() => ReplyKind::NotFound,
         StatusCode::NOT_FOUND if plain == "Not found" => ReplyKind::Final(Error::Invalid {
-            message: "the node does not know this request".to_owned(),
+            message: "the node does not know this request".into(),
             hint: body.hint.or_else(|| Some("it may run an older version".to_owned())),
         }),
         StatusCode::CONFLICT => ReplyKind::Final(Error::Conflict { message: plain, hint: body.hint }),
         StatusCode::GONE => ReplyKind::Final(Error::Compacted { message, oldest: body.oldest_revision }),
         StatusCode::PRECONDITION_FAILED => ReplyKind::Final(Error::PreconditionFailed { message }),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            ReplyKind::Final(Error::Unauthenticated { message })
+            ReplyKind::Final(Error::Unauthenticated { message: reason_of(message) })
         }
         StatusCode::SERVICE_UNAVAILABLE
         | StatusCode::TOO_MANY_REQUESTS
         | StatusCode::INSUFFICIENT_STORAGE => refusal(response, body, write),
         StatusCode::GATEWAY_TIMEOUT | StatusCode::REQUEST_TIMEOUT if !write => {
-            ReplyKind::Final(Error::Timeout { why: message })
+            ReplyKind::Final(Error::Timeout { why: message.into() })
         }
         _ if status.is_client_error()
             && status != StatusCode::REQUEST_TIMEOUT
             && body.outcome.as_deref() != Some("unknown") =>
         {
-            ReplyKind::Final(Error::Invalid { message: plain, hint: body.hint })
+            ReplyKind::Final(Error::Invalid { message: reason_of(plain), hint: body.hint })
         }
         _ if write && body.outcome.as_deref() != Some("not_applied") => {
             ReplyKind::Final(Error::Unknown { why: message })
@@ -214,10 +222,10 @@ fn refusal(response: &Response<Bytes>, body: ErrorBody, write: bool) -> ReplyKin
     let unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
     let leaderless = unavailable && body.current_role.is_some() && !body.knows_leader();
     let error = if leaderless || body.error.as_deref().is_some_and(is_leaderless) {
-        Error::NoLeader { why: message }
+        Error::NoLeader { why: message.into() }
     } else {
         let plain = body.error.clone().unwrap_or_else(|| response.status().to_string());
-        Error::Refused { message: plain, hint: body.hint.clone() }
+        Error::Refused { message: reason_of(plain), hint: body.hint.clone() }
     };
     ReplyKind::Retryable(Refusal {
         leader_url: body.leader_url,
@@ -260,7 +268,9 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
         return Err(match classify(response, false) {
             ReplyKind::Retryable(refusal) => refusal.error,
             // These calls change the members, and the operator has to change the request.
-            ReplyKind::Final(Error::Conflict { message, hint }) => Error::Invalid { message, hint },
+            ReplyKind::Final(Error::Conflict { message, hint }) => {
+                Error::Invalid { message: message.into(), hint }
+            }
             ReplyKind::Final(error) => error,
             ReplyKind::Done | ReplyKind::NotFound => Error::Server {
                 status: response.status().as_u16(),
@@ -271,16 +281,16 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
     let message = message.trim_start_matches("etcdserver: ").to_owned();
     let says_nobody = code == INVALID_ARGUMENT && message == "user name is empty";
     Err(match code {
-        PERMISSION_DENIED | UNAUTHENTICATED => Error::Unauthenticated { message },
+        PERMISSION_DENIED | UNAUTHENTICATED => Error::Unauthenticated { message: reason_of(message) },
         UNAVAILABLE if is_leaderless(&message) || message == "leader changed" => {
-            Error::NoLeader { why: message }
+            Error::NoLeader { why: message.into() }
         }
-        UNAVAILABLE if is_refusal(&message) => Error::Refused { message, hint: None },
+        UNAVAILABLE if is_refusal(&message) => Error::Refused { message: message.into(), hint: None },
         UNAVAILABLE if message != "unhealthy cluster" => Error::Unknown { why: message },
-        _ if says_nobody => Error::Unauthenticated {
-            message: "authentication is on, and this request names no user".to_owned(),
-        },
-        _ => Error::Invalid { message, hint: None },
+        _ if says_nobody => {
+            Error::Unauthenticated { message: "authentication is on, and this request names no user".into() }
+        }
+        _ => Error::invalid(reason_of(message)),
     })
 }
 
@@ -308,7 +318,6 @@ pub(crate) fn entry(response: &Response<Bytes>) -> Result<Entry, Error> {
     Ok(Entry {
         value,
         revision: header_number(headers, "etag"),
-        mod_revision: header_number(headers, "etag"),
         store_revision: header_number(headers, "x-bellwether-revision"),
         lease,
     })
@@ -336,7 +345,7 @@ pub(crate) fn written(response: &Response<Bytes>) -> Result<Written, Error> {
 /// The header that names a cluster. A node refuses a request that names another one than its own.
 pub(crate) const CLUSTER: &str = "x-bellwether-cluster";
 
-/// The cluster to which a revision belongs. It is unknown before the first reply, and with older nodes.
+/// The cluster to which a revision belongs. It is unknown before the first reply.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cluster(Option<String>);
 

@@ -26,8 +26,7 @@ use crate::reply::{self, Refusal, ReplyKind};
 use crate::status_poll::StatusPoll;
 use crate::target::Target;
 use crate::transport::{OVERDUE, RawRequest, SendError};
-use crate::wire_text::is_disk_full;
-use crate::{Client, Error, Value};
+use crate::{Cause, Client, Error, Reason, Value};
 
 /// The first backoff after a refusal: about the time of one round of replication.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -183,12 +182,12 @@ impl Client {
                 Err(error @ Error::Unreachable { .. }) if !earlier.may_apply() => return Err(error),
                 Err(error) => Attempt::refused(error),
                 // The search for the leader took all the time.
-                Ok(_) if deadline.remaining().is_zero() => Attempt::refused(
-                    Error::Timeout { why: SendError::TimedOut.why("the leader") }.before_write(),
-                ),
+                Ok(_) if deadline.remaining().is_zero() => {
+                    Attempt::refused(Error::Timeout { why: Reason::silence_of("the leader") }.before_write())
+                }
                 Ok(route) => {
                     if !earlier.may_apply() {
-                        key = self.key_of(&write)?;
+                        key = self.key_of(&write);
                     }
                     let limit = deadline.remaining().min(MAX_ATTEMPT_TIMEOUT);
                     let target = write.target.clone().with_time("timeout", limit);
@@ -218,7 +217,7 @@ impl Client {
                 }
                 Attempt::Failed(error) => return earlier.conclude(error).await,
             };
-            let is_final = !write.waits_for_room && is_disk_full(&error);
+            let is_final = !write.waits_for_room && error.cause() == Some(Cause::DiskFull);
             if is_final || !deadline.pause(retry_after).await {
                 return earlier.conclude(error).await;
             }
@@ -226,18 +225,12 @@ impl Client {
     }
 
     /// The idempotency key of the write, if the cluster remembers such keys.
-    fn key_of(&self, write: &Write) -> Result<Option<String>, Error> {
+    fn key_of(&self, write: &Write) -> Option<String> {
         let is_remembered = self.inner.uses_idempotency_keys.load(Ordering::Relaxed);
         match &write.repeat {
-            Repeat::Idempotent | Repeat::Never => Ok(None),
-            Repeat::Keyed(Some(_)) if !self.inner.accepts_keys.load(Ordering::Relaxed) => {
-                Err(Error::Refused {
-                    message: "the cluster does not remember idempotency keys yet".to_owned(),
-                    hint: Some("update all members first, or leave out the key".to_owned()),
-                })
-            }
-            Repeat::Keyed(Some(key)) => Ok(Some(key.clone())),
-            Repeat::Keyed(None) => Ok(is_remembered.then(|| self.inner.idempotency_keys.next())),
+            Repeat::Idempotent | Repeat::Never => None,
+            Repeat::Keyed(Some(key)) => Some(key.clone()),
+            Repeat::Keyed(None) => is_remembered.then(|| self.inner.idempotency_keys.next()),
         }
     }
 
@@ -252,7 +245,9 @@ impl Client {
                         *lock(&self.inner.unreachable_leader) = Some(route.node.clone());
                         Attempt::refused(Error::Timeout { why }.before_write())
                     }
-                    SendError::Broken(_) | SendError::TimedOut => Attempt::Failed(Error::Unknown { why }),
+                    SendError::Broken(_) | SendError::TimedOut => {
+                        Attempt::Failed(Error::Unknown { why: why.to_string() })
+                    }
                 };
             }
         };
@@ -294,7 +289,7 @@ impl Client {
                 Round::Retryable(error) => last = error.or(last),
             }
             if !deadline.pause(None).await {
-                let why = "no node answered".to_owned();
+                let why = "no node answered".into();
                 return Err(match last.unwrap_or(Error::Timeout { why }) {
                     Error::Timeout { why } if read.timeout > OVERDUE => {
                         self.inner.transport.timed_out(self.endpoints(), why)
@@ -438,8 +433,8 @@ struct Failures {
     /// A node answered, but without the value.
     refused: Option<Error>,
     /// A node accepted the request, but did not respond.
-    silent: Option<String>,
-    unreachable: Vec<String>,
+    silent: Option<Reason>,
+    unreachable: Vec<Reason>,
 }
 
 impl Failures {
@@ -461,7 +456,7 @@ impl Failures {
             (Some(error), _) => Round::Retryable(Some(error)),
             (None, Some(why)) => Round::Retryable(Some(Error::Timeout { why })),
             (None, None) if self.unreachable.len() == count => {
-                Round::Final(Error::Unreachable { why: self.unreachable.join("; ") })
+                Round::Final(Error::Unreachable { why: self.unreachable.into_iter().collect() })
             }
             (None, None) => Round::Retryable(None),
         }

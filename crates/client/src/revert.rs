@@ -112,6 +112,7 @@ impl Client {
 
     /// Shows how the keys with this prefix differ between `revision` and `since`, by default the newest revision.
     /// The empty prefix stands for all keys. Nothing is written before [`Revert::confirm`].
+    #[doc(hidden)]
     pub fn preview_revert(&self, prefix: &str, revision: u64, since: Option<u64>) -> Revert {
         let (client, prefix) = (self.clone(), prefix.to_owned());
         Revert {
@@ -131,6 +132,7 @@ impl Client {
 
     /// Like [`Client::preview_revert`], but undoes only these revisions. Keys that were changed after them are conflicts
     /// even in the preview.
+    #[doc(hidden)]
     pub fn preview_undo(&self, prefix: &str, revisions: RangeInclusive<u64>) -> Revert {
         let (first, last) = revisions.into_inner();
         Revert { is_undo: true, ..self.preview_revert(prefix, first.saturating_sub(1), Some(last)) }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::internal::NodeStatus;
 use crate::options::DEFAULT_TIMEOUT;
-use crate::transport::{OVERDUE, SendError};
-use crate::upgrade::FullStatus;
-use crate::{Client, Error, NodeStatus};
+use crate::transport::OVERDUE;
+use crate::{Client, Error, Reason};
 
 /// The time for which a person can be expected to wait for a node that is farther away than the others.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Meanwhile, the other nodes are asked this often whether they still reach that node.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) type Status = Result<FullStatus, Error>;
-type NodeStatuses = Vec<(String, Result<NodeStatus, Error>)>;
+pub(crate) type Status = Result<NodeStatus, Error>;
+type NodeStatuses = Vec<(String, Status)>;
 
 pub(crate) struct StatusPoll<'a> {
     client: &'a Client,
@@ -66,7 +66,7 @@ impl<'a> StatusPoll<'a> {
             if self.pending.insert(endpoint.clone()) {
                 let (client, endpoint) = (self.client.clone(), endpoint.clone());
                 self.requests.spawn(async move {
-                    let status = client.full_status_within(&endpoint, limit).await;
+                    let status = client.status_within(&endpoint, limit).await;
                     (endpoint, status)
                 });
             }
@@ -104,7 +104,7 @@ impl<'a> StatusPoll<'a> {
         for endpoint in &self.pending {
             statuses
                 .entry(endpoint.clone())
-                .or_insert_with(|| Err(transport.timed_out(&[endpoint], SendError::TimedOut.why(endpoint))));
+                .or_insert_with(|| Err(transport.timed_out(&[endpoint], Reason::silence_of(endpoint))));
         }
     }
 
@@ -139,19 +139,13 @@ impl<'a> StatusPoll<'a> {
     fn expects_more(&self, statuses: &BTreeMap<String, Status>) -> bool {
         let responses = Vec::from_iter(statuses.values().flatten());
         self.pending.iter().any(|endpoint| statuses[endpoint].is_err())
-            && responses
-                .iter()
-                .all(|it| it.silent_members.is_empty() && it.node.members.len() != responses.len())
+            && responses.iter().all(|it| it.silent_members.is_empty() && it.members.len() != responses.len())
     }
 }
 
 /// The reasons of all endpoints that have failed.
-pub(crate) fn reasons<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> String {
-    let reasons = statuses.values().filter_map(|status| status.as_ref().err()).map(|error| match error {
-        Error::Unreachable { why } | Error::Timeout { why } => why.clone(),
-        error => error.to_string(),
-    });
-    Vec::from_iter(reasons).join("; ")
+pub(crate) fn reasons<T>(statuses: &BTreeMap<String, Result<T, Error>>) -> Reason {
+    statuses.values().filter_map(|status| status.as_ref().err()).map(Reason::from).collect()
 }
 
 /// A refusal counts, too.
@@ -172,6 +166,7 @@ pub(crate) fn require_response<T>(statuses: &BTreeMap<String, Result<T, Error>>)
 
 impl Client {
     /// The status of each endpoint, in the order of the endpoints. A paused node delays the result by about a second.
+    #[doc(hidden)]
     pub async fn status(&self) -> Vec<(String, Result<NodeStatus, Error>)> {
         self.poll_status(false).await.0
     }
@@ -194,9 +189,7 @@ impl Client {
             poll.await_slow_nodes(&mut statuses).await;
         }
 
-        let status_of =
-            |endpoint| statuses[endpoint].as_ref().map(|it| it.node.clone()).map_err(Error::clone);
-        let ordered = self.endpoints().iter().map(|endpoint| (endpoint.clone(), status_of(endpoint)));
+        let ordered = self.endpoints().iter().map(|endpoint| (endpoint.clone(), statuses[endpoint].clone()));
         (ordered.collect(), poll.responded_at.into_values().max().unwrap_or(began) - began)
     }
 

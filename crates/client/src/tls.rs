@@ -108,7 +108,7 @@ fn unreadable(file: &Path, error: &dyn Display) -> Error {
 }
 
 fn bad(what: impl Display, error: &dyn Display) -> Error {
-    Error::Invalid { message: format!("{what}: {error}"), hint: None }
+    Error::invalid(format!("{what}: {error}"))
 }
 
 /// Accepts every certificate, whoever signed it, if the other end has its key.

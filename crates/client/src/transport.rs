@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bellwether_x509::ConnectFault;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -21,11 +20,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::client::{CALL_TIMEOUT, lock};
 use crate::connector::Connector;
-use crate::error::NOT_IN_TIME;
 use crate::password::Password;
 use crate::tls::Stamp;
 use crate::token::Token;
-use crate::{Error, Tls};
+use crate::{Error, Reason, Tls};
 
 /// A nearby node that has not responded after this time may be frozen or gone, so the client also tries elsewhere.
 pub(crate) const OVERDUE: Duration = Duration::from_secs(1);
@@ -40,21 +38,21 @@ const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) enum SendError {
     /// The request was not sent, so the node cannot have acted on it.
-    NotSent(String),
+    NotSent(Reason),
     /// The request was not sent, because the connection was still being opened.
     NotConnected,
     /// The request may have arrived.
-    Broken(String),
+    Broken(Reason),
     /// The request was sent, and no response came in time.
     TimedOut,
 }
 
 impl SendError {
-    pub(crate) fn why(&self, node: &str) -> String {
+    pub(crate) fn why(&self, node: &str) -> Reason {
         match self {
-            SendError::NotSent(why) => format!("{node}: {why}"),
-            SendError::Broken(why) => format!("the connection to {node} broke: {why}"),
-            SendError::NotConnected | SendError::TimedOut => format!("{node} {NOT_IN_TIME}"),
+            SendError::NotSent(why) => why.reworded(format!("{node}: {why}")),
+            SendError::Broken(why) => why.reworded(format!("the connection to {node} broke: {why}")),
+            SendError::NotConnected | SendError::TimedOut => Reason::silence_of(node),
         }
     }
 }
@@ -167,7 +165,7 @@ impl Transport {
     }
 
     /// The error of a call whose time has run out without a response from these nodes.
-    pub(crate) fn timed_out(&self, nodes: &[impl AsRef<str>], why: String) -> Error {
+    pub(crate) fn timed_out(&self, nodes: &[impl AsRef<str>], why: Reason) -> Error {
         if nodes.iter().all(|node| self.pool.connector.is_unreachable(node.as_ref())) {
             Error::Unreachable { why }
         } else {
@@ -215,7 +213,7 @@ impl Transport {
         let exchange = async {
             let (parts, body) = self.begin(node, raw, give_up).await?.into_parts();
             let body = Limited::new(body, MAX_REPLY_BYTES).collect().await;
-            let body = body.map_err(|error| SendError::Broken(root_cause(error.as_ref())))?;
+            let body = body.map_err(|error| SendError::Broken(Reason::of_connection(error.as_ref())))?;
             Ok(Response::from_parts(parts, body.to_bytes()))
         };
         timeout_at(deadline, exchange).await.unwrap_or(Err(SendError::TimedOut))
@@ -269,8 +267,8 @@ impl Transport {
             }
         };
         let response = result.map_err(|error| match error.is_connect() {
-            true => SendError::NotSent(root_cause(&error)),
-            false => SendError::Broken(root_cause(&error)),
+            true => SendError::NotSent(Reason::of_connection(&error)),
+            false => SendError::Broken(Reason::of_connection(&error)),
         })?;
 
         if let Some(Authorization::Password(password)) = &self.authorization {
@@ -303,10 +301,5 @@ fn build(node: &str, raw: &RawRequest) -> Result<Request<Full<Bytes>>, SendError
     for (name, value) in &raw.headers {
         request = request.header(*name, value);
     }
-    request.body(Full::new(raw.body.clone())).map_err(|error| SendError::NotSent(error.to_string()))
-}
-
-/// The innermost cause of an error: "Connection refused" says more than "client error (Connect)".
-pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    ConnectFault::describe(error)
+    request.body(Full::new(raw.body.clone())).map_err(|error| SendError::NotSent(error.to_string().into()))
 }

@@ -23,8 +23,8 @@ use crate::requests::Deadline;
 use crate::rows::Row;
 use crate::sse::{Event, Parser};
 use crate::target::Target;
-use crate::transport::{OVERDUE, RawRequest, SendError, Transport, root_cause};
-use crate::{Change, Client, Error, KeyRange, ReadOptions};
+use crate::transport::{OVERDUE, RawRequest, SendError, Transport};
+use crate::{Change, Client, Error, KeyRange, ReadOptions, Reason};
 
 /// A node sends at least an empty event every 10 s. A node that is silent for longer has lost this connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -162,12 +162,6 @@ impl Watch {
         self.reconnect_timeout = timeout;
     }
 
-    /// The former name of [`Self::set_reconnect_timeout`].
-    #[deprecated(since = "0.5.0", note = "renamed to `set_reconnect_timeout`")]
-    pub fn set_patience(&mut self, timeout: Duration) {
-        self.set_reconnect_timeout(timeout);
-    }
-
     /// All changes up to this revision have been returned. A new watch after this revision continues exactly
     /// here, also in another process.
     pub fn revision(&self) -> u64 {
@@ -191,7 +185,7 @@ impl Watch {
                         self.reconnect_deadline =
                             Some(Deadline::after(self.reconnect_timeout.saturating_sub(OVERDUE)));
                     }
-                    self.fail_over(Error::Timeout { why }).await?;
+                    self.fail_over(Error::Timeout { why: why.into() }).await?;
                     continue;
                 }
             };
@@ -276,7 +270,7 @@ impl Watch {
 
         let endpoints = self.client.endpoints();
         let Ok(Some(Ok(opened))) = opened else {
-            let why = SendError::TimedOut.why(&endpoints[self.node]);
+            let why = Reason::silence_of(&endpoints[self.node]);
             return Ok(Err(Retryable(self.client.inner.transport.timed_out(endpoints, why))));
         };
         let node = &endpoints[opened.node];
@@ -336,7 +330,8 @@ impl Stream {
             };
             let frame = frame.map_err(|_| "the node is silent".to_owned())?;
             let frame = frame.ok_or_else(|| "the node has ended the watch".to_owned())?;
-            let frame = frame.map_err(|error| format!("the connection broke: {}", root_cause(&error)))?;
+            let frame =
+                frame.map_err(|error| format!("the connection broke: {}", Reason::of_connection(&error)))?;
             self.heard_at = Instant::now();
             if let Ok(data) = frame.into_data()
                 && !self.parser.add(&data)

@@ -1,23 +1,20 @@
 //! Recognises the errors that reach the client only as text.
 //!
-//! etcd's gateway has one code for many causes, and [`crate::Error`] cannot gain variants. Released clients look for
-//! these words too, so they are part of the protocol. `tests/it/released/wire_text.rs` holds the nodes to them.
+//! etcd's gateway has one code for many causes, so these words are part of the protocol.
+//! `tests/it/released/wire_text.rs` holds the nodes to them.
 
-use crate::Error;
+use crate::{Cause, Reason};
 
-/// Whether a user who has logged in lacks a permission, so that another login would not help.
-pub fn is_permission_denied(message: &str) -> bool {
-    message.contains("permission denied")
-}
-
-/// Whether a write was refused because the leader's disk has no room for it.
-pub fn is_disk_full(error: &Error) -> bool {
-    match error {
-        Error::Refused { message, .. } => message == "Disk full",
-        // The words of etcd's gateway.
-        Error::Invalid { message, .. } => message == "mvcc: database space exceeded",
-        _ => false,
-    }
+/// The reason for a node's refusal.
+pub fn reason_of(message: String) -> Reason {
+    let cause = match message.as_str() {
+        // The second one has the words of etcd's gateway.
+        "Disk full" | "mvcc: database space exceeded" => Some(Cause::DiskFull),
+        "This port speaks TLS" => Some(Cause::NeedsTls),
+        text if text.contains("permission denied") => Some(Cause::PermissionDenied),
+        _ => None,
+    };
+    Reason::new(message, cause)
 }
 
 /// Whether the node leads without a majority, or follows no leader.

@@ -24,8 +24,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bellwether_base::types::{Ack, DefaultConsistency, ElectionPolicy, MemberName};
-use bellwether_raft::timing::Timing;
-use bellwether_wal::LogOptions;
 
 pub use bellwether_base::env::jwt::JwtConfig;
 pub use bellwether_base::env::tls::{Certificates, TlsConfig, TlsVersion};
@@ -162,11 +160,9 @@ pub struct Config {
     pub replication_delay: Duration,
     /// `LAB`: true if clients may cause network faults through the API.
     pub lab: bool,
-    /// The newest format of log entries that this node claims to read. Tests use it to act as an older
+    /// The newest format of log entries that this node claims to read. Tests use it to act as another
     /// version.
     pub newest_format: u32,
-    /// The newest format that a member reads, as long as the member has not reported one.
-    pub silent_format: u32,
     /// Variables of the process that have the name of a setting, but lack the prefix and have no effect.
     pub ignored_variables: Vec<String>,
     /// The control socket of the `up` that runs this node.
@@ -180,13 +176,11 @@ impl Config {
     }
 
     /// Whether this node may become a member under a name that the cluster does not know yet.
-    #[doc(hidden)]
     pub fn may_be_new(&self) -> bool {
         self.joins || self.pod.is_some()
     }
 
     /// Whether `PORT` accepts connections only from this machine.
-    #[doc(hidden)]
     pub fn listens_on_loopback(&self) -> bool {
         self.listen.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
@@ -206,23 +200,5 @@ impl Config {
             host => host.to_owned(),
         };
         self.advertise_url.clone().unwrap_or_else(|| self.url(&host, self.port))
-    }
-}
-
-impl From<&Config> for LogOptions {
-    fn from(config: &Config) -> Self {
-        Self {
-            segment_bytes: config.log_segment_bytes,
-            cache_bytes: config.memory.log_cache_bytes,
-            reserve_bytes: config.min_free_bytes,
-        }
-    }
-}
-
-impl From<&Config> for Timing {
-    /// The timing of a node that has not measured any RTT yet.
-    fn from(config: &Config) -> Self {
-        let Config { heartbeat, election_timeout, election_timeout_is_fixed: is_fixed, .. } = *config;
-        Self { heartbeat, election_timeout, is_fixed, round_trip: Duration::ZERO }.at(None)
     }
 }

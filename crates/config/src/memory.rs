@@ -102,7 +102,6 @@ impl Memory {
 
     /// The memory that the key index may take before the leader compacts early. `limit` is that of the container or
     /// the machine, and `peak_live_bytes` the most that existing keys have taken.
-    #[doc(hidden)]
     pub fn index_bytes(limit: u64, peak_live_bytes: u64) -> u64 {
         // Logins and full buffers need more than an idle node. And one that installs a snapshot has two indexes.
         let share = limit.saturating_sub(MIN_LIMIT_BYTES as u64) / 3;

@@ -162,7 +162,7 @@ pub struct Settings {
 
     /// The number of threads that serve clients, in addition to the thread for consensus. With 0, one
     /// thread does everything [default: one per remaining CPU, at least 1]
-    #[arg(long, alias = "worker-threads", env = "BELLWETHER_SERVING_THREADS", value_name = "N")]
+    #[arg(long, env = "BELLWETHER_SERVING_THREADS", value_name = "N")]
     pub serving_threads: Option<usize>,
 
     /// The size of a log file. When it is reached, the log continues in a new file

@@ -34,35 +34,6 @@ const PACKAGED_PREFIX: &str = "BELLWETHER_DEFAULT_";
 /// Variables that also work without the prefix: the three of the course chapter, and those of a node's data
 /// and address.
 const UNPREFIXED: [&str; 6] = ["NODE_ID", "PORT", "PEERS", "DATA_DIR", "LISTEN", "ADVERTISE_URL"];
-/// The other settings of the first version, which had no prefix. They still work, with a warning. An invalid
-/// value is ignored, because such a variable may belong to another program.
-const DEPRECATED: [&str; 23] = [
-    "ELECTION",
-    "ACK",
-    "HEARTBEAT_MS",
-    "ELECTION_TIMEOUT_MS",
-    "EARLY_ELECTION",
-    "REQUEST_TIMEOUT_MS",
-    "WORKER_THREADS",
-    "LOG_SEGMENT_BYTES",
-    "LOG_KEEP_ENTRIES",
-    "LOG_MAX_BYTES",
-    "SNAPSHOT_EVERY_ENTRIES",
-    "READ_CACHE_BYTES",
-    "MAX_INFLIGHT_REQUESTS",
-    "MAX_CONNECTIONS",
-    "MIN_FREE_BYTES",
-    "HASH_CHECK_INTERVAL_MS",
-    "HISTORY_AGE_MS",
-    "HISTORY_REVISIONS",
-    "REPLICATION_DELAY_MS",
-    "LAB",
-    "LOG_FORMAT",
-    "LOG_LEVEL",
-    "LOG_TIME",
-];
-/// Settings of earlier versions that have another name now.
-const RENAMED: [(&str, &str); 1] = [("worker-threads", "serving-threads")];
 /// Variables that other commands read, or set for the commands that they run.
 const CLIENT_VARIABLES: [&str; 16] = [
     "BELLWETHER_ENDPOINT",
@@ -107,8 +78,6 @@ pub struct WrittenSettings {
     /// The defaults of a package.
     packaged: BTreeMap<String, WrittenValue>,
     problems: Vec<Problem>,
-    /// Warnings about variables without the prefix.
-    outdated: Vec<String>,
     /// Variables that would be settings if they had the prefix.
     ignored: Vec<String>,
 }
@@ -165,7 +134,7 @@ impl WrittenSettings {
                 self.packaged.insert(flag_of(packaged), value);
             } else if let Some(flag) = known.get(name) {
                 self.add(flag, text, Source::Named(name.to_owned()));
-            } else if UNPREFIXED.contains(&name) || DEPRECATED.contains(&name) {
+            } else if UNPREFIXED.contains(&name) {
                 unprefixed.push((name.to_owned(), text));
             } else if known.contains_key(&format!("{PREFIX}{name}")) {
                 self.ignored.push(name.to_owned());
@@ -174,21 +143,9 @@ impl WrittenSettings {
                 self.problems.push(Problem::new(name, format!("unknown setting{hint}")));
             }
         }
+        // These come last, because the same variable with the prefix wins.
         for (name, text) in unprefixed {
-            let flag = flag_of(&name);
-            let flag = RENAMED.iter().find(|(old, _)| *old == flag).map_or(flag.as_str(), |(_, new)| *new);
-            if DEPRECATED.contains(&name.as_str()) {
-                let new = format!("{PREFIX}{}", name_of(flag));
-                // The first version had no units, so a value with one is meant for another program.
-                let has_unit = (name.ends_with("_MS") || name.ends_with("_BYTES"))
-                    && text.as_encoded_bytes().last().is_some_and(u8::is_ascii_alphabetic);
-                if has_unit || argument_for(flag, &text).is_err() {
-                    self.outdated.push(format!("{name} is ignored: {text:?} is not valid for {new}"));
-                    continue;
-                }
-                self.outdated.push(format!("{name} is now called {new}"));
-            }
-            self.add(flag, text, Source::Named(name));
+            self.add(&flag_of(&name), text, Source::Named(name));
         }
     }
 
@@ -200,11 +157,6 @@ impl WrittenSettings {
         let mut written = Self::default();
         written.add_environment([(name.to_owned(), text.to_owned())]);
         !written.problems.is_empty()
-    }
-
-    /// One line about the variables that have another name now, if there are any.
-    pub fn outdated(&self) -> Option<String> {
-        (!self.outdated.is_empty()).then(|| self.outdated.join("; "))
     }
 
     /// The variables that lack the prefix, unless their setting has a value from elsewhere, as after
@@ -474,36 +426,16 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_the_first_version_work_without_a_prefix() {
-        let variables = [
-            ("NODE_ID", "node-7"),
-            ("PORT", "7"),
-            ("DATA_DIR", "/old/place"),
-            ("LAB", "true"),
-            ("ACK", "no such thing"),
-        ];
+    fn only_the_chapters_variables_work_without_a_prefix() {
+        let variables = [("NODE_ID", "node-7"), ("PORT", "7"), ("DATA_DIR", "/place"), ("ACK", "leader")];
         let (_, config) = resolve(&[], &variables).expect("valid");
-        assert_eq!((config.name.as_str(), config.port, config.lab), ("node-7", 7, true));
-        assert_eq!(
-            config.ack,
-            bellwether_base::types::Ack::Quorum,
-            "such a value belongs to another program"
-        );
-        assert_eq!(config.data_dir, Path::new("/old/place"));
+        assert_eq!((config.name.as_str(), config.port), ("node-7", 7));
+        assert_eq!(config.data_dir, Path::new("/place"));
+        assert_eq!(config.ack, bellwether_base::types::Ack::Quorum);
+        assert_eq!(config.ignored_variables, ["ACK"]);
+
         let (_, config) = resolve(&[], &[("PORT", "7"), ("BELLWETHER_PORT", "8")]).expect("valid");
         assert_eq!(config.port, 8);
-    }
-
-    #[test]
-    fn every_variable_of_the_first_version_is_a_setting() {
-        for name in UNPREFIXED.into_iter().chain(DEPRECATED) {
-            let flag = flag_of(name);
-            let flag = RENAMED.iter().find(|(old, _)| *old == flag).map_or(flag.as_str(), |(_, new)| *new);
-            assert!(by_variable().values().any(|known| known == flag), "{name}");
-        }
-        assert_eq!(resolve(&["--worker-threads=2"], &[]).expect("valid").0.serving_threads, Some(2));
-        let (settings, _) = resolve(&[], &[("HISTORY_AGE_MS", "0"), ("WORKER_THREADS", "3")]).expect("valid");
-        assert_eq!((settings.history_age_ms, settings.serving_threads), (Some(0), Some(3)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{AuthToken, ChosenBy, Config, Listeners, Memory, Settings, TlsConfig};
-use bellwether_base::proto::{BATCH_FORMAT, FIRST_FORMAT};
+use bellwether_base::proto::BATCH_FORMAT;
 use bellwether_base::types::MemberName;
 
 /// The default directory for data: below the current directory, where users find it again.
@@ -287,7 +287,6 @@ impl Settings {
             replication_delay: Duration::from_millis(self.replication_delay_ms),
             lab: self.lab,
             newest_format: BATCH_FORMAT,
-            silent_format: FIRST_FORMAT,
             ignored_variables: Vec::new(),
             supervisor: None,
         }
@@ -419,7 +418,7 @@ pub fn parse_node_url(text: &str) -> Result<String, String> {
 /// everything else.
 fn log_filter(text: &str) -> Result<(), String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
-    let fix = "use error, warn, info, debug or trace, or directives such as info,bellwether::node=debug";
+    let fix = "use error, warn, info, debug or trace, or directives such as info,bellwether_node=debug";
     for part in text.split(',').map(str::trim) {
         if !part.contains('=') && !LEVELS.contains(&part.to_ascii_lowercase().as_str()) {
             return Err(format!("{part:?} is not a log level; {fix}"));
@@ -576,6 +575,6 @@ mod tests {
         settings(&["--port", "0"]).validate().expect("any free port");
         settings(&["--heartbeat-ms", "175"]).validate().expect("just half");
         settings(&["--advertise-url", ""]).validate().expect("empty means none");
-        settings(&["--log-level", "warn,bellwether::node=trace"]).validate().expect("directives");
+        settings(&["--log-level", "warn,bellwether_node=trace"]).validate().expect("directives");
     }
 }

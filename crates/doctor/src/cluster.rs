@@ -96,7 +96,7 @@ impl<'a> Cluster<'a> {
             |seen: &Member| matches!(seen.refusal, Some(Refusal::OtherSecret | Refusal::Certificate));
         let runs =
             self.facts_of(member).is_some() || self.is_wiped(member) || self.views_of(member).any(refuses);
-        !self.is_reachable(member) && !runs && !self.survey.outdated.contains(&member.node_id)
+        !self.is_reachable(member) && !runs
     }
 
     /// Whether the member has a fault of its own that keeps it from answering the others.

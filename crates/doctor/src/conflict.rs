@@ -42,8 +42,6 @@ pub struct Side {
     pub neighbour: Option<Neighbour>,
     pub is_rolled_back: bool,
     pub is_restored: bool,
-    /// Its nodes run a version that neither yields to another history nor obeys `bellwether resolve`.
-    pub is_older_version: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -186,7 +184,6 @@ impl Side {
             time.map(|time| format!("newest write at {}", time.format("%Y-%m-%d %H:%M:%S UTC"))),
             self.is_restored.then(|| "restored from a backup".to_owned()),
             (self.is_restored && time.is_none()).then(|| "no write since".to_owned()),
-            self.is_older_version.then(|| "an older version".to_owned()),
             self.is_rolled_back.then(|| "rolled back".to_owned()),
             self.is_serving.then(|| "serving".to_owned()),
             self.is_silent.then(|| "not answering".to_owned()),

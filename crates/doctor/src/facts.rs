@@ -15,14 +15,10 @@ use crate::stale::StaleSettings;
 #[serde(rename_all = "camelCase", default)]
 pub struct Survey {
     pub facts: Vec<Facts>,
-    /// The names of nodes that run a version without `/v1/facts`.
-    pub outdated: Vec<String>,
     pub unanswered: Vec<Unanswered>,
     /// The endpoints that the user has named, and that the client cannot use.
     #[serde(skip)]
     pub unusable: Vec<Unanswered>,
-    /// Every node was asked for a [`Probe`].
-    pub probed: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

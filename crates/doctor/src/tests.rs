@@ -126,13 +126,9 @@ fn a_member_is_down_only_if_the_others_cannot_reach_it_either() {
 #[test]
 fn an_older_member_is_named_and_still_counts() {
     let mut survey = healthy(3);
-    survey.facts.pop();
-    survey.outdated.push("node-3".to_owned());
+    survey.facts[2].version = "0.3.0".to_owned();
     survey.facts[0].members[2].version = Some("0.3.0".to_owned());
-    assert_eq!(
-        found(&survey),
-        [Cause::Versions, Cause::NotExamined].map(|cause| (cause, "node-3".to_owned()))
-    );
+    assert_eq!(found(&survey), [(Cause::Versions, "node-3".to_owned())]);
     assert_eq!(diagnose(&survey, &[]).failures_tolerated, Some(1));
 }
 

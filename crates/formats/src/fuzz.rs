@@ -44,7 +44,8 @@ fn an_imported_file_gives_valid_values_or_is_refused() {
 
     bellwether_fuzz::explore_from(&samples, |input| {
         let [format, options, file @ ..] = input else { return };
-        let Ok(text) = decode_file(file) else { return };
+        let Ok(text) = decode(file) else { return };
+        let text = &*text;
         let (format, options) = (formats[usize::from(*format) % formats.len()], usize::from(*options));
         let objects = [Objects::Split, Objects::KeepNames, Objects::Whole][options % 3];
         let document = Some(options / 3 % 4).filter(|number| *number > 0);

@@ -7,7 +7,7 @@
 
 use bellwether_client::{Key, Value};
 
-use super::{FileFormat, Writer, json, read, typed};
+use super::{FileFormat, Objects, Writer, json, read, typed};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Kinds {
@@ -74,7 +74,7 @@ fn is_unedited(format: FileFormat, in_file: &Value, present: &Value) -> bool {
     let (mut writer, mut text) = (Writer::new(format, true), String::new());
     let written = writer.add(&Key::from("A"), present, None, &mut text);
     writer.end(&mut text);
-    let entries = written.ok().and_then(|()| read(format.as_written(), &text, true).ok());
+    let entries = written.ok().and_then(|()| read(format.as_written(), &text, Objects::Whole).ok());
     entries.is_some_and(|entries| matches!(&entries[..], [entry] if entry.value == *in_file))
 }
 
@@ -103,7 +103,7 @@ mod tests {
                 let (mut writer, mut text) = (Writer::new(format, false), String::new());
                 writer.add(&Key::from("DB"), &value, None, &mut text).expect("written");
                 writer.end(&mut text);
-                let in_file = read(format, &text, false).expect("read").remove(0).value;
+                let in_file = read(format, &text, Objects::Split).expect("read").remove(0).value;
                 assert_eq!(
                     Kinds { format: Some(format), is_raw: false }.resolve(&in_file, Some(&value)),
                     value,

@@ -33,7 +33,6 @@ use std::borrow::Cow;
 use std::io::BufRead;
 use std::path::Path;
 
-use bellwether_base::text::has_utf16_bom;
 use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
@@ -117,32 +116,12 @@ impl Entry {
 }
 
 /// The text of a file. An error names the line and the encoding.
-pub fn decode_file(bytes: &[u8]) -> Result<&str, String> {
-    decode(bytes).map_err(|why| {
-        let valid = std::str::from_utf8(bytes).map_or_else(|error| error.valid_up_to(), str::len);
-        let before = bytes[..valid].iter().take_while(|byte| **byte != 0);
-        format!("line {}: {why}", before.filter(|byte| **byte == b'\n').count() + 1)
-    })
-}
-
-/// The text of a file or a line. An error names the encoding.
-pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
-    // No format allows a zero byte, and most UTF-16 has many.
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !bytes.contains(&0) => Ok(text.strip_prefix('\u{feff}').unwrap_or(text)),
-        _ if has_utf16_bom(bytes) => Err("it is UTF-16 with missing bytes"),
-        _ if bytes.contains(&0) => Err("it seems to be UTF-16 without a byte-order mark; save it as UTF-8"),
-        _ => Err("it is not UTF-8; save it as UTF-8"),
-    }
-}
-
-pub fn begins_like_json(bytes: &[u8]) -> bool {
-    decode(bytes).is_ok_and(|text| text.trim_start().starts_with('{'))
-}
-
-/// Reads all keys of a file. An error names the line.
-pub fn read(format: FileFormat, text: &str, is_flat: bool) -> Result<Vec<Entry>, String> {
-    read_with(format, text, if is_flat { Objects::Whole } else { Objects::Split })
+pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+    let text = bellwether_base::text::decode(bytes)?;
+    // No format allows a zero byte, and names with them would look right in a terminal.
+    let Some((before, _)) = text.split_once('\0') else { return Ok(text) };
+    let line = before.matches('\n').count() + 1;
+    Err(format!("line {line}: it has a zero byte, like UTF-16 without a byte-order mark; save it as UTF-8"))
 }
 
 /// The way in which the objects of a JSON or YAML file become keys.
@@ -156,7 +135,14 @@ pub enum Objects {
     Whole,
 }
 
-pub fn read_with(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
+impl Objects {
+    fn of(is_flat: bool) -> Self {
+        if is_flat { Self::Whole } else { Self::Split }
+    }
+}
+
+/// Reads all keys of a file. An error names the line.
+pub fn read(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
     read_document(format, text, objects, None, &mut |_| false)
 }
 
@@ -208,7 +194,8 @@ pub fn read_lines(from: impl BufRead) -> impl Iterator<Item = Result<Entry, Stri
 }
 
 fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
-    let text = decode(bytes)?.trim();
+    let decoded = decode(bytes).map_err(|why| why.replacen("line 1: ", "", 1))?;
+    let text = decoded.trim();
     if text.is_empty() {
         return Ok(None);
     }
@@ -280,7 +267,7 @@ mod tests {
     }
 
     fn read_back(format: FileFormat, is_flat: bool, text: &str) -> BTreeMap<String, Value> {
-        let entries = read(format, text, is_flat).unwrap_or_else(|why| panic!("{why}:\n{text}"));
+        let entries = read(format, text, Objects::of(is_flat)).unwrap_or_else(|why| panic!("{why}:\n{text}"));
         entries.into_iter().map(|entry| (entry.key, entry.value)).collect()
     }
 
@@ -368,7 +355,7 @@ mod tests {
             (FileFormat::Env, "A=1\nB"),
             (FileFormat::Env, "A=1\nB=\"x\nC=1"),
         ] {
-            let why = read(format, text, false).expect_err(text);
+            let why = read(format, text, Objects::Split).expect_err(text);
             assert!(why.contains("line 2"), "{why}");
         }
     }
@@ -398,9 +385,9 @@ mod tests {
 
     #[test]
     fn the_encoding_of_a_file_is_named() {
-        assert_eq!(decode("\u{feff}é".as_bytes()), Ok("é"));
+        assert_eq!(decode("\u{feff}é".as_bytes()).as_deref(), Ok("é"));
         for (bytes, encoding) in
-            [(&b"a\0=\0"[..], "byte-order mark"), (b"\xff\xfea", "missing bytes"), (b"\xe9", "not UTF-8")]
+            [(&b"a\0=\0"[..], "byte-order mark"), (b"\xff\xfea", "not UTF-16LE"), (b"\xe9", "not UTF-8")]
         {
             assert!(decode(bytes).expect_err(encoding).contains(encoding));
         }
@@ -471,7 +458,7 @@ mod tests {
                 for (key, value) in &keys {
                     losses.check(&Key::from(key.as_str()), &Key::from(key.as_str()), value);
                 }
-                let read = decode_file(text.as_bytes()).and_then(|text| read(format, text, is_flat));
+                let read = decode(text.as_bytes()).and_then(|text| read(format, &text, Objects::of(is_flat)));
                 let back =
                     read.map(|entries| entries.into_iter().map(|entry| (entry.key, entry.value)).collect());
                 let comes_back = back.is_ok_and(|back| is_same(&keys, &back));

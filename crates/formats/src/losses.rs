@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bellwether_client::{Key, Value};
 
-use super::{FileFormat, Objects, Writer, json, read, read_with};
+use super::{FileFormat, Objects, Writer, json, read};
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text;
 
@@ -56,7 +56,7 @@ impl Losses {
         let (mut writer, mut text) = (Writer::new(self.format, self.is_flat), String::new());
         let written = writer.add(name, value, None, &mut text);
         writer.end(&mut text);
-        let (Ok(()), Ok(entries)) = (written, read(self.format, &text, self.is_flat)) else {
+        let (Ok(()), Ok(entries)) = (written, read(self.format, &text, Objects::of(self.is_flat))) else {
             return vec![Loss::Refused];
         };
 
@@ -64,7 +64,7 @@ impl Losses {
         let entry = match &entries[..] {
             [entry] if !is_nested || *name == entry.key.as_str() => entry,
             _ => {
-                let kept = read_with(self.format, &text, Objects::KeepNames).unwrap_or_default();
+                let kept = read(self.format, &text, Objects::KeepNames).unwrap_or_default();
                 let is_kept = !self.is_flat && matches!(&kept[..], [entry] if *name == entry.key.as_str());
                 return vec![if is_kept { Loss::SplitName } else { Loss::Split }];
             }

@@ -1,26 +1,13 @@
 //! Java's `.properties` files, as Spring uses them. Names keep their dots, so `server.port=80` is the key
 //! `server.port`.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::nested::duplicate_name;
-use super::{Entry, decode_file, no_such_document, typed};
+use super::{Entry, no_such_document, typed};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
-
-/// Like Java, takes a file for ISO 8859-1 if it is not UTF-8.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    // That encoding has only control characters there, so such bytes are from Windows-1252 or from broken UTF-8.
-    let is_latin_1 = !bytes.iter().any(|byte| matches!(byte, 0 | 0x80..0xa0));
-    // Two encodings in one file: its letters in UTF-8 would become two each.
-    let has_utf_8 = bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii());
-    match decode_file(bytes) {
-        Err(_) if is_latin_1 && !has_utf_8 => Ok(bytes.iter().copied().map(char::from).collect()),
-        decoded => decoded.map(Cow::from),
-    }
-}
 
 /// The line of a key. It has only ASCII, so that it means the same in both encodings.
 pub fn line(key: &str, text: &str) -> String {
@@ -151,14 +138,6 @@ mod tests {
             r#"text "é😀\n\"q\" ""#,
         ];
         assert_eq!(pairs, expected);
-    }
-
-    #[test]
-    fn a_file_that_is_not_utf_8_is_latin_1_unless_that_is_unlikely() {
-        assert_eq!(decode(b"a=Gr\xfc\xdfe").as_deref(), Ok("a=Grüße"));
-        for bytes in [&b"a=5 \x80"[..], b"a=\xc3\xa9\nb=\xe9"] {
-            assert!(decode(bytes).expect_err("ambiguous").contains("not UTF-8"));
-        }
     }
 
     #[test]

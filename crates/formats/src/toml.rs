@@ -81,12 +81,12 @@ impl Json {
 
 #[cfg(test)]
 mod tests {
-    use crate::{FileFormat, read};
+    use crate::{FileFormat, Objects, read};
 
     #[test]
     fn tables_become_keys_and_numbers_keep_their_digits() {
         let text = "a = 0xff\r\nb.c = +1_0.50\n\n[d]\n'e f' = 'x\\y'\ng = [1, {h = true}]\ni = 1979-05-27\nj = -inf\n[k]\n";
-        let entries = read(FileFormat::Toml, text, false).expect("valid");
+        let entries = read(FileFormat::Toml, text, Objects::Split).expect("valid");
         let found: Vec<_> =
             entries.iter().map(|it| (&*it.key, it.value.to_json().0.into_owned(), it.line)).collect();
         let expected = [
@@ -107,7 +107,7 @@ mod tests {
         for text in
             ["a = 1\nb = x", "a = 1\na = 2", "a = 1\nb = 9999999999999999999999999999999999999999", &deep]
         {
-            let why = read(FileFormat::Toml, text, false).expect_err("invalid");
+            let why = read(FileFormat::Toml, text, Objects::Split).expect_err("invalid");
             assert!(why.starts_with("line 2: "), "{why}");
         }
     }

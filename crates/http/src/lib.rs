@@ -25,6 +25,7 @@ mod relay;
 mod reply;
 mod request;
 pub mod routes;
+pub mod web;
 #[cfg(test)]
 mod write_tests;
 
@@ -40,10 +41,8 @@ use bellwether_api::{FromSocket, RequestBody};
 pub use bellwether_base::at;
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
-#[doc(hidden)]
 pub use bellwether_base::text::part_end;
 use bellwether_node::Session;
-pub use bellwether_web as web;
 use dispatch::Dispatcher;
 use event_source::EventSource;
 pub use handlers::keys::txn::validate_txn;
@@ -52,7 +51,6 @@ pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;
 use reply::error::ApiError;
 use reply::memory::Budget;
-pub use reply::value::strip_bom;
 pub use reply::value::{excerpt, excerpts, parse_json, show};
 use request::{Shared, media};
 use routes::{KEY_PREFIX, RouteMatch};
@@ -93,14 +91,6 @@ impl Api {
     #[must_use]
     pub fn on(&self, remote: &Arc<Remote>) -> Self {
         Self { dispatcher: self.dispatcher.clone(), remote: Some(remote.clone()) }
-    }
-
-    /// This API alone, as the fallback of a router.
-    // No node calls this. Unless it is inline, this crate compiles every handler for it.
-    #[inline]
-    pub fn router(&self) -> axum::Router {
-        let api = self.clone();
-        axum::Router::new().fallback(async move |request: Request<Body>| api.dispatch(request).await)
     }
 
     /// Whether the request is for a key. These requests are so frequent that they should go to

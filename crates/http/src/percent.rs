@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, percent_decode_str, percent_encode};
 
 /// Percent-encodes the name of a lock or an election, for a URL in an error hint.
 pub fn encode_path(name: &[u8]) -> PercentEncode<'_> {
@@ -19,25 +19,16 @@ pub fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, str>, &'static 
     if !text.as_bytes().iter().any(special) {
         return Ok(Cow::Borrowed(text));
     }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes().iter();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => {
-                let digits = rest.next().and_then(hex).zip(rest.next().and_then(hex));
-                let (high, low) =
-                    digits.ok_or("a % must be followed by two hexadecimal digits (a literal % is %25)")?;
-                high << 4 | low
-            }
-            b'+' if plus_is_space => b' ',
-            other => *other,
-        });
-    }
-    String::from_utf8(bytes).map(Cow::Owned).map_err(|_| "the decoded bytes are not valid UTF-8")
-}
 
-fn hex(digit: &u8) -> Option<u8> {
-    (*digit as char).to_digit(16).and_then(|value| u8::try_from(value).ok())
+    // The library would keep such a % as it is.
+    let has_digits = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(has_digits) {
+        return Err("a % must be followed by two hexadecimal digits (a literal % is %25)");
+    }
+    let spaced: Cow<'_, str> = if plus_is_space { text.replace('+', " ").into() } else { text.into() };
+    let decoded =
+        percent_decode_str(&spaced).decode_utf8().map_err(|_| "the decoded bytes are not valid UTF-8")?;
+    Ok(decoded.into_owned().into())
 }
 
 #[cfg(test)]

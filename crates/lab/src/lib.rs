@@ -13,7 +13,6 @@ mod campaign;
 pub mod cluster;
 mod election;
 pub mod explain;
-pub mod grade;
 pub mod grader;
 pub mod player;
 pub mod record;
@@ -40,10 +39,6 @@ use self::two_leaders::Comparison;
 use self::workload::Workload;
 
 pub use bellwether_lessons as lessons;
-
-// The names in released versions.
-#[deprecated(since = "0.5.0", note = "renamed to `Lab`")]
-pub use Lab as Laboratory;
 
 /// The parts that `up --lab` runs in addition to its nodes.
 pub struct Lab {
@@ -86,13 +81,8 @@ impl Command {
 }
 
 impl Lab {
-    /// Like [`Lab::start_under`], for nodes with the default election policy.
-    pub fn start(socket: &Path, client: Client) -> Self {
-        Self::start_under(socket, client, ElectionPolicy::default())
-    }
-
     /// `socket` is the control socket of the `up` that runs the nodes, and `election` their policy.
-    pub fn start_under(socket: &Path, client: Client, election: ElectionPolicy) -> Self {
+    pub fn start(socket: &Path, client: Client, election: ElectionPolicy) -> Self {
         let (workload, working) = Workload::start(client.clone());
         let election = Arc::new(ElectionSwitch::new(socket.to_owned(), client.clone(), election));
         let player = Player::new(socket.to_owned(), client, workload.clone());
@@ -122,7 +112,7 @@ impl Lab {
                 Some(played) => played,
                 None => {
                     let played = match order {
-                        Command::Step(step) => playing.player.play_and_explain(&step).await,
+                        Command::Step(step) => playing.player.play(&step).await,
                         Command::Election(lesson) => election.switch(lesson.as_ref()).await,
                     };
                     playing.played.push_front((what, played.clone()));

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bellwether_base::env::supervisor::{self, Done, NodeAction, ProcessState};
-use bellwether_client::{Ack, Client, NodeStatus};
+use bellwether_client::internal::NodeStatus;
+use bellwether_client::{Ack, Client};
 use http::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -39,8 +40,6 @@ pub struct Player {
 
 /// The events of a step, or the reason why it did not have an expected result.
 pub type Explained = Result<Vec<Event>, String>;
-/// The events of a step as lines of text, or the reason for its failure.
-pub type Played = Result<Vec<String>, String>;
 
 /// Each request and its response follow the sentence that explains them.
 pub(crate) fn lines(events: Vec<Event>) -> Vec<String> {
@@ -88,12 +87,7 @@ impl Player {
         self.roles.clone()
     }
 
-    /// Like [`Player::play_and_explain`], with one line of text for each event and each request.
-    pub async fn play(&mut self, step: &LessonStep) -> Played {
-        self.play_and_explain(step).await.map(lines)
-    }
-
-    pub async fn play_and_explain(&mut self, step: &LessonStep) -> Explained {
+    pub async fn play(&mut self, step: &LessonStep) -> Explained {
         // The leader may have changed since the last step, and such an election is not a result of this one.
         let reports_leader = step.expect.iter().any(|expect| matches!(expect, Expect::Leader(_)));
         let before = match reports_leader && !step.acts.is_empty() {

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bellwether_base::env::supervisor::{self, NodeAction, NodeProcess, ProcessState};
-use bellwether_client::{Client, NodeStatus};
+use bellwether_client::Client;
+use bellwether_client::internal::NodeStatus;
 use parking_lot::Mutex;
 
 use crate::lessons::LessonStep;

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bellwether_client::{Client, Condition, Error, NodeStatus, WriteOptions};
+use bellwether_client::internal::NodeStatus;
+use bellwether_client::{Client, Condition, Error, WriteOptions};
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

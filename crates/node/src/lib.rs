@@ -24,6 +24,7 @@
 //! and has no process-wide state.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+pub mod config;
 mod data_dir;
 mod event_log;
 mod health;
@@ -98,7 +99,6 @@ pub use self::session::{Caller, RoleStatus, Session, Status};
 pub use self::watch::{CreatedWatch, Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec};
 pub use self::writes::formats::LogFormats;
 pub use bellwether_bolt::ReadAt;
-pub use bellwether_config as config;
 pub use bellwether_raft::ENGINE_LOG_TARGET;
 pub use bellwether_store::{
     BackupFile, ChangePage, HashCheck, IncrementalChanges, Restored, RevisionTime, queue_of,
@@ -163,17 +163,13 @@ impl Node {
     }
 
     /// The gRPC service that other members call. Its type is hidden, so that it is compiled with this crate.
-    pub fn peer_service(&self) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
-        self.peer_service_with(None)
-    }
-
-    /// Like [`Node::peer_service`]. `relayed` answers the requests that other members pass on for their clients.
-    pub fn peer_service_with(
+    /// `relayed` answers the requests that other members pass on for their clients.
+    pub fn peer_service(
         &self,
-        relayed: Option<RelayHandler>,
+        relayed: RelayHandler,
     ) -> BoxCloneSyncService<Request<Body>, Response<Body>, Infallible> {
         let Shared { local, guard, running, world, .. } = &*self.shared;
-        let relayed = relayed.map(|handler| (handler, world.threads.clone()));
+        let relayed = (relayed, world.threads.clone());
         BoxCloneSyncService::new(
             PeerService { local: local.clone(), guard: guard.clone(), running: running.clone(), relayed }
                 .server(),

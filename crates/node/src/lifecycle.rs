@@ -86,7 +86,7 @@ fn start_storage(
         identity.save(disk.as_ref())?;
     }
 
-    let log = Log::start(log, disk.clone(), workers, config.into(), metrics.clone())?;
+    let log = Log::start(log, disk.clone(), workers, crate::config::log_options(config), metrics.clone())?;
     let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
     let store = Store::start(database, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
     store.set_budget(config.memory.tail_bytes as u64);

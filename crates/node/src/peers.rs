@@ -72,7 +72,7 @@ pub struct PeerService {
     pub guard: Arc<Guard>,
     /// Empty until this node is a member of a cluster.
     pub running: Arc<OnceLock<Arc<Running>>>,
-    pub relayed: Option<(RelayHandler, Threads)>,
+    pub relayed: (RelayHandler, Threads),
 }
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -440,7 +440,7 @@ impl Peer for PeerService {
         let (sender, message) = (Sender::of(&request), request.into_inner());
         let admitted = self.admit(&sender, message.header.as_ref()).await?;
         let members = &admitted.running.members;
-        admitted.send_reply(async { Ok(members.handle_forwarded_change(admitted.from, message).await) }).await
+        admitted.send_reply(async { Ok(members.handle_forwarded_change(message).await) }).await
     }
 
     type RelayStream = Pin<Box<dyn Stream<Item = Result<pb::RelayPart, Status>> + Send>>;
@@ -452,15 +452,18 @@ impl Peer for PeerService {
         if running.consensus.peer(from).is_none() {
             return Err(Status::permission_denied("it does not know this node as a member"));
         }
-        let relayed =
-            self.relayed.as_ref().ok_or_else(|| Status::unimplemented("this node serves no HTTP"))?;
         // The sender may be open while this node is protected, as in the middle of an upgrade.
         let config = &self.local.config;
         let is_outsider = |client: IpAddr| {
             let is_on_a_node = client.is_loopback() || Some(client) == sender.ip.map(|ip| ip.to_canonical());
             config.is_protected() && !config.verifies_clients() && !is_on_a_node
         };
-        Ok(Response::new(Box::pin(relay::answer(relayed, &running.writes.store, &is_outsider, message)?)))
+        Ok(Response::new(Box::pin(relay::answer(
+            &self.relayed,
+            &running.writes.store,
+            &is_outsider,
+            message,
+        )?)))
     }
 }
 

@@ -48,8 +48,6 @@ pub enum RelayError {
     Refused(Error),
     #[error("there is no such member")]
     NoSuchMember,
-    #[error("it runs an older version")]
-    Outdated,
     /// The member has not seen the request.
     #[error("{0}")]
     Unreachable(String),
@@ -118,7 +116,6 @@ impl Relay {
 
 fn error_of(status: &Status) -> RelayError {
     match status.code() {
-        Code::Unimplemented => RelayError::Outdated,
         Code::Unauthenticated => RelayError::Refused(Unauthorized::UserChanged.into()),
         Code::PermissionDenied => RelayError::Unreachable(status.message().to_owned()),
         _ if refusal_kind(status).is_some() => RelayError::Unreachable(status.message().to_owned()),

@@ -56,7 +56,6 @@ impl Consensus {
 
     /// Deletes the entries up to this one, except those that are kept for followers. If the database lacks some of
     /// them, those take a second call.
-    #[doc(hidden)]
     pub async fn trim_log_upto(&self, upto: LogIndex) {
         let snapshot = self.inner.raft.metrics().borrow_watched().snapshot.map(|last| last.index);
         if let Some(upto) = snapshot.min(Some(upto)) {
@@ -69,7 +68,6 @@ impl Consensus {
     }
 
     /// The last entry up to `upto` that each member has applied, by its pings, so that no leader will have to send it.
-    #[doc(hidden)]
     pub fn applied_everywhere(&self, upto: LogIndex) -> Option<LogIndex> {
         let view = self.view();
         let mut others = view.members.iter().filter(|member| member.id != self.me());
@@ -77,7 +75,6 @@ impl Consensus {
     }
 
     /// The entry after which a follower needs the log, if that is before `upto`.
-    #[doc(hidden)]
     pub fn kept_for_followers(&self, upto: LogIndex) -> Option<LogIndex> {
         self.needs_of_followers().map(|(_, after)| after).min().filter(|index| *index < upto)
     }

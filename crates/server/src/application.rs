@@ -36,7 +36,7 @@ pub struct Services {
 impl Services {
     pub fn of(node: &Node) -> Self {
         let clients = Protocols::new(node);
-        let peers = node.peer_service_with(Some(answer_relayed(clients.router.clone())));
+        let peers = node.peer_service(answer_relayed(clients.router.clone()));
         let peers = peers.map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
         let mut members =
             axum::Router::new().route_service(PEER_ROUTE, peers).layer(map_request(refuse_unknown));

@@ -1,5 +1,5 @@
 //! Everything that a node's port serves: the routes of `bellwether_http`, the calls of `bellwether_etcd`, and the
-//! calls between members, which are listed here. `bellwether docs surfaces` prints all three tables as a page.
+//! calls between members, which are listed here. `bellwether docs routes` prints all three tables as a page.
 
 use tonic::Status;
 

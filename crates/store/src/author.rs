@@ -19,7 +19,6 @@ const ELLIPSIS: &str = "…";
 const OVERHEAD_BYTES: usize = 4;
 
 /// The cause of a change. A change has none if authentication was off, or if an older version made it.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author<Name = String> {
     User(Name),
@@ -85,7 +84,6 @@ impl StoreState {
 
 impl Store {
     /// The author of the key's change at this revision. `None` also if that change is compacted.
-    #[doc(hidden)]
     pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>, ReadError> {
         let state = self.inner.shared.state.read();
         let version = state.index.history(key).and_then(|history| history.newest_before(revision + 1).next());

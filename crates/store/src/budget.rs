@@ -10,20 +10,17 @@ use super::{IndexMemory, Store};
 const SHORT_OF_MEMORY_DIVISOR: u64 = 4;
 
 impl Store {
-    #[doc(hidden)]
     pub fn index_memory(&self) -> IndexMemory {
         self.inner.shared.state.read().index.memory()
     }
 
     /// Whether the index still has versions that a compaction has discarded.
-    #[doc(hidden)]
     pub fn is_sweeping(&self) -> bool {
         let state = self.inner.shared.state.read();
         state.view.meta.sweep().is_behind(state.compacted)
     }
 
     /// While this is set, writes that would outrun a sweep wait for it.
-    #[doc(hidden)]
     pub fn set_short_of_memory(&self, is_short: bool) {
         self.inner.shared.is_short_of_memory.store(is_short, Ordering::Relaxed);
     }
@@ -35,13 +32,11 @@ impl Store {
 
     /// Sets the memory for changes that are not in the database yet, and likewise for the leases of deleted keys.
     /// It is unlimited until then.
-    #[doc(hidden)]
     pub fn set_budget(&self, bytes: u64) {
         self.inner.shared.tail_budget.store(bytes, Ordering::Relaxed);
     }
 
     /// Whether further changes must wait for the disk, if so many bytes are on their way to the store already.
-    #[doc(hidden)]
     pub fn is_over_budget(&self, coming_bytes: u64) -> bool {
         let shared = &self.inner.shared;
         let divisor =

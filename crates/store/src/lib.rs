@@ -123,7 +123,6 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 pub use alarms::{RaisedAlarm, grows};
-#[doc(hidden)]
 pub use author::Author;
 pub use backup::{
     BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored,
@@ -136,7 +135,6 @@ pub use leases::{implicit_lease_id, is_implicit_lease};
 pub use preflight::{CheckedDatabase, CorruptDatabase};
 pub use queues::queue_of;
 pub use range::{Pace, RangeRead};
-#[doc(hidden)]
 pub use range_history::{FoundChange, RangeHistory};
 pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, TxnDone, TxnReply};
 pub use salvage::{LostRows, Salvaged, salvage};

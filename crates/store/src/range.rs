@@ -127,7 +127,6 @@ impl RangeRead {
 
     /// Like [`RangeRead::step`], but `take` gets each row with an empty value, and the length of its value. That
     /// seldom needs the database. Only for a read that has a [`RangeRead::fork`].
-    #[doc(hidden)]
     pub fn measure(&mut self, mut take: impl FnMut(KeyValue, usize)) -> Result<bool, ReadError> {
         self.step_with(|scan, view| scan.measure(view, &mut take))
     }

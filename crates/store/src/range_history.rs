@@ -130,7 +130,6 @@ impl ScanStep {
 
 impl Store {
     /// Begins to read the changes of a range after the revision `since`, newest first.
-    #[doc(hidden)]
     pub fn range_history(&self, range: KeyRange, since: Revision, before: Option<ChangeId>) -> RangeHistory {
         RangeHistory::begin(&self.inner.shared, range, since, before)
     }

@@ -16,7 +16,6 @@ const OVERHEAD_BYTES: u64 = 32;
 const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 1024 };
 
 /// Keys that an operation may delete.
-#[doc(hidden)]
 pub enum Deletion {
     Range(KeyRange),
     Lease(i64),
@@ -78,7 +77,6 @@ fn step<'a>(keys: impl Iterator<Item = &'a [u8]>, author_bytes: u64) -> (u64, Op
 
 impl Store {
     /// No deletion can take more space than this.
-    #[doc(hidden)]
     pub fn max_tombstone_bytes(&self) -> u64 {
         let stats = self.stats();
         let author_bytes = self.inner.shared.state.read().max_author_bytes();
@@ -86,13 +84,11 @@ impl Store {
     }
 
     /// The space of the tombstones that no compaction has removed yet.
-    #[doc(hidden)]
     pub fn stored_tombstone_bytes(&self) -> u64 {
         self.inner.shared.state.read().index.tombstone_bytes()
     }
 
     /// The space that this deletion would take now. The count ends early once it has passed `limit`.
-    #[doc(hidden)]
     pub async fn tombstone_bytes(&self, deletion: &Deletion, limit: u64) -> u64 {
         let (mut total, mut after) = (0, None);
         loop {
@@ -108,7 +104,6 @@ impl Store {
 
     /// Goes on with the sweep for as long as the disk is too full for this batch. The leader has admitted the batch
     /// after its own sweep, whereas a member that catches up applies one batch right after the other.
-    #[doc(hidden)]
     pub async fn sweep_until_room_for(&self, batch: &CommandBatch) -> io::Result<()> {
         let shared = &self.inner.shared;
         let progress = || {

@@ -287,7 +287,6 @@ impl Log {
 
     /// The bytes that wait for the disk, and those of the committed entries in this range. Both shrink without any
     /// further append, so an append may wait for that.
-    #[doc(hidden)]
     pub fn backlog_bytes(&self, unapplied: Range<LogIndex>) -> u64 {
         let state = self.0.state.lock();
         let end = state.contents.committed().map_or(0, |last| last.index + 1).min(unapplied.end);

@@ -1,7 +1,7 @@
 //! The reasons for which a connection fails and on which advice depends.
 //!
 //! [`ConnectFault::of`] finds the reason by the error's type, so it does not depend on the wording of rustls or of the
-//! operating system. The client's released `Error` and the facts of a node can carry only a string. For them,
+//! operating system. The facts of a node carry only a string. For them,
 //! [`ConnectFault::describe`] puts a fixed phrase into the message, which [`ConnectFault::named_in`] reads back.
 
 use std::error::Error;
@@ -18,11 +18,14 @@ const ALLOW_BOTH_USES: &str = "a node is both server and client of the others, s
 const USE_MODERN_KEYS: &str =
     "use RSA with 2048 bits or more, P-256, P-384 or Ed25519, and sign with SHA-256 or better";
 
-/// Unless a variant says otherwise, it is about the certificate of the other end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Unless a variant says otherwise, it is about the certificate of the other end. The earlier a variant, the more
+/// specific is its advice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ConnectFault {
     Expired,
+    /// The other end finds this end's certificate expired.
+    OwnExpired,
     NotValidYet,
     WrongHost,
     /// It is a CA, or has version 1, and no trusted CA has signed it directly.
@@ -31,7 +34,6 @@ pub enum ConnectFault {
     WeakAlgorithm,
     Untrusted,
     /// The other end has refused this end's certificate.
-    OwnExpired,
     OwnRejected,
     /// The other end answers without TLS.
     Plaintext,

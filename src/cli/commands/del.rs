@@ -4,8 +4,7 @@ mod in_parts;
 
 use std::io::{self, IsTerminal};
 
-use bellwether_client::internal::is_disk_full;
-use bellwether_client::{Client, Deleted, Error, KeyRange, ReadOptions};
+use bellwether_client::{Cause, Client, Deleted, Error, KeyRange, ReadOptions};
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -134,7 +133,7 @@ impl Del {
 }
 
 fn explain(error: Error) -> Failure {
-    if !is_disk_full(&error) {
+    if error.cause() != Some(Cause::DiskFull) {
         return error.into();
     }
     Failure::error("the disk is too full to record the deletion of so many keys, so nothing was deleted")

@@ -28,8 +28,7 @@ enum Page {
     /// Every setting of a node
     Configuration,
     /// Every HTTP route and gRPC call, with its parameters, permission and limit
-    #[value(name = "routes", alias = "surfaces")]
-    Surfaces,
+    Routes,
     /// Every flag of etcd, and what it does here
     EtcdFlags,
     /// Every command
@@ -46,7 +45,7 @@ impl Page {
     fn text(self) -> String {
         match self {
             Page::Configuration => configuration(),
-            Page::Surfaces => surfaces(),
+            Page::Routes => surfaces(),
             Page::EtcdFlags => bellwether_etcd::flags::table::markdown(),
             Page::Commands => commands(),
         }

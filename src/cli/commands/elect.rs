@@ -46,7 +46,7 @@ pub struct Elect {
     raw: bool,
 
     /// Show the leader now and after each change, without taking part
-    #[arg(long, alias = "follow", conflicts_with_all = ["command", "value", "raw", "timeout", "ttl"])]
+    #[arg(long, conflicts_with_all = ["command", "value", "raw", "timeout", "ttl"])]
     watch: bool,
 
     #[command(flatten)]

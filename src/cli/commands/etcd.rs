@@ -66,7 +66,7 @@ fn describe(mut settings: WrittenSettings, remarks: &[String]) -> Result<(), Fai
 
 fn read_yaml(path: &Path) -> Result<Vec<(String, String)>, String> {
     let text = std::fs::read(path).map_err(|error| format!("this file cannot be read: {error}"))?;
-    let entries = formats::read(FileFormat::Yaml, formats::decode(&text).map_err(str::to_owned)?, false)?;
+    let entries = formats::read(FileFormat::Yaml, &formats::decode(&text)?, formats::Objects::Split)?;
     let field = |entry: &formats::Entry| {
         (entry.key.clone(), String::from_utf8_lossy(&entry.value.plain()).into_owned())
     };

@@ -21,7 +21,7 @@ use crate::cli::ui::{output, pointers};
 use crate::cli::{Failure, cannot};
 use bellwether_backup::KeyFilter;
 use bellwether_base::env::target::Target;
-use bellwether_formats::{FileFormat, Losses, Writer, begins_like_json};
+use bellwether_formats::{FileFormat, Losses, Writer, decode};
 
 /// The time for one page. A node may have to read it from a slow disk.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -49,7 +49,7 @@ pub struct Export {
     file: Option<PathBuf>,
 
     /// The format [default: from the file extension, otherwise json]
-    #[arg(long = "output", short = 'o', alias = "format", value_name = "FORMAT", value_parser = written_format())]
+    #[arg(long = "output", short = 'o', value_name = "FORMAT", value_parser = written_format())]
     format: Option<FileFormat>,
 
     #[command(flatten)]
@@ -88,7 +88,9 @@ impl Export {
         if let Some(file) =
             self.file.as_deref().filter(|it| self.format.is_none() && FileFormat::of(it) == FileFormat::Toml)
         {
-            let has_toml = |bytes: Vec<u8>| !bytes.is_empty() && !begins_like_json(&bytes);
+            let has_toml = |bytes: Vec<u8>| {
+                !bytes.is_empty() && !decode(&bytes).is_ok_and(|it| it.trim_start().starts_with('{'))
+            };
             if file.is_file() && std::fs::read(file).is_ok_and(has_toml) {
                 let why =
                     format!("an export cannot write TOML, and would replace {} with JSON", file.display());

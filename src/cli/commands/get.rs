@@ -32,10 +32,6 @@ pub struct Get {
     #[arg(long)]
     prefix: bool,
 
-    /// The older spelling of --output raw
-    #[arg(long, conflicts_with_all = ["json", "output"], hide = true)]
-    raw: bool,
-
     #[command(flatten)]
     read: ReadArgs,
 
@@ -48,7 +44,7 @@ pub struct Get {
 
 impl Get {
     pub fn run(self) -> Result<(), Failure> {
-        let format = if self.raw { Format::Raw } else { self.format.format() };
+        let format = self.format.format();
         let wanted = KeyFilter { is_prefix: self.prefix, ..KeyFilter::key(&self.key) };
         let selection = self.read.selection(wanted, format == Format::Raw && !self.prefix);
         let mut source = Source::open(&self.read.from, &self.endpoints, &selection)?;
@@ -148,8 +144,7 @@ mod tests {
     use super::*;
 
     fn text(value: Value, format: Format) -> String {
-        let entry =
-            Entry { value, revision: Some(2), mod_revision: Some(2), store_revision: None, lease: None };
+        let entry = Entry { value, revision: Some(2), store_revision: None, lease: None };
         String::from_utf8(shown("a\"b", &entry, format)).expect("text")
     }
 

@@ -8,7 +8,7 @@ mod table;
 use std::time::SystemTime;
 
 use bellwether_base::history::ChangeId;
-use bellwether_client::internal::{Authorship, PrefixHistory, RevisionSummary};
+use bellwether_client::internal::{PrefixHistory, RevisionSummary};
 use bellwether_client::{Client, KeyVersion, ReadOptions};
 
 use self::table::Line;
@@ -81,17 +81,15 @@ impl History {
         }
 
         // One version more than the table has, to show what the last line changed.
-        let (found, authors) = self.read(limit + 1)?.ok_or_else(|| self.not_found())?;
+        let found = self.read(limit + 1)?.ok_or_else(|| self.not_found())?;
         let shown = &found.versions[..limit.min(found.versions.len())];
         let format = self.format.format();
         if format != Format::Table {
             let mut list = List::new(format);
-            list.add(
-                shown.iter().zip(&authors).filter_map(|(version, author)| item(version, author, format)),
-            )?;
+            list.add(shown.iter().filter_map(|version| item(version, format)))?;
             return list.end();
         }
-        output::print(table(&found.versions, &authors, limit))?;
+        output::print(table(&found.versions, limit))?;
         if let Some(last) = shown.last().filter(|_| found.more || found.versions.len() > limit) {
             output::note(format_args!("For older versions, add --before {}", last.revision));
         }
@@ -110,18 +108,14 @@ impl History {
         })
     }
 
-    fn read(&self, limit: usize) -> Result<Option<(bellwether_client::History, Vec<Authorship>)>, Failure> {
+    fn read(&self, limit: usize) -> Result<Option<bellwether_client::History>, Failure> {
         if let Some(backup) = self.from.open(self.at.at, backups::History::Whole)? {
-            return Ok(backup.authored_history(
-                &self.key,
-                limit,
-                self.before.map(|before| before.revision),
-            )?);
+            return Ok(backup.history(&self.key, limit, self.before.map(|before| before.revision))?);
         }
         let client = self.local.client(&self.endpoints)?;
         endpoints::run(Call::Read, async {
             let before = self.end(&client).await?.map(|before| before.revision);
-            Ok(client.authored_history(&self.key, limit, before).await?)
+            Ok(client.history(&self.key, limit, before).await?)
         })
     }
 
@@ -158,21 +152,22 @@ impl History {
     }
 }
 
-fn item(version: &KeyVersion, author: &Authorship, format: Format) -> Option<Vec<u8>> {
+fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
     match format {
         // A deletion has no value.
         Format::Raw => version.value.as_ref().map(|value| value.plain().into_owned()),
-        _ => Some(format!("{{{}}}", json_fields(version, author)).into_bytes()),
+        _ => Some(format!("{{{}}}", json_fields(version)).into_bytes()),
     }
 }
 
 /// The fields of the version as the HTTP API shows them, in one line.
-fn json_fields(version: &KeyVersion, author: &Authorship) -> String {
+fn json_fields(version: &KeyVersion) -> String {
     let KeyVersion { revision, create_revision, version: number, .. } = version;
     let time = version.time.map(|time| format!(",\"time\":\"{}\"", format_time(time))).unwrap_or_default();
-    let user = author.user.as_deref().map(|user| format!(",\"user\":{}", serde_json::Value::from(user)));
+    let user = version.user.as_deref().map(|user| format!(",\"user\":{}", serde_json::Value::from(user)));
     let author =
-        [user.as_deref().unwrap_or_default(), if author.expired { ",\"expired\":true" } else { "" }].concat();
+        [user.as_deref().unwrap_or_default(), if version.expired { ",\"expired\":true" } else { "" }]
+            .concat();
     match &version.value {
         None => format!("\"revision\":{revision}{time},\"deleted\":true{author}"),
         Some(value) => {
@@ -189,12 +184,11 @@ fn format_time(time: SystemTime) -> String {
 }
 
 /// Versions beyond the limit serve only for comparison.
-fn table(versions: &[KeyVersion], authors: &[Authorship], limit: usize) -> String {
-    let lines = versions.iter().zip(authors).enumerate().take(limit).map(|(index, (version, author))| {
+fn table(versions: &[KeyVersion], limit: usize) -> String {
+    let lines = versions.iter().enumerate().take(limit).map(|(index, version)| {
         let previous = versions.get(index + 1).and_then(|older| older.value.as_ref());
-        let change =
-            table::changed_part(version, previous).unwrap_or_else(|| table::new_value(version, author));
-        Line { version, author, cells: [change] }
+        let change = table::changed_part(version, previous).unwrap_or_else(|| table::new_value(version));
+        Line { version, cells: [change] }
     });
     table::of(["CHANGE"], lines.collect())
 }
@@ -214,6 +208,8 @@ mod tests {
             value: value.map(|json| Value::Json(json.to_owned())),
             version: 2,
             create_revision: 3,
+            user: None,
+            expired: false,
         }
     }
 
@@ -233,16 +229,13 @@ REVISION  TIME                  CHANGE
 7         1970-01-01T00:00:07Z  {\"a\":1,\"b\":2,\"c\":\"x\"}
 6         1970-01-01T00:00:06Z  deleted
 ";
-        assert_eq!(table(&versions, &vec![Authorship::default(); 5], 4), expected);
+        assert_eq!(table(&versions, 4), expected);
     }
 
     #[test]
     fn programs_get_each_version_in_a_line() {
-        let shown = |value, format| {
-            item(&version(9, value), &Authorship::default(), format)
-                .map(String::from_utf8)
-                .and_then(Result::ok)
-        };
+        let shown =
+            |value, format| item(&version(9, value), format).map(String::from_utf8).and_then(Result::ok);
         assert_eq!(
             shown(Some("[1,\n2]"), Format::Jsonl).as_deref(),
             Some(

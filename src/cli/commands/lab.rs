@@ -17,13 +17,13 @@ use crate::cli::local::control::SOCKET;
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure, cannot};
 use bellwether_base::env::target::Target;
+use bellwether_http::web;
 use bellwether_lab::cluster::Cluster;
 use bellwether_lab::explain::Event;
 use bellwether_lab::lessons::{self, Act, Expect, Lesson, LessonStep, Question};
 use bellwether_lab::player::Player;
 use bellwether_lab::record::Recording;
 use bellwether_lab::workload::Workload;
-use bellwether_web as web;
 
 const NODES: u16 = 3;
 
@@ -134,7 +134,7 @@ fn find(lesson: &str) -> Result<Lesson, Failure> {
             ..lesson
         });
     }
-    let text = std::fs::read_to_string(lesson).map_err(|error| {
+    let text = bellwether_base::text::of_file(std::fs::read(lesson)).map_err(|error| {
         Failure::usage(format!("{lesson} is neither a lesson nor a readable file: {error}"))
             .hint("`bellwether lab list` prints the lessons")
     })?;
@@ -250,7 +250,7 @@ async fn play_steps(
     let recording = narrator.recording;
     let mut play = async |step: &LessonStep| {
         let log = || format!("the last log lines of the cluster:\n{}", cluster.log());
-        let played = player.play_and_explain(step).await;
+        let played = player.play(step).await;
         if let Some(recording) = recording {
             recording.catch_up().await;
         }

@@ -55,7 +55,7 @@ async fn move_leader(client: &Client, to: Option<&str>) -> Result<Value, Error> 
     let began = Instant::now();
     loop {
         match (Admin::MoveLeader { to }).send(client).await {
-            Err(Error::NoLeader { .. }) if began.elapsed() < ELECTION_WAIT => {
+            Err(Error::NoLeader { .. } | Error::NotSent { .. }) if began.elapsed() < ELECTION_WAIT => {
                 tokio::time::sleep(RETRY_INTERVAL).await
             }
             result => return result,

@@ -115,9 +115,7 @@ async fn release(
     let Some(token) = status.fencing_token else {
         return Err(Failure::new(Exit::NotFound, format!("nobody holds the lock {name:?}")));
     };
-    if expected.is_some_and(|expected| expected != token)
-        || !client.release_lock_with_token(name, token).await?
-    {
+    if expected.is_some_and(|expected| expected != token) || !client.release_lock(name, token).await? {
         return Err(Failure::new(Exit::PreconditionFailed, format!("the lock {name:?} has changed hands"))
             .hint("nothing was released; `bellwether lock --list` shows the holder"));
     }

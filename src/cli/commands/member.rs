@@ -6,8 +6,8 @@ use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use bellwether_client::internal::Admin;
-use bellwether_client::{Client, parse_endpoint};
+use bellwether_client::Client;
+use bellwether_client::internal::{Admin, parse_endpoint};
 
 use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
@@ -76,8 +76,8 @@ struct MemberInfo {
     node_id: String,
     member_id: String,
     url: String,
-    /// The URL for other members. Older nodes do not send it, because it is the same.
-    peer_url: Option<String>,
+    /// The URL for other members.
+    peer_url: String,
     voter: bool,
     started: bool,
     /// `None` until the member has reported its version to the responding node.
@@ -101,7 +101,7 @@ impl MembersResponse {
         let is_replaced =
             |it: &MemberInfo| replaced.is_some_and(|name| it.node_id == name || it.member_id == name);
         let staying = self.members.iter().filter(|it| !is_replaced(it));
-        let urls = BTreeSet::from_iter(staying.map(|it| it.peer_url.as_deref().unwrap_or(&it.url)));
+        let urls = BTreeSet::from_iter(staying.map(|it| it.peer_url.as_str()));
         Vec::from_iter(urls).join(",")
     }
 

@@ -9,7 +9,7 @@ mod status;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bellwether_client::Download;
+use bellwether_client::internal::Download;
 use clap::{ArgGroup, Subcommand};
 use serde_json::json;
 

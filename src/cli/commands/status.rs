@@ -9,11 +9,10 @@ use http::Method;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Error, LeaderReason, LogFormat, MemberStatus, NodeStatus};
+use bellwether_client::internal::{Admin, MemberStatus, NodeStatus};
+use bellwether_client::{Client, ConnectFault, Error, Reason};
 
 use bellwether_base::advice::{AWAIT_PEERS, CHOOSE_A_HISTORY, IS_LEARNER};
-use bellwether_base::env::tls::ConnectFault;
 use bellwether_base::size::size;
 use bellwether_doctor::{Cause, Survey, diagnose};
 
@@ -59,12 +58,8 @@ struct Row {
     /// A client whose only endpoint leads to this node.
     client: Client,
     status: NodeStatus,
-    /// The members that the node cannot reach, if it does not list its members.
-    hidden_silent: Vec<String>,
     /// Whether the node reports that it is ready, and otherwise why not.
     ready: Result<String, String>,
-    log_format: Option<LogFormat>,
-    leader_reason: Option<LeaderReason>,
 }
 
 /// The part of `GET /v1/diagnosis` that this command shows.
@@ -88,8 +83,7 @@ impl Status {
     async fn show(&self, client: &Client) -> Result<(), Failure> {
         let (rows, unreachable) = collect(client).await;
         if rows.is_empty() {
-            let why = unreachable.into_iter().map(|(_, why)| why).collect::<Vec<_>>().join("; ");
-            return Err(Error::Unreachable { why }.into());
+            return Err(Error::Unreachable { why: unreachable.into_iter().collect() }.into());
         }
         let silent = silent(&rows);
         // These flags are for scripts that poll.
@@ -107,7 +101,9 @@ impl Status {
         let has_notes = format == Format::Table;
         for row in rows.iter().filter(|_| has_notes) {
             // Nobody wonders why a single node leads.
-            if let Some(reason) = row.leader_reason.as_ref().filter(|reason| reason.name != "only-voter") {
+            if let Some(reason) =
+                row.status.leader_reason.as_ref().filter(|reason| reason.name != "only-voter")
+            {
                 output::note(format_args!("{} leads because {}", row.status.node_id, reason.because));
             }
         }
@@ -115,7 +111,7 @@ impl Status {
             health.print(&flags(&self.endpoints));
         }
         // A node that is behind may not know the newest format yet.
-        let format = rows.iter().filter_map(|row| row.log_format).max_by_key(|format| format.in_use);
+        let format = rows.iter().filter_map(|row| row.status.log_format).max_by_key(|format| format.in_use);
         if let Some(format) = format.filter(|format| format.rollback_possible && has_notes) {
             output::note(log_format::describe(format));
         }
@@ -229,49 +225,24 @@ async fn readiness(node: &Client, endpoint: &str) -> Result<String, String> {
 }
 
 /// Returns all nodes that respond, and the errors of the other endpoints.
-async fn collect(client: &Client) -> (Vec<Row>, Vec<(String, String)>) {
+async fn collect(client: &Client) -> (Vec<Row>, Vec<Reason>) {
     let (mut rows, mut unreachable) = (Vec::new(), Vec::new());
     for asked in every_member::ask(client).await {
         let (client, at) = (asked.client.clone(), asked.endpoint().to_owned());
         match asked.status {
             Ok(status) => {
                 let ready = readiness(&client, &at).await;
-                let log_format = client.log_format_of(&at).await.ok().flatten();
-                let leader_reason = match status.leads() {
-                    true => client.leader_reason_of(&at).await.ok().flatten(),
-                    false => None,
-                };
-                let hidden_silent =
-                    if status.members.is_empty() { hidden_silent(&client).await } else { Vec::new() };
-                rows.push(Row {
-                    endpoint: asked.url,
-                    client,
-                    status,
-                    hidden_silent,
-                    ready,
-                    log_format,
-                    leader_reason,
-                });
+                rows.push(Row { endpoint: asked.url, client, status, ready });
             }
-            Err(Error::Unreachable { why }) => unreachable.push((asked.url, why)),
-            Err(error) => unreachable.push((asked.url, error.to_string())),
+            Err(error) => unreachable.push(Reason::from(&error)),
         }
     }
     (rows, unreachable)
 }
 
-/// `None` if the node does not respond in time, or runs a version without this route.
+/// `None` if the node does not respond in time, or refuses.
 async fn get<T: DeserializeOwned>(node: &Client, request: Admin<'_>) -> Option<T> {
     tokio::time::timeout(VERDICT_TIMEOUT, request.send(node)).await.ok()?.ok()
-}
-
-async fn hidden_silent(node: &Client) -> Vec<String> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Reply {
-        silent_members: Vec<String>,
-    }
-    get::<Reply>(node, Admin::Status).await.map(|reply| reply.silent_members).unwrap_or_default()
 }
 
 /// Asks the leader, which sees the most. A user who may not see the members may not see the verdict either.
@@ -279,7 +250,6 @@ async fn health(rows: &[Row]) -> Option<Health> {
     let mut candidates: Vec<&Row> =
         rows.iter().filter(|row| !row.status.members.is_empty() || row.is_in_conflict()).collect();
     candidates.sort_by_key(|row| std::cmp::Reverse((row.status.leads(), row.status.term)));
-    // A node of an older version has no verdict.
     for candidate in candidates {
         if let Some(health) = get(&candidate.client, Admin::Diagnosis).await {
             return Some(health);
@@ -291,7 +261,8 @@ async fn health(rows: &[Row]) -> Option<Health> {
 /// Members that other nodes know, but that did not respond.
 fn silent(rows: &[Row]) -> Vec<MemberStatus> {
     let mut silent: Vec<MemberStatus> = Vec::new();
-    let hidden = rows.iter().flat_map(|row| &row.hidden_silent);
+    let hidden =
+        rows.iter().filter(|row| row.status.members.is_empty()).flat_map(|row| &row.status.silent_members);
     let hidden = hidden.map(|name| MemberStatus { node_id: name.clone(), url: HIDDEN.to_owned() });
     for member in rows.iter().flat_map(|row| row.status.members.clone()).chain(hidden) {
         let has_responded = rows.iter().any(|row| row.status.node_id == member.node_id);
@@ -325,8 +296,8 @@ impl Row {
             "term": self.status.term,
             "leaderId": self.status.leader_id,
             "leaderUrl": self.status.leader_url,
-            "leaderReason": self.leader_reason.as_ref().map(|reason| &reason.name),
-            "leadsBecause": self.leader_reason.as_ref().map(|reason| &reason.because),
+            "leaderReason": self.status.leader_reason.as_ref().map(|reason| &reason.name),
+            "leadsBecause": self.status.leader_reason.as_ref().map(|reason| &reason.because),
             "revision": self.status.revision,
             "lagEntries": self.lag(),
             "totalKeys": self.status.total_keys,
@@ -334,8 +305,8 @@ impl Row {
             "freeDiskBytes": self.status.free_disk_bytes,
             "uptimeSeconds": self.status.uptime_seconds,
             "version": self.status.version,
-            "logFormat": self.log_format.map(|format| format.in_use),
-            "rollbackPossible": self.log_format.map(|format| format.rollback_possible),
+            "logFormat": self.status.log_format.map(|format| format.in_use),
+            "rollbackPossible": self.status.log_format.map(|format| format.rollback_possible),
             "ready": self.ready.is_ok(),
             "notReady": self.ready.as_ref().err(),
             "verdict": health.map(|health| &health.verdict),
@@ -414,11 +385,10 @@ const HEAD: [&str; COLUMNS] = [
 
 /// The table of nodes, then the errors of endpoints that did not respond. Refused connections are left out, because the
 /// default list has more ports than most clusters use.
-fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[(String, String)]) -> String {
+fn table(rows: &[Row], silent: &[MemberStatus], unreachable: &[Reason]) -> String {
     let mut text = output::table(HEAD, rows.iter().map(Row::cells).chain(silent.iter().map(silent_cells)));
-    for (_, why) in
-        unreachable.iter().filter(|(_, why)| ConnectFault::named_in(why) != Some(ConnectFault::Refused))
-    {
+    let refused = Some(bellwether_client::Cause::Connect(ConnectFault::Refused));
+    for why in unreachable.iter().filter(|why| why.cause() != refused) {
         text.push_str(&format!("{why}\n"));
     }
     text
@@ -447,18 +417,15 @@ mod tests {
             disk_bytes: Some(66_000_000),
             free_disk_bytes: Some(1_234_000_000),
             members: vec![member("node-1"), member("node-2")],
-            idempotency_keys: true,
+            ..NodeStatus::default()
         };
         let rows = [Row {
             endpoint: "http://a:1".into(),
             client: Client::new(["a:1"]).expect("an endpoint"),
             status,
-            hidden_silent: Vec::new(),
             ready: Ok("ok".into()),
-            log_format: None,
-            leader_reason: None,
         }];
-        let unreachable = [("http://b:1".to_owned(), "timed out: http://b:1".to_owned())];
+        let unreachable = ["timed out: http://b:1".into()];
         assert_eq!(
             table(&rows, &silent(&rows), &unreachable),
             "NODE    ROLE    TERM  LEADER  REVISION  LAG  KEYS  SIZE   FREE    UPTIME  VERSION  ENDPOINT    READY\n\

@@ -58,7 +58,7 @@ pub struct Template {
     template: PathBuf,
 
     /// Write to this file instead of standard output, and only if its content changes
-    #[arg(long = "file", alias = "output-file", value_name = "FILE")]
+    #[arg(long = "file", value_name = "FILE")]
     output_file: Option<PathBuf>,
 
     /// Keep running, and render again after each change

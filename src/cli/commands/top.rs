@@ -147,7 +147,7 @@ async fn collect(client: &Client) -> Result<Report, Failure> {
 }
 
 fn silent() -> Error {
-    Error::Unreachable { why: "it does not answer".to_owned() }
+    Error::Unreachable { why: "it does not answer".into() }
 }
 
 async fn fetch_top(node: Option<&Client>) -> Result<NodeTop, Error> {

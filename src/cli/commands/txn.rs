@@ -22,7 +22,6 @@ use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::ui::value::{CORRECT_IT, looks_like_json};
 use crate::cli::{Exit, Failure, cannot};
-use bellwether_base::text::strip_bom;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -114,9 +113,6 @@ const FLAGS: [Flag; 10] = [
     ("else-get", "KEY", "Otherwise, read a key", |key| Ok(operation(ELSE, "get", key))),
 ];
 
-/// The flags that had other names, with those.
-const OLDER_NAMES: [(&str, &str); 2] = [("if-match", "if-revision"), ("if-absent", "if-missing")];
-
 fn condition(key: &str, fields: &str) -> Part {
     Part { list: IF, fields: format!("\"key\":{},{fields}", json!(key)), value: None }
 }
@@ -155,8 +151,7 @@ fn with_revision(text: &str) -> Result<(&str, u64), String> {
 impl Args for Parts {
     fn augment_args(command: Command) -> Command {
         command.args(FLAGS.map(|(name, value, help, part)| {
-            let older = OLDER_NAMES.into_iter().filter(|(new, _)| *new == name).map(|(_, older)| older);
-            let flag = Arg::new(name).long(name).aliases(older).value_name(value).help(help);
+            let flag = Arg::new(name).long(name).value_name(value).help(help);
             flag.action(ArgAction::Append).value_parser(part).conflicts_with("file")
         }))
     }
@@ -232,12 +227,8 @@ fn read(file: &Path) -> Result<String, Failure> {
         true => read_stdin()?,
         false => std::fs::read(file).map_err(cannot("read", file))?,
     };
-    let bytes = strip_bom(bytes.into());
-    let json = formats::decode_file(&bytes).and_then(formats::json::check);
-    Ok(json
-        .map_err(|why| Failure::usage(format!("the transaction is not valid JSON: {why}")))?
-        .get()
-        .to_owned())
+    let json = formats::decode(&bytes).and_then(|text| Ok(formats::json::check(&text)?.get().to_owned()));
+    json.map_err(|why| Failure::usage(format!("the transaction is not valid JSON: {why}")))
 }
 
 /// The parts of a transaction that notes are about.
@@ -344,7 +335,7 @@ mod tests {
         let flags = [
             "--put",
             "b=\"x=y\"",
-            "--if-revision",
+            "--if-match",
             "a=4",
             "--delete",
             "a",
@@ -352,7 +343,7 @@ mod tests {
             "c=1.00",
             "--else-get",
             "a",
-            "--if-missing",
+            "--if-absent",
             "b",
         ];
         let expected = Transaction::new()
@@ -378,7 +369,7 @@ mod tests {
     fn a_mistake_is_a_usage_error() {
         for (arguments, says) in [
             (&["--put", "name"][..], "the key, = and the value"),
-            (&["--if-revision", "name=x"][..], "no revision"),
+            (&["--if-match", "name=x"][..], "no revision"),
             (&["file", "--delete", "name"][..], "cannot be used with"),
         ] {
             let error = crate::cli::parse::<Txn>(arguments).expect_err(says).to_string();

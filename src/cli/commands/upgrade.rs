@@ -1,9 +1,9 @@
 //! `bellwether upgrade`: shows whether an upgrade can still be rolled back, and finishes it.
 
 use bellwether_base::proto::BATCH_FORMAT;
-use bellwether_client::{Client, LogFormat};
+use bellwether_client::Client;
+use bellwether_client::internal::LogFormat;
 use clap::Subcommand;
-use futures::future::join_all;
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -12,8 +12,6 @@ use crate::cli::connect::every_member;
 use crate::cli::ui::log_format::{describe, oldest_reader};
 use crate::cli::ui::output::{self, FormatArgs};
 
-/// The first log format in which the history has authors.
-const WITH_AUTHORS: u32 = 7;
 const OLDER_CLUSTER: &str = "the cluster runs an older version than this command";
 
 #[derive(Debug, clap::Args)]
@@ -46,9 +44,6 @@ impl Upgrade {
         if format.newest < BATCH_FORMAT {
             output::note(format_args!("This is about an earlier upgrade, because {OLDER_CLUSTER}"));
         }
-        if (format.in_use + 1..=format.newest).contains(&WITH_AUTHORS) {
-            output::note("The history records authors only once the upgrade is finished.");
-        }
         match self.action {
             _ if self.format.format().is_json() => output::json(&json!({
                 "inUse": format.in_use,
@@ -67,18 +62,17 @@ impl Upgrade {
 type Reader = (String, Option<u32>);
 
 async fn query_members(client: &Client) -> Vec<Reader> {
-    join_all(every_member::ask(client).await.into_iter().map(async |asked| {
-        let Ok(status) = &asked.status else { return (asked.url, None) };
-        let format = asked.client.log_format_of(asked.endpoint()).await.ok().flatten();
-        (status.node_id.clone(), format.map(|format| format.newest))
-    }))
-    .await
+    let members = every_member::ask(client).await.into_iter().map(|asked| match asked.status {
+        Ok(status) => (status.node_id, status.log_format.map(|format| format.newest)),
+        Err(_) => (asked.url, None),
+    });
+    members.collect()
 }
 
 /// The leader's view. If it runs an older version than another member, it does not know that an upgrade is under way.
 async fn format(client: &Client) -> Result<(LogFormat, Vec<Reader>), Failure> {
-    let older = || Failure::error("the leader runs an older version").hint("upgrade all members first");
-    let mut format = client.log_format().await?.ok_or_else(older)?;
+    let mut format =
+        client.log_format().await?.ok_or_else(|| Failure::error("the leader names no log format"))?;
 
     let members = query_members(client).await;
     format.newest = members.iter().filter_map(|(_, newest)| *newest).fold(format.newest, u32::max);

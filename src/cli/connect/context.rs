@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use bellwether_client::parse_endpoints;
+use bellwether_client::internal::parse_endpoints;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::local::control;
@@ -98,7 +98,7 @@ impl Contexts {
         let wrong = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("cannot read {}: {error}", file.display()))
         };
-        let text = fs::read_to_string(file).map_err(|error| wrong(&error))?;
+        let text = bellwether_base::text::of_file(fs::read(file)).map_err(|error| wrong(&error))?;
         toml::from_str(&text).map_err(|error| wrong(&error))
     }
 }

@@ -8,10 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bellwether_base::duration::parse_unambiguous;
-use bellwether_client::internal::Admin;
-use bellwether_client::{
-    Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions, parse_endpoints,
-};
+use bellwether_client::internal::{Admin, parse_endpoints};
+use bellwether_client::{Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use bellwether_client::internal::NOT_IN_TIME;
-use bellwether_client::{Client, Error, MemberStatus, NodeStatus};
+use bellwether_client::internal::{MemberStatus, NodeStatus};
+use bellwether_client::{Client, Error, Reason};
 
 /// A member counts as silent if it takes this much longer than the endpoints that responded.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ async fn query_member(
 ) -> Option<MemberResponse> {
     let relayed = client.through(endpoint, name).ok()?;
     match status_within(&relayed, endpoint, limit).await {
-        // An older version ignores the name, and responds itself.
+        // A proxy that drops the name lets the node respond itself.
         Ok(status) if status.node_id == name => {
             Some(MemberResponse { url: url.to_owned(), client: relayed, status: Ok(status) })
         }
@@ -94,12 +94,12 @@ async fn query_member(
             Some(MemberResponse {
                 url: url.to_owned(),
                 client: relayed,
-                status: Err(Error::Unreachable { why }),
+                status: Err(Error::Unreachable { why: why.into() }),
             })
         }
         _ => {
             let direct = client.of([url]).ok()?;
-            let foreign = || Error::Unreachable { why: format!("{url} belongs to another cluster") };
+            let foreign = || Error::Unreachable { why: format!("{url} belongs to another cluster").into() };
             let status = status_within(&direct, url, limit).await;
             let status = status
                 .and_then(|status| is_of_same_cluster(&status, known).then_some(status).ok_or_else(foreign));
@@ -110,5 +110,5 @@ async fn query_member(
 
 async fn status_within(client: &Client, url: &str, limit: Duration) -> Result<NodeStatus, Error> {
     let status = tokio::time::timeout(limit, client.status_of(url)).await;
-    status.map_err(|_| Error::Timeout { why: format!("{url} {NOT_IN_TIME}") })?
+    status.map_err(|_| Error::Timeout { why: Reason::silence_of(url) })?
 }

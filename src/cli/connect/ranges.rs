@@ -1,8 +1,8 @@
 //! Reads of whole ranges, and of the revisions that are readable.
 
 use bellwether_base::limits::MAX_ROWS;
-use bellwether_client::internal::{Admin, is_permission_denied};
-use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
+use bellwether_client::internal::Admin;
+use bellwether_client::{Cause, Client, Error, KeyRange, KeyValue, ReadOptions};
 
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
 /// are as few pages as possible.
@@ -37,7 +37,7 @@ pub async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<
 /// `None` if the user has no permission for the keys.
 pub fn unless_denied<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
-        Err(Error::Unauthenticated { message }) if is_permission_denied(&message) => Ok(None),
+        Err(error) if error.cause() == Some(Cause::PermissionDenied) => Ok(None),
         result => result.map(Some),
     }
 }

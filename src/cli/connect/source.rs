@@ -55,7 +55,6 @@ impl Source {
         Ok(keys.next_page(selection.options.raw)?.entries.pop().map(|found| Entry {
             value: found.value,
             revision: Some(found.revision),
-            mod_revision: Some(found.revision),
             store_revision: Some(keys.revision),
             lease: found.lease,
         }))

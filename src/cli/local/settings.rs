@@ -15,7 +15,7 @@ pub fn complete(written: &mut WrittenSettings) {
 pub fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
     written.add_environment(std::env::vars_os().filter(|(name, _)| !hidden.contains(name)));
     if let Some(path) = written.file() {
-        let text = std::fs::read_to_string(&path);
+        let text = bellwether_base::text::of_file(std::fs::read(&path));
         written.add_file(&path, text);
     }
 }

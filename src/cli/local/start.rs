@@ -49,7 +49,6 @@ impl Start {
         let mut written = self.settings;
         settings::complete(&mut written);
         settings::keep_name(&mut written);
-        let outdated = written.outdated();
         let (given, mut config) = written.resolve().map_err(Failure::usage)?;
         let ignored = config.ignored_variables.iter();
         warnings.extend(
@@ -62,7 +61,7 @@ impl Start {
             ));
         }
         if self.check {
-            warnings.iter().chain(&outdated).for_each(output::note);
+            warnings.iter().for_each(output::note);
             return dry_run::describe(&config, true);
         }
         config.supervisor = self.control;
@@ -71,9 +70,6 @@ impl Start {
         })?;
         for warning in warnings {
             tracing::warn!("{warning}");
-        }
-        if let Some(outdated) = outdated {
-            tracing::warn!("Outdated environment variables: {outdated}");
         }
         if let Some(peer) = unreachable_for(&config) {
             tracing::warn!(

@@ -17,7 +17,6 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::line::{LogLine, sanitize, sanitize_json};
 use super::repeats::WarningLimiter;
-use super::targets;
 use bellwether_config::{LogFormat, LogSettings};
 use bellwether_node::{SLOW_LOG_TARGET, WRITES_LOG_TARGET};
 
@@ -99,13 +98,10 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let (level, target) = (*event.metadata().level(), targets::of(event.metadata().target()));
+        let (level, target) = (*event.metadata().level(), event.metadata().target());
         let mut line = LogLine::of(event);
         // Only these modules give advice. The lines of others may have a user's text.
-        if ["::membership", "::maintenance", "::takeover"]
-            .iter()
-            .any(|it| event.metadata().target().contains(it))
-        {
+        if ["::membership", "::maintenance", "::takeover"].iter().any(|it| target.contains(it)) {
             line.message = bellwether_base::advice::for_this_command(line.message);
         }
         // The slow-request log has its own limit, and its count would be wrong if a line were left out here.
@@ -149,7 +145,7 @@ mod tests {
                 format.human((level != Level::INFO).then_some(level), &line(), &mut out).expect("writes");
             }
             LogFormat::Json | LogFormat::Etcd => {
-                format.json(level, "bellwether::node", line(), &mut out).expect("writes");
+                format.json(level, "bellwether_node", line(), &mut out).expect("writes");
             }
         }
         text
@@ -178,7 +174,7 @@ mod tests {
                 (LogLine { message: key.to_owned(), fields: vec![("key", key.into())] }, String::new());
             let written = match format {
                 LogFormat::Human => node.human(None, &line, &mut Writer::new(&mut text)),
-                _ => node.json(Level::INFO, "bellwether::node", line, &mut Writer::new(&mut text)),
+                _ => node.json(Level::INFO, "bellwether_node", line, &mut Writer::new(&mut text)),
             };
             written.expect("writes");
             assert!(

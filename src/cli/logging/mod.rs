@@ -1,18 +1,16 @@
 //! Writes `tracing` events to standard error, as text for people or as JSON.
 //!
 //! An event becomes a [`LogLine`](line::LogLine): a message and fields, without control characters that could do
-//! harm. [`mod@format`] writes the line in either form. [`targets`] names and filters the events. Libraries log
-//! less than `LOG_LEVEL` alone would allow.
+//! harm. [`mod@format`] writes the line in either form. Libraries log less than `LOG_LEVEL` alone would allow.
 //! [`repeats`] keeps peers and clients from flooding the log with warnings.
 
 mod format;
 mod line;
 mod repeats;
-mod targets;
 
 use std::io::IsTerminal;
 
-use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::SubscriberExt;
@@ -46,11 +44,7 @@ pub fn init(settings: &LogSettings, node: &str) -> std::io::Result<()> {
         .event_format(format)
         // Its own messages would go directly to standard error, which may block or be closed.
         .log_internal_errors(false);
-    let filter = filter(&settings.log_level);
-    let highest = highest_level(&filter);
-    // This runs once for each place in the code that logs.
-    let filter = filter_fn(move |event| *event.level() <= targets::level(&filter, event.target()));
-    let subscriber = tracing_subscriber::registry().with(filter.with_max_level_hint(highest)).with(layer);
+    let subscriber = tracing_subscriber::registry().with(filter(&settings.log_level)).with(layer);
     // Only a second call can fail, and then the log of the first call serves as well.
     let _ = tracing::subscriber::set_global_default(subscriber);
     Ok(())

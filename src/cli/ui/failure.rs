@@ -5,11 +5,8 @@ use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 use std::process::ExitCode;
 
-use bellwether_base::env::tls::ConnectFault;
-use bellwether_base::error::SPEAKS_TLS;
 use bellwether_base::problem::{self, Problem};
-use bellwether_client::Error;
-use bellwether_client::internal::{NOT_IN_TIME, NOT_SENT, SLOW_RENEWALS, is_permission_denied};
+use bellwether_client::{Cause, ConnectFault, Error};
 
 use crate::cli::ui::output::{self, shell};
 use crate::cli::ui::pointers;
@@ -42,6 +39,7 @@ pub struct Failure {
     hint: Option<String>,
     /// The exit code of another program, which has already reported its own failure.
     passed: Option<u8>,
+    cause: Option<Cause>,
 }
 
 /// The failure in one line, for another process to report.
@@ -56,7 +54,7 @@ impl Display for Failure {
 
 impl Failure {
     pub fn new(exit: Exit, message: impl Display) -> Self {
-        Self { exit, message: message.to_string(), hint: None, passed: None }
+        Self { exit, message: message.to_string(), hint: None, passed: None, cause: None }
     }
 
     /// Ends this process with the exit code of a program that it has run, and without a message.
@@ -100,6 +98,10 @@ impl Failure {
         self.exit
     }
 
+    pub(in crate::cli) fn cause(&self) -> Option<Cause> {
+        self.cause
+    }
+
     /// Prints the failure on standard error, and returns the exit code.
     pub fn report(&self) -> ExitCode {
         if let Some(code) = self.passed {
@@ -127,12 +129,17 @@ pub fn cannot<E: Display>(tried: &str, path: &Path) -> impl FnOnce(E) -> Failure
 
 impl From<Problem> for Failure {
     fn from(Problem { message, hint, is_usage }: Problem) -> Self {
-        Self { exit: if is_usage { Exit::Usage } else { Exit::Error }, message, hint, passed: None }
+        Self {
+            exit: if is_usage { Exit::Usage } else { Exit::Error },
+            message,
+            hint,
+            passed: None,
+            cause: None,
+        }
     }
 }
 
 const CHECK_NETWORK: &str = "nothing was changed; the nodes may be frozen, or the network, a firewall or the name server may hold requests up";
-const USE_HTTPS: &str = "write https:// in --endpoint, and add --cacert for a private CA";
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
@@ -140,31 +147,19 @@ impl From<Error> for Failure {
             Error::BadEndpoint { .. } | Error::Invalid { .. } => (Exit::Usage, None),
             Error::Server { .. } | Error::Lost { .. } | Error::Compacted { .. } => (Exit::Error, None),
             Error::Refused { .. } => (Exit::Error, Some("nothing was changed; try again in a moment")),
-            Error::Unreachable { why } if why.contains(SPEAKS_TLS) => (Exit::Error, Some(USE_HTTPS)),
-            Error::NoLeader { why } if why.contains(SPEAKS_TLS) => (Exit::NoLeader, Some(USE_HTTPS)),
-            Error::Unreachable { why }
-                if why.contains(NOT_IN_TIME)
-                    && !ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
-            {
-                (Exit::Error, Some(CHECK_NETWORK))
-            }
-            Error::Unreachable { why } => (Exit::Error, Some(hint_for(ConnectFault::named_in(why)))),
-            // With TLS 1.3, a client learns of the refusal only after it has sent its request.
-            Error::NoLeader { why }
-                if ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
-            {
-                (Exit::NoLeader, Some(hint_for(ConnectFault::named_in(why))))
-            }
-            Error::Timeout { why }
-                if ConnectFault::named_in(why).is_some_and(ConnectFault::is_about_certificates) =>
-            {
-                (Exit::Unknown, Some(hint_for(ConnectFault::named_in(why))))
-            }
+            Error::Unreachable { why } => (
+                Exit::Error,
+                Some(match why.cause() {
+                    Some(Cause::Silence) => CHECK_NETWORK,
+                    Some(Cause::Connect(fault)) => hint_for(fault),
+                    _ => hint_for(ConnectFault::Refused),
+                }),
+            ),
             Error::PreconditionFailed { .. } => {
                 (Exit::PreconditionFailed, Some("the key was changed meanwhile; read it again"))
             }
             Error::Conflict { .. } => (Exit::PreconditionFailed, None),
-            Error::NoLeader { why } if why.starts_with(NOT_SENT) => (Exit::NoLeader, Some(CHECK_NETWORK)),
+            Error::NotSent { .. } => (Exit::NoLeader, Some(CHECK_NETWORK)),
             Error::NoLeader { .. } => (
                 Exit::NoLeader,
                 Some("nothing was changed; `bellwether status` shows which nodes are running"),
@@ -173,39 +168,48 @@ impl From<Error> for Failure {
                 Exit::Unknown,
                 Some("the write may or may not have been applied; read the key before you repeat the write"),
             ),
-            Error::Timeout { why } if why == SLOW_RENEWALS => (Exit::Unknown, Some("raise --ttl")),
             Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
-            Error::Unauthenticated { message } if is_permission_denied(message) => (
-                Exit::Authentication,
-                Some(
-                    "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission --user root`",
-                ),
-            ),
             Error::Unauthenticated { .. } => (Exit::Authentication, Some("log in with --user NAME")),
         };
-        let hint = error.hint().or(hint).map(str::to_owned);
-        Self { exit, message: error.to_string(), hint, passed: None }
+
+        let cause = error.cause();
+        let hint = error.hint().or(cause.and_then(remedy)).or(hint).map(str::to_owned);
+        Self { exit, message: error.to_string(), hint, passed: None, cause }
+    }
+}
+
+/// The advice for a cause that matters more than the kind of its error.
+fn remedy(cause: Cause) -> Option<&'static str> {
+    match cause {
+        Cause::NeedsTls => Some("write https:// in --endpoint, and add --cacert for a private CA"),
+        // With TLS 1.3, a client learns of the refusal only after it has sent its request.
+        Cause::Connect(fault) if fault.is_about_certificates() => Some(hint_for(fault)),
+        Cause::SlowRenewals => Some("raise --ttl"),
+        Cause::PermissionDenied => Some(
+            "your user lacks a permission; ask a user with the role root to grant it with `bellwether role grant-permission --user root`",
+        ),
+        _ => None,
     }
 }
 
 /// The advice for a client that cannot connect.
-fn hint_for(fault: Option<ConnectFault>) -> &'static str {
+fn hint_for(fault: ConnectFault) -> &'static str {
     match fault {
-        None | Some(ConnectFault::Refused) => {
+        ConnectFault::Refused => {
             "check that these nodes are running, or name others with --endpoint; `bellwether up` starts a local cluster"
         }
-        Some(ConnectFault::Expired) => "renew the node's certificate, unless this machine's clock is wrong",
-        Some(ConnectFault::NotValidYet) => {
+        ConnectFault::Expired => "renew the node's certificate, unless this machine's clock is wrong",
+        ConnectFault::NotValidYet => {
             "check the clocks of this machine, and of the one that issued the certificate"
         }
-        Some(ConnectFault::OwnExpired) => "the node finds your certificate (--cert) expired: renew it",
-        Some(ConnectFault::OwnRejected) => {
+        ConnectFault::OwnExpired => "the node finds your certificate (--cert) expired: renew it",
+        ConnectFault::OwnRejected => {
             "the nodes refuse your certificate; set one of their CA with --cert and --key"
         }
-        Some(ConnectFault::Plaintext) => {
+        ConnectFault::Plaintext => {
             "the node does not use TLS; write its endpoint with http:// instead of https://"
         }
-        Some(other) => other.advice().unwrap_or(
+        other => other.advice().unwrap_or(
             "set the CA of the nodes with --cacert, and your own certificate with --cert and --key",
         ),
     }
@@ -213,11 +217,16 @@ fn hint_for(fault: Option<ConnectFault>) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use bellwether_client::Reason;
+
     use super::*;
 
     #[test]
     fn client_errors_have_the_documented_exit_codes() {
-        let text = String::new;
+        fn text<T: Default>() -> T {
+            T::default()
+        }
+
         for (error, exit) in [
             (Error::BadEndpoint { text: text(), why: text() }, 2),
             (Error::Invalid { message: text(), hint: None }, 2),
@@ -229,6 +238,7 @@ mod tests {
             (Error::PreconditionFailed { message: text() }, 4),
             (Error::Conflict { message: text(), hint: None }, 4),
             (Error::NoLeader { why: text() }, 5),
+            (Error::NotSent { why: text() }, 5),
             (Error::Unknown { why: text() }, 6),
             (Error::Timeout { why: text() }, 6),
             (Error::Unauthenticated { message: text() }, 7),
@@ -242,8 +252,8 @@ mod tests {
 
     #[test]
     fn a_rejected_certificate_is_not_blamed_on_the_timeout() {
-        let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired);
-        let failure = Failure::from(Error::Timeout { why: ConnectFault::describe(&alert) });
+        let why = Reason::new("an alert", Cause::Connect(ConnectFault::OwnRejected));
+        let failure = Failure::from(Error::Timeout { why });
         assert!(failure.hint.is_some_and(|hint| hint.contains("--cert")));
     }
 

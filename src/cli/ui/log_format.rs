@@ -1,6 +1,6 @@
 //! Describes the state of an upgrade, for `upgrade` and `status`.
 
-use bellwether_client::LogFormat;
+use bellwether_client::internal::LogFormat;
 
 /// The first release that reads each log format. 0.1.0 reads none that this version writes.
 const OLDEST_READERS: [(u32, &str); 5] =

@@ -17,6 +17,7 @@ use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value as Json;
+use unicode_width::UnicodeWidthStr;
 
 use crate::cli::Failure;
 use crate::cli::ui::suggestions;
@@ -169,7 +170,7 @@ pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [St
 pub fn align(lines: &[impl AsRef<[String]>]) -> String {
     let lines: Vec<&[String]> = lines.iter().map(AsRef::as_ref).collect();
     let widths = (0..lines[0].len()).map(|column| {
-        let cells = lines.iter().map(|line| line[column].chars().count());
+        let cells = lines.iter().map(|line| line[column].width());
         cells.filter(|chars| *chars <= MAX_COLUMN_CHARS).max().unwrap_or_default()
     });
     let widths: Vec<usize> = widths.collect();
@@ -177,7 +178,8 @@ pub fn align(lines: &[impl AsRef<[String]>]) -> String {
     let mut text = String::new();
     for line in &lines {
         for (cell, width) in line.iter().zip(&widths) {
-            text.push_str(&format!("{cell:<width$}  "));
+            // `format!` would count characters, and those of Japanese take two columns.
+            text.extend([cell, &" ".repeat(width.saturating_sub(cell.width()) + 2)].map(String::as_str));
         }
         text.truncate(text.trim_end().len());
         text.push('\n');
@@ -299,6 +301,12 @@ mod tests {
     use bellwether_base::text::EXCERPT_CHARS;
 
     use super::*;
+
+    #[test]
+    fn wide_characters_keep_a_table_aligned() {
+        let lines = [["設定", "1"], ["abcde", "2"], ["e\u{301}", "3"]].map(|line| line.map(str::to_owned));
+        assert_eq!(align(&lines), "設定   1\nabcde  2\ne\u{301}      3\n");
+    }
 
     #[test]
     fn a_terminal_gets_no_control_characters_of_users() {

@@ -1,6 +1,6 @@
 //! Reads a value that the user gives: JSON, a JSON string, or plain text.
 
-use bellwether_base::text::strip_bom;
+use bellwether_base::text::decode;
 use bellwether_client::Value;
 use bellwether_formats::json;
 
@@ -23,7 +23,8 @@ impl KindArgs {
         if self.raw {
             return Ok(Value::bytes(bytes));
         }
-        let text = String::from_utf8(strip_bom(bytes.into()).into())
+        let text = decode(&bytes)
+            .map(String::from)
             .map_err(|_| Failure::usage("the value is not UTF-8").hint("use --raw to store bytes"))?;
         if self.string {
             return Ok(Value::string(&text));

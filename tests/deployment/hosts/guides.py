@@ -12,7 +12,7 @@ NODES = ["node-1", "node-2", "node-3"]
 def read_sections():
     """The blocks below each heading, with their languages."""
     sections = defaultdict(list)
-    for page in [*Path("docs/guides").glob("*.md"), Path("docs/reference/versions.md")]:
+    for page in Path("docs/guides").glob("*.md"):
         for heading, language, block in re.findall(r"(?ms)^#+ ([^\n]*)|^```(\w*)\n(.*?)^```", page.read_text()):
             if heading:
                 section = f"{page.stem}: {heading}"

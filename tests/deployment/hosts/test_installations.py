@@ -81,7 +81,7 @@ def test_an_upgrade_and_its_rollback_keep_keys_and_backups(site, volume):
     host.reboot()
     count_to(host, 3)
 
-    install(host, "0.7.0")
+    install(host, "released")
     count_to(host, 4)
     host.reboot()
     count_to(host, 5)
@@ -107,7 +107,7 @@ def test_a_directory_from_a_drop_in_keeps_working(site, volume, directory, drop_
         sudo systemctl start bellwether
     """)
     count_to(host, 1)
-    for count, package in enumerate(["current", "0.7.0"], 2):
+    for count, package in enumerate(["current", "released"], 2):
         install(host, package)
         count_to(host, count)
 

@@ -3,10 +3,24 @@
 import pytest
 from guides import NODES, Reader
 from test_installations import install
-from test_old_hosts import NODE
 from writer import Writer
 
 UPGRADE = "upgrading: Upgrade node by node"
+NODE = """
+sudo install -d -m 700 /var/lib/private/bellwether
+sudo mkfs.ext4 -q /disk
+echo '/disk /var/lib/private/bellwether ext4 nofail' | sudo tee -a /etc/fstab
+sudo systemctl daemon-reload
+sudo mount /var/lib/private/bellwether
+echo the-secret-of-this-cluster | sudo tee /var/lib/private/bellwether/secret
+sudo tee /etc/bellwether/node.toml <<END
+node_id = "$(hostname -s)"
+advertise_url = "http://$(hostname -s):4000"
+peers = ["http://node-1:4000", "http://node-2:4000", "http://node-3:4000"]
+data_dir = "/var/lib/bellwether/data"
+cluster_secret_file = "/var/lib/bellwether/secret"
+END
+"""
 
 
 @pytest.mark.parametrize("site", ["trixie"], indirect=True)
@@ -15,7 +29,7 @@ def test_the_upgrade_stops_at_the_first_node_and_names_the_step(site):
     for host in ["admin", "backup", *NODES]:
         install(site[host], "released")
     for node in NODES:
-        site[node].run(f"scheme=http{NODE}sudo systemctl enable --now bellwether")
+        site[node].run(f"{NODE}sudo systemctl enable --now bellwether")
     admin.run("ln -s /files/current.deb bellwether.deb")
     admin.run("BELLWETHER_ENDPOINT=" + ",".join(f"http://{node}:4000" for node in NODES))
     admin.wait("bellwether status --all-ready")

@@ -56,7 +56,7 @@ async fn a_backup_reads_like_its_cluster() {
     let file = save(&node, dir.path(), "backup.db.zst");
     let commands = [
         "get app/color",
-        "get app/line --raw",
+        "get app/line -o raw",
         "get app/db/port --json",
         "get app/ --prefix --output jsonl",
         "get app/color --at 2",
@@ -71,7 +71,7 @@ async fn a_backup_reads_like_its_cluster() {
         "history app/color --at 2",
         "du",
         "du app/",
-        "export --format jsonl",
+        "export --output jsonl",
         "export app/ --at 4",
     ];
     let live = commands.map(|command| out(&node, command));
@@ -122,7 +122,7 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
     for key in 0..250 {
         node.put(0, &format!("/key/app/many/{key}"), "1").await.expect(200);
     }
-    let before = out(&node, "export app/ --format jsonl");
+    let before = out(&node, "export app/ --output jsonl");
     let lease = node.put(0, "/key/app/session?ttl=1h", "1").await.expect(200).json()["lease"].clone();
     let file = save(&node, dir.path(), "backup.db");
     let revert = |flags: &str| run(&node, &format!("revert --prefix app/ --from {file} {flags}"));
@@ -144,8 +144,8 @@ async fn a_prefix_comes_back_from_a_backup_and_nothing_else_changes() {
         assert_eq!(out(&node, "get app/new"), "3\n");
     }
     assert!(output_text(&revert("--yes")).contains("0 restored, 0 changed, 1 deleted"));
-    assert_eq!(out(&node, "export app/ --format jsonl"), before);
-    assert_eq!((out(&node, "get app/line --raw"), out(&node, "get other")), ("1\n".into(), "2\n".into()));
+    assert_eq!(out(&node, "export app/ --output jsonl"), before);
+    assert_eq!((out(&node, "get app/line -o raw"), out(&node, "get other")), ("1\n".into(), "2\n".into()));
 
     assert!(output_text(&revert("--yes")).contains("nothing to revert"));
     // `app/db/port` gets a line end after its number.
@@ -173,9 +173,9 @@ async fn a_repeated_revert_brings_back_no_key_that_was_deleted_meanwhile() {
 
         out(&node, "del app/color");
         node.post(0, "/v3/kv/deleterange", NO_TEXT).await.expect(200);
-        let before = out(&node, "export app/ --format jsonl");
+        let before = out(&node, "export app/ --output jsonl");
         expect_failure(&run(&node, &revert), 4, "2 keys changed meanwhile");
-        assert_eq!(out(&node, "export app/ --format jsonl"), before);
+        assert_eq!(out(&node, "export app/ --output jsonl"), before);
     }
 }
 
@@ -254,7 +254,7 @@ async fn an_import_makes_no_ephemeral_key_permanent_by_accident() {
         .expect("it runs");
     child::next(&mut child::lines(&mut holder)).await;
     let place = out(&node, "ls locks/ -a --output raw").trim().to_owned();
-    let exported = out(&node, "export --format jsonl");
+    let exported = out(&node, "export --output jsonl");
     assert!(!exported.contains("locks/") && exported.contains("\"lease\""), "{exported}");
     let file = dir.path().join("keys.jsonl");
     fs::write(&file, "{\"key\":\"other\",\"value\":true}").expect("written");
@@ -331,7 +331,7 @@ async fn a_value_above_the_limit_of_a_put_can_be_reverted() {
     for change in ["put large 1", "del large"] {
         out(&node, change);
         out(&node, "revert large");
-        assert!(out(&node, "get large --raw") == value, "after {change}");
+        assert!(out(&node, "get large -o raw") == value, "after {change}");
     }
 }
 

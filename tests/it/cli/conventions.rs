@@ -63,7 +63,7 @@ async fn a_full_disk_is_reported_once_and_a_closed_pipe_is_no_error() {
     let with_node = |command: &'static str| {
         command.split(' ').chain(["--endpoint", &node]).map(str::to_owned).collect::<Vec<_>>()
     };
-    let local = ["lab list", "completions bash", "docs surfaces", "--help", "get --help", "--version"];
+    let local = ["lab list", "completions bash", "docs routes", "--help", "get --help", "--version"];
     let local = local.map(|command| command.split(' ').map(str::to_owned).collect());
     let commands: Vec<Vec<String>> = COMMANDS.into_iter().map(with_node).chain(local).collect();
     for command in &commands {

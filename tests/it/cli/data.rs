@@ -80,7 +80,7 @@ async fn each_format_round_trips() {
         };
         assert_eq!(texts(values(&client, &format!("{file}/")).await), texts(before.clone()));
     }
-    let printed = run_ok(&cluster, dir, "export c/ --format env").await;
+    let printed = run_ok(&cluster, dir, "export c/ --output env").await;
     assert!(printed.starts_with("DB_HOST='a é'\nDB_PORT=1.00\nON=true\nnote: "), "{printed}");
     assert!(
         run_ok(&cluster, dir, "export c/db --full-keys").await.starts_with("{\n  \"c\": {\n    \"db\": {\n")
@@ -171,7 +171,7 @@ async fn a_template_follows_its_keys() {
 
     put(&client, "t/port", Value::Json("1".into())).await;
     assert_eq!(run_ok(&cluster, dir, "template a.tmpl").await, "port=1\n");
-    let mut follower = start(&cluster, dir, "template a.tmpl --output-file a.conf --watch -- cp a.conf copy");
+    let mut follower = start(&cluster, dir, "template a.tmpl --file a.conf --watch -- cp a.conf copy");
     let copy_is = |text: &'static str| {
         let copy = dir.join("copy");
         eventually(WAIT_TIMEOUT, move || {

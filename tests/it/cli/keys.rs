@@ -58,7 +58,7 @@ async fn lists(cluster: &Cluster) {
     let all: Vec<Json> = serde_json::from_str(&ls(&["-a", "--json"]).await).expect("JSON");
     assert_eq!((all.len(), &all[3]["value"]), (4, &"Alice".into()));
 
-    assert_eq!(ok(cluster, &["get", "name", "--raw", "--linearizable"]).await, "Alice");
+    assert_eq!(ok(cluster, &["get", "name", "--output=raw", "--linearizable"]).await, "Alice");
     let values = ok(cluster, &["get", "config/db/", "--prefix", "--linearizable"]).await;
     assert_eq!(values, "config/db/port  5432\nconfig/db/user  \"a b\"");
 }
@@ -100,7 +100,7 @@ async fn transactions(cluster: &Cluster) {
     put(cluster, "tasks/7", "1").await;
     let take = [
         "txn",
-        "--if-missing",
+        "--if-absent",
         "running/7",
         "--delete",
         "tasks/7",

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use bellwether_client::{Op, ReadOptions, RevertAction, Txn, Value, WriteOptions};
+use bellwether_client::internal::RevertAction;
+use bellwether_client::{Op, ReadOptions, Txn, Value, WriteOptions};
 use bellwether_etcd_api::etcdserverpb::PutRequest;
 use futures::{StreamExt, stream};
 use serde_json::json;
@@ -58,7 +59,7 @@ async fn commands_read_and_revert_at_a_time() {
             ("get app/color", "\"red\"\n"),
             ("get app/ --prefix", "app/color  \"red\"\n"),
             ("ls app/ --count", "1\n"),
-            ("export app/ --format jsonl", "{\"key\":\"color\",\"value\":\"red\"}\n"),
+            ("export app/ --output jsonl", "{\"key\":\"color\",\"value\":\"red\"}\n"),
         ] {
             let ran = user.run_ok(&format!("{at}; bellwether {command} --at \"$T\"")).await;
             assert!(ran.out == out && !ran.stderr.contains("not exact"), "{at}; {command}: {ran:?}");
@@ -250,7 +251,7 @@ async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
     let ran = user.run_ok(&format!("bellwether revert --prefix many/ {same}")).await;
     assert!(ran.out.contains("and 2480 more") && ran.out.ends_with("2500 restored, 0 changed, 0 deleted\n"));
     assert_eq!(revision(&user.node).await, at + 4, "the first part is not written twice");
-    user.run_ok("bellwether export --format jsonl | cmp - before.jsonl").await;
+    user.run_ok("bellwether export --output jsonl | cmp - before.jsonl").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -437,7 +438,7 @@ async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     fill(&cluster, 100_000).await;
     let endpoints = cluster.urls().join(",");
     let run = |command: &[&str]| run_ok(&[command, &["--endpoint", &endpoints]].concat());
-    let export = ["export", "many/", "--format", "jsonl"];
+    let export = ["export", "many/", "--output", "jsonl"];
     let before = run(&export);
     assert_eq!(before.lines().count(), 100_000);
     let time = humantime::format_rfc3339_millis(pause().await).to_string();

@@ -49,7 +49,7 @@ async fn a_write_under_a_lock_is_refused_once_the_lock_is_gone() {
     assert!(!reply.succeeded && reply.results.is_empty(), "{reply:?}");
     assert!(matches!(held.txn(&unmet.otherwise(Op::delete("a"))).await, Err(Error::Invalid { .. })));
 
-    assert_eq!(client.release_lock_with_token("job", held.fencing_token()).await, Ok(true));
+    assert_eq!(client.release_lock("job", held.fencing_token()).await, Ok(true));
     assert!(matches!(held.put("a", Value::string("late")).await, Err(Error::Lost { .. })));
     assert!(matches!(held.delete("a").await, Err(Error::Lost { .. })));
     assert_eq!(cluster.get(0, "/key/a").await.json()["value"], "kept");

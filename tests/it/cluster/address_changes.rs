@@ -210,6 +210,10 @@ async fn an_impostor_cannot_change_a_member_s_address() {
             url: cluster.url(other),
             port: cluster.port(other).into(),
             has_answered: true,
+            version: Some(pb::Version {
+                name: "this".to_owned(),
+                format: bellwether_base::proto::BATCH_FORMAT,
+            }),
             ..Default::default()
         };
         let reply = call(&cluster, leader).await.register(request).await.expect("a member's own run");

@@ -528,9 +528,9 @@ async fn a_node_gives_the_same_diagnosis_as_the_command() {
         "{by_node}"
     );
 
-    let survey = json!({"facts": [{"nodeId": "a", "timeouts": 9}], "outdated": ["b"]}).to_string();
+    let survey = json!({"facts": [{"nodeId": "a", "timeouts": 9}]}).to_string();
     let found = cluster.post(1, "/v1/diagnosis", &survey).await.expect(200).json();
-    assert_eq!([0, 1].map(|i| &found["findings"][i]["cause"]), ["slow-requests", "not-examined"]);
+    assert_eq!(found["findings"][0]["cause"], "slow-requests");
     cluster.post(1, "/v1/diagnosis", r#"{"facts":1}"#).await.expect(400);
 }
 

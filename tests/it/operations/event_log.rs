@@ -58,10 +58,7 @@ async fn up_logs_the_chapter_s_events_in_order() {
 async fn a_lost_peer_and_its_return_are_logged_once() {
     let cluster = Cluster::started(3, &[("LOG_FORMAT", "json")]).await;
     let leader = cluster.wait_leader().await;
-    assert!(
-        cluster.has_logged(leader, r#""target":"bellwether::serve""#)
-            && !cluster.has_logged(leader, r#""target":"bellwether_"#)
-    );
+    assert!(cluster.has_logged(leader, r#""target":"bellwether_server::serve""#));
     let [one, other] = others(leader);
     let log = |i: usize| cluster.log(i);
     let wait_logged_once = |i: usize, what: String| {

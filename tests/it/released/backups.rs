@@ -8,8 +8,10 @@ use super::{path, read};
 use crate::support::{bellwether, run_ok, unpack_into};
 
 /// The first version could not save a backup.
-const COMMITS: [&str; 9] =
-    ["5cafb0b", "c134f28", "d3958dc", "bf4510d7", "a2804260", "084428dc", "7207e981", "5898cd97", "6465bce4"];
+const COMMITS: [&str; 10] = [
+    "5cafb0b", "c134f28", "d3958dc", "bf4510d7", "a2804260", "084428dc", "7207e981", "5898cd97", "6465bce4",
+    "264b1d2e",
+];
 /// The keys `bulk/N`, which are too large for the recorded replies.
 const BULK_KEYS: usize = 4;
 
@@ -48,8 +50,8 @@ fn expect_keys(commit: &str, file: &str) {
         assert_eq!(count.trim(), (keys.len() + BULK_KEYS).to_string(), "{commit} at {revision}");
         for entry in keys {
             let Ok(key) = String::from_utf8(decoded(&entry["key"])) else { continue };
-            let found = bellwether(&[&["get", &key, "--raw"], at].concat());
-            // `--raw` prints a string without its quotes.
+            let found = bellwether(&[&["get", &key, "--output=raw"], at].concat());
+            // `--output raw` prints a string without its quotes.
             let stored = decoded(&entry["value"]);
             let expected = serde_json::from_slice::<String>(&stored).map_or(stored, String::into_bytes);
             assert_eq!(found.stdout, expected, "{commit}: {key} at {revision}: {found:?}");

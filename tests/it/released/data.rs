@@ -1,5 +1,6 @@
 //! The data of released versions: the present program opens a copy, and finds everything.
 
+use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -48,20 +49,24 @@ fn has_all(expected: &Value, found: &Value) -> bool {
     }
 }
 
-/// Unpacks the directories of three nodes. The nodes start on other ports than before.
-pub async fn opened(commit: &str) -> Cluster {
+/// Unpacks the directories of three nodes, and starts all but `absent`. They have other ports than before.
+async fn opened_without(commit: &str, absent: Option<usize>) -> Cluster {
     let cluster = Cluster::new(3, &[]);
     unpack(&path(&format!("{commit}.tar.gz")), &cluster);
-    cluster.start_all().await;
+    join_all((0..3).filter(|i| Some(*i) != absent).map(|i| cluster.start(i))).await;
     cluster.wait_leader().await;
     cluster
 }
 
-/// Asks each node all questions. Returns the replies that are wrong.
+pub async fn opened(commit: &str) -> Cluster {
+    opened_without(commit, None).await
+}
+
+/// Asks each running node all questions. Returns the replies that are wrong.
 pub async fn wrong_replies(cluster: &Cluster, questions: &[Question]) -> String {
     let mut wrong = Vec::new();
-    for (i, question) in (0..cluster.len()).flat_map(|i| questions.iter().map(move |question| (i, question)))
-    {
+    let running = (0..cluster.len()).filter(|i| cluster.runs(*i));
+    for (i, question) in running.flat_map(|i| questions.iter().map(move |question| (i, question))) {
         // The founder of a takeover opens its port a second time before it is ready.
         let reply = match cluster.send(i, question.request()).await {
             Ok(reply) => reply,
@@ -77,32 +82,44 @@ pub async fn wrong_replies(cluster: &Cluster, questions: &[Question]) -> String 
     wrong.join("\n")
 }
 
-async fn opens_whole(commit: &str) -> Cluster {
+async fn opens_whole(commit: &str, absent: Option<usize>) {
     let questions: Vec<Question> = read(&format!("{commit}.expected.json"));
-    let cluster = opened(commit).await;
+    let cluster = opened_without(commit, absent).await;
     let wrong = wrong_replies(&cluster, &questions).await;
     assert!(wrong.is_empty(), "{commit} replied otherwise:\n{wrong}");
 
+    let leader = cluster.wait_leader().await;
     if questions.iter().any(|question| question.user.is_some()) {
         let disable = as_user(Request::post("/v3/auth/disable", "{}"), "root");
-        cluster.ask(0, disable).await.expect(200);
+        cluster.ask(leader, disable).await.expect(200);
     }
-    cluster.put(0, "/key/written-later?forward=true", "1").await.expect_json(200, json!({"success": true}));
-    cluster.wait_equal_hashes().await;
     cluster
+        .put(leader, "/key/written-later?forward=true", "1")
+        .await
+        .expect_json(200, json!({"success": true}));
+    if let Some(absent) = absent {
+        cluster.start(absent).await;
+    }
+    cluster.wait_equal_hashes().await;
+
+    // From 084428dc on, index checkpoints have format 2. A node that could not read them would only warn.
+    let logs = cluster.logs().concat();
+    let has_checkpoints = COMMITS.iter().skip_while(|it| **it != "084428dc").any(|it| *it == commit);
+    assert!(!has_checkpoints || !logs.contains("cannot use the checkpoint"), "{logs}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_released_versions_opens_whole() {
-    // The last one has log format 6 and table format 3.
-    for commit in COMMITS.into_iter().chain(["a2804260"]) {
-        opens_whole(commit).await;
+    for commit in COMMITS {
+        opens_whole(commit, None).await;
     }
+}
 
-    // These have index checkpoints of format 2. A node that could not read them would only warn.
-    for commit in ["084428dc", "7207e981", "5898cd97", "6465bce4"] {
-        let logs = opens_whole(commit).await.logs().concat();
-        assert!(!logs.contains("cannot use the checkpoint"), "{logs}");
+/// The last member has crashed, so it replays the old log when the others have moved on to the present format.
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_released_versions_opens_with_a_member_absent() {
+    for commit in COMMITS {
+        opens_whole(commit, Some(2)).await;
     }
 }
 

@@ -1,12 +1,9 @@
-//! The requests and commands of released versions still work, and their data still opens.
+//! The data of released versions still opens, and a cluster of the last one upgrades.
 //!
-//! Each released version has three files in `released/`, named after its commit:
-//!
-//! - `COMMIT.json` lists the commands, settings, requests, replies and exit codes that this version added
-//!   ([`surface`]).
-//! - `COMMIT.tar.gz` has the data directories of a cluster, and `COMMIT.expected.json` the replies of that
-//!   cluster to questions about its data ([`data`]). `released/make` creates both with the program of that
-//!   version.
+//! Each version has two files in `released/`, named after its commit: `COMMIT.tar.gz` has the data directories of a
+//! cluster, and `COMMIT.expected.json` the replies of that cluster to questions about its data ([`data`]).
+//! `released/make` creates both with the program of that version. `264b1d2e-unfinished` is a cluster of 0.9.0 that
+//! was upgraded to 0.10.0 without `upgrade finish`.
 //!
 //! `bf4510d7.refused-copy.tar.gz` has a directory that its cluster has refused as an older copy. `COMMIT.backup.db.zst`
 //! is a backup that the version has saved, and `COMMIT.backup.json` has the keys of its cluster ([`backups`]).
@@ -16,8 +13,6 @@
 
 mod backups;
 pub mod data;
-mod paths;
-mod surface;
 mod upgrade;
 mod wire_text;
 
@@ -25,8 +20,21 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 
-/// The released versions, the oldest first.
-const COMMITS: [&str; 3] = ["deb0c8d", "5cafb0b", "c134f28"];
+/// The clusters of released versions, the oldest first.
+const COMMITS: [&str; 12] = [
+    "deb0c8d",
+    "5cafb0b",
+    "c134f28",
+    "d3958dc",
+    "bf4510d7",
+    "a2804260",
+    "084428dc",
+    "7207e981",
+    "5898cd97",
+    "6465bce4",
+    "264b1d2e-unfinished",
+    "264b1d2e",
+];
 
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/released").join(file)

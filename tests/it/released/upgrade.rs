@@ -1,9 +1,8 @@
 //! A cluster changes its version, one member after another, while clients write.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bellwether_client::{Client, Value, WriteOptions};
 use futures::future::join_all;
 use serde_json::json;
 
@@ -30,71 +29,37 @@ fn write_as_usual(cluster: &Cluster) {
     }
 }
 
-/// Waits until all running nodes know that all members read the newest format, and use this one.
-async fn uses_format(cluster: &Cluster, in_use: u32) {
-    let expected =
-        json!({"inUse": in_use, "readByAll": NEWEST, "newest": NEWEST, "rollbackPossible": in_use < NEWEST});
-    let is_right = |status: &serde_json::Value| {
-        status["logFormat"] == expected && status["idempotencyKeys"] == (in_use >= 5)
-    };
+/// Waits until all running nodes use the newest format.
+async fn uses_newest_format(cluster: &Cluster) {
+    let expected = json!({"inUse": NEWEST, "readByAll": NEWEST, "newest": NEWEST, "rollbackPossible": false});
     for i in (0..cluster.len()).filter(|i| cluster.runs(*i)) {
-        cluster.wait_status(i, is_right).await;
+        cluster
+            .wait_status(i, |status| status["logFormat"] == expected && status["idempotencyKeys"] == true)
+            .await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgraded_cluster_keeps_its_format_until_the_upgrade_is_finished() {
-    for with_own_key in [true, false] {
-        let cluster = opened("deb0c8d").await;
-        uses_format(&cluster, 3).await;
-        write_as_usual(&cluster);
-        cluster.wait_equal_hashes().await;
-        uses_format(&cluster, 3).await;
-        assert!(run(&cluster, "status").contains("a rollback is possible"));
-        assert!(run(&cluster, "upgrade status").contains("reads format 3 is 0.2.0"));
-        assert!(run(&cluster, "status --json").contains(r#""rollbackPossible":true"#));
-
-        if with_own_key {
-            let options =
-                WriteOptions { idempotency_key: Some("mine".to_owned()), ..WriteOptions::default() };
-            let client = Client::new(cluster.urls()).expect("endpoints");
-            client.put("keyed", Value::string("v"), &options).await.expect("written");
-            uses_format(&cluster, 5).await;
-        }
-        assert!(run(&cluster, "upgrade finish").contains("no rollback is possible"));
-        uses_format(&cluster, NEWEST).await;
-        assert!(run(&cluster, "upgrade status").contains("no rollback is possible"));
-        assert!(!run(&cluster, "status").contains("rollback"));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_is_not_finished_while_a_member_is_down() {
+async fn a_cluster_of_an_old_format_has_nothing_to_finish() {
     let cluster = opened("deb0c8d").await;
-    uses_format(&cluster, 3).await;
     cluster.kill9(2);
     cluster.wait_leader().await;
 
-    eventually(WAIT_TIMEOUT, || async {
-        let output = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.urls().join(","))]);
-        let text = output_text(&output);
-        assert!(!output.status.success(), "{text}");
-        // A leader may just have been elected.
-        if text.contains("node-3 does not answer") { Ok(()) } else { Err(text) }
-    })
-    .await;
-    uses_format(&cluster, 3).await;
+    uses_newest_format(&cluster).await;
+    run(&cluster, "incr needs-format-5");
+    assert!(run(&cluster, "upgrade status").contains("reads format 7 is 0.10.0"));
+    assert!(run(&cluster, "upgrade finish").contains("no rollback is possible"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_uses_the_newest_format_also_on_members_that_join() {
     let cluster = Cluster::new(2, &[]);
     cluster.start_with(0, &cluster.env_alone(0)).await;
-    uses_format(&cluster, NEWEST).await;
+    uses_newest_format(&cluster).await;
     cluster.wait_leader().await;
     cluster.put(0, "/key/a", "1").await.expect(200);
     cluster.start_with(1, &cluster.env_to_join(1, 0)).await;
-    uses_format(&cluster, NEWEST).await;
+    uses_newest_format(&cluster).await;
 }
 
 /// The versions of all members, as the first one reports them.
@@ -104,77 +69,110 @@ async fn versions(cluster: &Cluster) -> Vec<String> {
     members.iter().map(|member| member["version"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
-/// The command starts at the last member, which is upgraded last.
-async fn doctor_names_the_older_members(cluster: &Cluster, older: usize) {
-    eventually(WAIT_TIMEOUT, || async {
-        let text = output_text(&bellwether(&["doctor", &format!("--endpoint={}", cluster.url(2))]));
-        let is_right =
-            text.matches("It runs an older version").count() == older && text.contains("3 of 3 voters");
-        if is_right { Ok(()) } else { Err(text) }
-    })
-    .await;
+/// The program in a variable of `tests/deployment/upgrade`.
+fn release(variable: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os(variable).expect("tests/deployment/upgrade sets it"))
+}
+
+/// Restarts each member in turn with this program, or else with the present one.
+async fn roll(cluster: &Cluster, workload: &Workload, program: Option<&Path>) {
+    for i in 0..3 {
+        workload.wait_progress(50).await;
+        cluster.stop(i).await;
+        match program {
+            Some(program) => cluster.start_version(i, program).await,
+            None => cluster.start(i).await,
+        };
+        cluster.wait_leader().await;
+    }
+}
+
+async fn started_with(program: &Path) -> Arc<Cluster> {
+    let cluster = Arc::new(Cluster::new(3, &[]));
+    for i in 0..3 {
+        cluster.start_version(i, program).await;
+    }
+    cluster.wait_leader().await;
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier release: .ci/full upgrade"]
-async fn a_cluster_is_upgraded_and_rolled_back_under_load() {
-    let before = std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/deployment/upgrade sets it");
-    let before = PathBuf::from(before);
-    // Since 0.4.0, a node tests a commit and a read for `doctor`, so nothing sets it apart in a report.
-    let version = std::process::Command::new(&before).arg("--version").output().expect("it runs");
-    let is_older =
-        ["0.2.", "0.3."].iter().any(|old| output_text(&version).starts_with(&format!("bellwether {old}")));
-    let cluster = Arc::new(Cluster::new(3, &[]));
-    for i in 0..3 {
-        cluster.start_version(i, &before).await;
-    }
-    cluster.wait_leader().await;
-    let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
-    if !is_older {
-        workload.wait_progress(50).await;
-        let too_early = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(0))]);
-        assert_eq!(too_early.status.code(), Some(1), "{}", output_text(&too_early));
-    }
-    for i in 0..3 {
-        workload.wait_progress(50).await;
-        cluster.term(i);
-        cluster.wait_exit(i).await;
-        cluster.start(i).await;
-        cluster.wait_leader().await;
-        if i < 2 {
-            let leader = cluster.wait_leader().await;
-            let status = cluster.post(leader, "/v1/upgrade/finish", "").await.status;
-            // An old leader whose own newest format is in use has nothing to do. The rollback below shows that.
-            assert!(status != 200 || leader > i, "an upgraded leader has finished too early");
-            // The last member is still old, and does not know that the others are new.
-            let refused = bellwether(&["upgrade", "finish", &format!("--endpoint={}", cluster.url(2))]);
-            let text = output_text(&refused);
-            assert!(!refused.status.success() && text.contains("older version"), "{text}");
+async fn a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load() {
+    let (skipped, previous) = (release("TEST_SKIPPED_RELEASE"), release("TEST_PREVIOUS_RELEASE"));
+    // A cluster that the older release has founded has an unfinished upgrade.
+    for founder in [&previous, &skipped] {
+        let cluster = started_with(founder).await;
+        let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
+        if *founder == skipped {
+            roll(&cluster, &workload, Some(&previous)).await;
         }
-        doctor_names_the_older_members(&cluster, if is_older { 2 - i } else { 0 }).await;
+
+        for program in [None, Some(&*previous), None] {
+            roll(&cluster, &workload, program).await;
+            write_as_usual(&cluster);
+            run(&cluster, &format!("put large --string {}", "compressible".repeat(1000)));
+        }
+        workload.wait_progress(50).await;
+        assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
+        workload.finish().await;
+        cluster.wait_equal_hashes().await;
     }
-    workload.wait_progress(50).await;
-    assert_eq!(versions(&cluster).await, [env!("CARGO_PKG_VERSION"); 3]);
-    write_as_usual(&cluster);
-    run(&cluster, &format!("put large --string {}", "compressible".repeat(1000)));
-    assert!(run(&cluster, "upgrade status").contains("a rollback is possible"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an earlier release: .ci/full upgrade"]
+async fn a_node_does_not_start_beside_members_of_a_skipped_release() {
+    let skipped = release("TEST_SKIPPED_RELEASE");
+    let cluster = started_with(&skipped).await;
+    let workload = Workload::start(&cluster, Settings { seed: 7, clients: 6 });
+    let is_refused = async |i: usize| {
+        cluster.spawn(i);
+        assert_eq!(cluster.wait_exit(i).await, Some(1));
+        assert!(cluster.has_logged(i, "Upgrade node by node to 0.10.0 first"));
+        workload.wait_progress(50).await;
+    };
+
     for i in 0..3 {
         workload.wait_progress(50).await;
-        cluster.term(i);
-        cluster.wait_exit(i).await;
-        cluster.start_version(i, &before).await;
+        cluster.stop(i).await;
+        is_refused(i).await;
+        cluster.start_version(i, &skipped).await;
         cluster.wait_leader().await;
     }
-    workload.wait_progress(50).await;
+
+    // Nor does a node that has lost its disk.
+    cluster.stop(2).await;
+    cluster.wipe(2);
+    is_refused(2).await;
+    cluster.start_version(2, &skipped).await;
     workload.finish().await;
     cluster.wait_equal_hashes().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an earlier release: .ci/full upgrade, last release"]
-async fn authors_are_true_or_missing_across_an_upgrade_a_rollback_and_a_second_upgrade() {
-    let before =
-        PathBuf::from(std::env::var_os("TEST_PREVIOUS_RELEASE").expect("tests/deployment/upgrade sets it"));
+#[ignore = "needs an earlier release: .ci/full upgrade"]
+async fn a_member_of_a_skipped_release_that_returns_is_the_one_to_go() {
+    let skipped = release("TEST_SKIPPED_RELEASE");
+    let cluster = started_with(&skipped).await;
+    for i in 0..3 {
+        cluster.stop(i).await;
+    }
+    join_all([0, 1].map(|i| cluster.start(i))).await;
+    cluster.wait_leader().await;
+
+    cluster.spawn_version(2, &skipped);
+    assert_eq!(cluster.wait_exit(2).await, Some(1));
+    assert!(cluster.has_logged(2, "start this node with a newer version"));
+    cluster.start(2).await;
+    write_as_usual(&cluster);
+    cluster.wait_equal_hashes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an earlier release: .ci/full upgrade"]
+async fn authors_stay_true_across_an_upgrade_a_rollback_and_a_second_upgrade() {
+    let before = release("TEST_PREVIOUS_RELEASE");
     let cluster = Cluster::new(3, &[]);
     for i in 0..3 {
         cluster.start_version(i, &before).await;
@@ -212,6 +210,7 @@ async fn authors_are_true_or_missing_across_an_upgrade_a_rollback_and_a_second_u
         .await;
     };
 
+    let mut authors = Vec::new();
     for is_upgrade in [true, false, true] {
         for i in 0..3 {
             cluster.term(i);
@@ -221,12 +220,11 @@ async fn authors_are_true_or_missing_across_an_upgrade_a_rollback_and_a_second_u
             } else {
                 cluster.start_version(i, &before).await
             };
-            write("alice").await;
+            authors.push((write("alice").await, "alice"));
             expect_equal_hashes().await;
         }
     }
-    ask_until_done(cluster.wait_leader().await, "root", Request::post("/v1/upgrade/finish", "")).await;
-    let authors = [(write("root").await, "root"), (write("alice").await, "alice")];
+    authors.push((write("root").await, "root"));
     expect_equal_hashes().await;
 
     for i in 0..3 {
@@ -234,6 +232,6 @@ async fn authors_are_true_or_missing_across_an_upgrade_a_rollback_and_a_second_u
         let versions = history["versions"].as_array().expect("versions");
         let named =
             versions.iter().rev().filter_map(|it| Some((it["revision"].clone(), it["user"].as_str()?)));
-        assert_eq!((Vec::from_iter(named), versions.len()), (authors.to_vec(), 11));
+        assert_eq!(Vec::from_iter(named), authors);
     }
 }

@@ -3,7 +3,8 @@
 use bellwether_base::error::Error;
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_base::types::Role;
-use bellwether_client::internal::{is_leaderless, is_permission_denied, is_refusal};
+use bellwether_client::Cause;
+use bellwether_client::internal::{is_leaderless, is_refusal, reason_of};
 
 #[test]
 fn clients_recognise_the_errors_of_a_node() {
@@ -19,7 +20,11 @@ fn clients_recognise_the_errors_of_a_node() {
     ] {
         let text = error.to_string();
         assert_eq!(
-            [is_leaderless(&text), is_refusal(&text), is_permission_denied(&text)],
+            [
+                is_leaderless(&text),
+                is_refusal(&text),
+                reason_of(text.clone()).cause() == Some(Cause::PermissionDenied)
+            ],
             expected,
             "{text}"
         );

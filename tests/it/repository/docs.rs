@@ -132,7 +132,11 @@ static ONE_PAGE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Runs a page on a cluster of its own, and returns the number of steps.
 async fn run_page(page: &str) -> usize {
-    let script = Script::parse(page, &read(page));
+    run_text(page, &read(page)).await
+}
+
+async fn run_text(page: &str, text: &str) -> usize {
+    let script = Script::parse(page, text);
     if script.steps.is_empty() {
         return 0;
     }
@@ -198,6 +202,32 @@ async fn the_examples_of_the_generated_reference() {
     for page in ["tools/reference/route_examples.md", "tools/reference/command_examples.md"] {
         assert!(run_page(page).await > 0, "{page} shows nothing to run");
     }
+}
+
+/// Each difference breaks a program that follows the last manual, and needs its step in the changelog.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an earlier release: .ci/full upgrade"]
+async fn the_examples_of_the_last_release() {
+    let commit = std::env::var("TEST_PREVIOUS_COMMIT").expect("tests/deployment/upgrade sets it");
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").args(arguments).current_dir(root()).output().expect("git runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let guides = git(&["ls-tree", "--name-only", &commit, "docs/guides/"]);
+    let others = [
+        "README.md",
+        "docs/tutorial.md",
+        "docs/reference/http-api.md",
+        "tools/reference/route_examples.md",
+        "tools/reference/command_examples.md",
+    ];
+
+    let mut steps = 0;
+    for page in guides.lines().chain(others) {
+        steps += run_text(page, &git(&["show", &format!("{commit}:{page}")])).await;
+    }
+    assert!(steps > 100, "only {steps} steps were found");
 }
 
 /// The counter-test: a failed command and a wrong output are both noticed, at their lines.

@@ -32,10 +32,6 @@ impl Up {
         Self::start_with(&[], flags).await
     }
 
-    pub async fn start_with_lab() -> Self {
-        Self::start_with(&["--lab"], &[]).await
-    }
-
     /// Starts it with flags for `bellwether up` itself, and for `bellwether serve`.
     pub async fn start_with(own_flags: &[&str], flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");

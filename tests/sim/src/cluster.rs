@@ -153,7 +153,7 @@ impl<'a> Cluster<'a> {
             Fault::Stop(target) => self.each_running(target, "stop", Self::terminate),
             Fault::Upgrade(target) => {
                 for node in self.targets(target) {
-                    self.machines[node].is_older.set(false);
+                    self.machines[node].is_upgraded.set(true);
                 }
                 self.each_running(target, "upgrade", Self::terminate);
             }

@@ -115,7 +115,7 @@ pub fn plan(seed: u64, bug: Bug, without_bug: bool) -> Plan {
             plan.serves_from = Some(ms(BOOTSTRAPPED_MS + 6000));
         }
         Bug::OlderVersionsForgotten => {
-            (plan.begins_older, plan.users) = (true, true);
+            plan.upgrades = true;
             faults.push((ms(BOOTSTRAPPED_MS), Fault::Upgrade(Target::Leader)));
             faults.push((ms(BOOTSTRAPPED_MS + 500), Fault::Restart));
         }

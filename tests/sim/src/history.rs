@@ -207,6 +207,9 @@ fn execute(
     if plan.removals != Removals::None {
         add_client(&mut sim, "operator", operator::remove_members(plan.clone(), workload.clone()));
     }
+    if plan.upgrades {
+        add_client(&mut sim, "upgrader", operator::finish_upgrade(plan.nodes(), workload.clone()));
+    }
     let lab = Rc::new(Lab::new(plan));
     if plan.lab {
         add_client(&mut sim, "lab", lab.clone().run(workload.clone()));

@@ -26,8 +26,8 @@ const LOG_SEGMENT_BYTES: u64 = 64 * 1024;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 150;
 const LOG_KEEP_ENTRIES: u64 = 50;
 const SCRUB_INTERVAL_MS: u64 = 1000;
-/// The newest format of log entries that a node reads while it acts as an older version.
-const OLDER_FORMAT: u32 = 3;
+/// The log format of the version to which a history upgrades.
+const NEXT_FORMAT: u32 = bellwether_base::proto::BATCH_FORMAT + 1;
 
 /// One machine, with everything that survives the end of its process.
 pub struct Machine {
@@ -43,8 +43,8 @@ pub struct Machine {
     config: Config,
     /// True if the machine next boots without a node, and so only refuses connections.
     pub boots_idle: Cell<bool>,
-    /// True while the node acts as an older version.
-    pub is_older: Cell<bool>,
+    /// True once the node acts as the next version.
+    pub is_upgraded: Cell<bool>,
     /// True after an operator has added or removed the node. From then on it asks to join as a new member.
     joins: Cell<bool>,
     /// The time that a sync takes, from the next boot on.
@@ -112,7 +112,7 @@ impl Machine {
             starts_at: plan.starts[node],
             config: config(node, plan),
             // An operator adds only nodes with the newest version.
-            is_older: Cell::new(plan.begins_older && node < plan.initial_members()),
+            is_upgraded: Cell::new(plan.upgrades && node >= plan.initial_members()),
             boots_idle: Cell::default(),
             sync_delay: Cell::new(sync_delay),
             joins: Cell::default(),
@@ -171,9 +171,8 @@ impl Machine {
             security: Security::default(),
         };
         let mut config = Config { joins: self.joins.get(), ..self.config.clone() };
-        config.silent_format = OLDER_FORMAT;
-        if self.is_older.get() {
-            config.newest_format = OLDER_FORMAT;
+        if self.is_upgraded.get() {
+            config.newest_format = NEXT_FORMAT;
         }
         let ended =
             bellwether_server::serve::run_in(config, world, stop).await.map_err(|why| format!("{why:#}"));

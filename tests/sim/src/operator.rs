@@ -53,6 +53,15 @@ pub async fn remove_members(plan: Plan, workload: Rc<Workload>) {
     }
 }
 
+/// Tries at each node in turn, so also while some members cannot read the new format.
+pub async fn finish_upgrade(nodes: usize, workload: Rc<Workload>) {
+    tokio::time::sleep(BEGIN).await;
+    for through in (0..nodes).cycle().take_while(|_| !workload.is_stopped()) {
+        change(Method::POST, "/v1/upgrade/finish?timeout=1500ms".to_owned(), through).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
 async fn remove(node: usize, through: usize) {
     change(Method::DELETE, format!("/v1/members/{}?timeout=1500ms", host(node)), through).await;
 }

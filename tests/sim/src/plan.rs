@@ -182,8 +182,8 @@ pub struct Plan {
     pub bug: Option<Bug>,
     /// True if authentication is on. The permissions of a user then come and go.
     pub users: bool,
-    /// True if all nodes act as an older version until they are upgraded.
-    pub begins_older: bool,
+    /// True if nodes are upgraded to a version with a newer log format, and an operator keeps trying to adopt that.
+    pub upgrades: bool,
     /// The members that an operator removes, and that join again.
     pub removals: Removals,
     /// A majority must acknowledge a write between this time and the end, despite all faults.
@@ -310,8 +310,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         plan.spare_disks();
     }
     if plan.removals == Removals::None && rng.random_bool(0.3) {
-        // Entries that older versions cannot read are written as soon as no node is an older version.
-        (plan.begins_older, plan.users) = (true, true);
+        (plan.upgrades, plan.users) = (true, true);
         for node in 0..nodes {
             let at = early(&mut rng, length);
             plan.faults.push((at, Fault::Upgrade(Target::Node(node))));

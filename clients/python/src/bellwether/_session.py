@@ -41,8 +41,6 @@ LONGEST_ATTEMPT = 60.0
 # The share of its timeout that a call may spend in a queue. Without a rest, the oldest calls of a backlog would take
 # all connections for attempts that cannot succeed.
 QUEUED_SHARE = 0.9
-# A cluster without idempotency keys is asked again after this time, because its upgrade may have been finished.
-UPGRADE_SECONDS = 5.0
 # While writes keep failing, a search ends at least this often.
 LEADERLESS_SECONDS = 10.0
 
@@ -96,8 +94,6 @@ class Session:
         self._cluster: str | None = None
         self._members: frozenset[str] = frozenset()
         self._cluster_id: str | None = None
-        # An upgraded cluster accepts idempotency keys only at the price of its rollback.
-        self._has_keys = False
         self._found_at = 0.0
         # `None` before the login, and empty if the cluster needs none.
         self._token: str | None = None
@@ -133,21 +129,17 @@ class Session:
         # Why the last search has found no node.
         refusals: str | None = None
 
-        if not self._has_keys and now() > self._found_at + UPGRADE_SECONDS:
-            self._node = None
-
         while True:
             node, due = None, math.inf
             try:
                 is_first_local = call.queue == "local" and failed is None and refusals is None
                 node = self._node_for_local_read() if is_first_local else self._node
                 node = node or (yield from self._join_search(deadline, timeout, refusals))
-                if call.effect == "once" and key is None and self._has_keys:
+                if call.effect == "once" and key is None:
                     key = uuid.uuid4().hex
-                can_repeat = call.effect != "once" or key is not None
-                # An attempt that can be repeated leaves time for another node, in case this one is paused. If the
+                # An attempt leaves time for another node, in case this one is paused. If the
                 # search leads to the same node again, that one is alive and only slow.
-                is_short = can_repeat and not call.is_hedged and node != silent
+                is_short = not call.is_hedged and node != silent
                 rest = replace(call, wait=max(round(wait_until - now(), 2), 0)) if call.wait else call
                 limit = min(deadline - now() - rest.wait, patience if is_short else timeout, LONGEST_ATTEMPT)
                 due = now() + rest.wait + limit - FIRST_PAUSE
@@ -226,7 +218,7 @@ class Session:
             answers, key=lambda it: (bool(it[1].get("leaderId")), it[0] != full_node, it[1]["role"] == "leader")
         )
         # Other threads send as soon as there is a node, so that is set last.
-        self._leader, self._has_keys = status.get("leaderId"), bool(status.get("idempotencyKeys"))
+        self._leader = status.get("leaderId")
         self._found_at = now()
         self._leaderless_node = None if self._leader else node
         self._node = node

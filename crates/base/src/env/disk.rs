@@ -67,7 +67,6 @@ pub trait Disk: Send + Sync + 'static {
     }
     /// Fails if this process may no longer read and write a file or a directory that exists. Open files would go on
     /// working.
-    #[doc(hidden)]
     fn check_access(&self, _path: &str) -> io::Result<()> {
         Ok(())
     }

@@ -55,7 +55,6 @@ impl<T: Send + Sync + 'static> FromFiles<T> {
     }
 
     /// The error of the last reload, if the old value is still in use because of it.
-    #[doc(hidden)]
     pub fn last_reload(&self) -> Result<(), String> {
         self.last_reload.lock().clone()
     }

@@ -14,8 +14,6 @@ use parking_lot::{Condvar, Mutex};
 const MAX_BYTES: usize = 1 << 20;
 /// The time that a process waits for its last lines before it ends without them.
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-#[deprecated(since = "0.5.0", note = "renamed to `FLUSH_TIMEOUT`")]
-pub const LAST_LINES: Duration = FLUSH_TIMEOUT;
 
 struct Queue {
     lines: Vec<u8>,

@@ -117,7 +117,6 @@ impl World {
 
 impl Security {
     /// The real network with this security, for a process without a data directory.
-    #[doc(hidden)]
     pub fn real_net(self) -> Arc<dyn Net> {
         Arc::new(security::SecureNet { net: Arc::new(dns::ResolvingNet::default()), security: self })
     }

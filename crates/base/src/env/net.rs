@@ -32,7 +32,6 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     fn adopt(self: Box<Self>) -> io::Result<BoxStream>;
 
     /// Lets the stream fail if the other host has vanished. Must be called every few seconds.
-    #[doc(hidden)]
     fn check_peer(&self) {}
 
     /// The address of this end, if it has one.

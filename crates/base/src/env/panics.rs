@@ -40,11 +40,6 @@ pub fn catch_in_parser<T>(parser: impl FnOnce() -> T) -> Result<T> {
     parsed.map_err(refusal)
 }
 
-#[deprecated(since = "0.5.0", note = "renamed to `catch_in_parser`")]
-pub fn parse<T>(parser: impl FnOnce() -> T) -> Result<T> {
-    catch_in_parser(parser)
-}
-
 #[cold]
 fn refusal(panic: Box<dyn Any + Send>) -> Error {
     // A message that was formatted may quote the input, which may be a password.

@@ -189,44 +189,21 @@ pub fn state_differs(cluster: &Cluster<'_>) -> Vec<Finding> {
 
 /// Nodes that are running, but about which the other rules know nothing.
 pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
-    let finding = |node: &String, evidence: String, advice: &str| Finding {
-        severity: Severity::Warning,
-        cause: Cause::NotExamined,
-        nodes: vec![node.clone()],
-        title: format!("{node} was not examined."),
-        evidence,
-        advice: advice.to_owned(),
-        command: cluster.command("member list"),
-    };
-
-    let outdated = cluster.survey.outdated.iter().map(|node| {
-        finding(node, "It runs an older version, which reports no facts.".to_owned(), "Upgrade it.")
-    });
-
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
             && !findings.iter().any(|finding| finding.nodes.contains(&member.node_id))
-            && !cluster.survey.outdated.contains(&member.node_id)
     };
-    let out_of_reach = cluster.members.iter().filter(is_out_of_reach).map(|member| {
-        let evidence = format!("It answers the other members. {}", why_unanswered(cluster, member));
-        finding(
-            &member.node_id,
-            evidence,
-            "Check that clients can reach its URL, or name another with --endpoint.",
-        )
-    });
-
-    let unprobed =
-        cluster.nodes.iter().filter(|facts| cluster.survey.probed && facts.probe.is_none()).map(|facts| {
-            finding(
-                &facts.node_id,
-                "It runs an older version, which tests no commit or read.".to_owned(),
-                "Upgrade it.",
-            )
-        });
-    outdated.chain(out_of_reach).chain(unprobed).collect()
+    let finding = |member: &Member| Finding {
+        severity: Severity::Warning,
+        cause: Cause::NotExamined,
+        nodes: vec![member.node_id.clone()],
+        title: format!("{} was not examined.", member.node_id),
+        evidence: format!("It answers the other members. {}", why_unanswered(cluster, member)),
+        advice: "Check that clients can reach its URL, or name another with --endpoint.".to_owned(),
+        command: cluster.command("member list"),
+    };
+    cluster.members.iter().filter(is_out_of_reach).map(finding).collect()
 }
 
 /// Reports a node's own reason for not being ready, unless an earlier finding explains it.

@@ -110,11 +110,6 @@ fn advice(conflict: &Conflict) -> String {
     const ASIDE: &str = "The data of the other nodes is set aside, not deleted.";
     let names_of = |has: fn(&Side) -> bool| conflict.sides.iter().find(|side| has(side)).map(Side::names);
 
-    if let Some(names) = names_of(|side| side.is_older_version) {
-        return format!(
-            "The version of {names} cannot give way. To keep the data of the other nodes, stop {names}, or upgrade and restart."
-        );
-    }
     if let Some(names) = names_of(|side| side.is_unrelated) {
         return format!(
             "The other nodes have the address of {names}, but not the other way round. If the clusters are meant to be separate, take that address out of PEERS or BELLWETHER_JOIN, or run `bellwether member remove` for the member that had it. If they are meant to be one, put the other nodes into BELLWETHER_JOIN of {names} and restart, and you can choose."

@@ -79,9 +79,6 @@ impl ApiError {
         match error {
             RelayError::Refused(error) => return error.into(),
             RelayError::NoSuchMember => Self::not_found(),
-            RelayError::Outdated => {
-                Self::new(StatusCode::NOT_IMPLEMENTED, "member-outdated", "Member outdated")
-            }
             RelayError::Unreachable(_) => unreachable(),
             RelayError::Broken(_) => unreachable().with_outcome(UNKNOWN),
         }

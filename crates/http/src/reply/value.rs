@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use super::error::ApiError;
 use bellwether_api::limits::MAX_VALUE_BYTES;
 use bellwether_base::env::panics;
-use bellwether_base::text::has_utf16_bom;
-pub use bellwether_base::text::{excerpt, excerpts, strip_bom};
+use bellwether_base::text::{decode, is_utf16};
+pub use bellwether_base::text::{excerpt, excerpts};
 
 /// How deep JSON may nest: as deep as most parsers allow, ours included.
 pub const MAX_JSON_DEPTH: usize = 128;
@@ -25,13 +25,26 @@ pub const MAX_JSON_DEPTH: usize = 128;
 const INCOMPLETE_UTF16: &str =
     "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
 
+/// A body that should be JSON, as UTF-8 without a byte-order mark. A damaged one stays as it is, so that
+/// [`parse_json`] can name the cause.
+pub fn strip_bom(body: Bytes) -> Bytes {
+    // JSON begins with an ASCII character, and no byte-order mark does.
+    let begins_like_json = |bytes: &[u8]| bytes.first().is_none_or(u8::is_ascii);
+    if begins_like_json(&body) {
+        return body;
+    }
+    match decode(&body) {
+        Ok(text) if begins_like_json(text.as_bytes()) => text.into_owned().into(),
+        _ => body,
+    }
+}
+
 /// Returns the one JSON value in `body`, without the white space around it. The value shares the body's
 /// memory.
 pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
     let raw: &RawValue = panics::catch_in_parser(|| serde_json::from_slice(body))?.map_err(|error| {
         let invalid = ApiError::invalid_json(&error, body.is_empty());
-        let is_utf16 = has_utf16_bom(body);
-        if is_utf16 { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }
+        if is_utf16(body) { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }
     })?;
     // serde_json skips over a raw value without recursion, and therefore without a limit of its own.
     if depth(raw.get().as_bytes()) > MAX_JSON_DEPTH {

@@ -6,10 +6,6 @@
 pub use bellwether_api::limits::{MAX_TTL_S, MIN_TTL_S};
 pub use bellwether_base::limits::MAX_ROWS;
 
-// The names in released versions.
-#[deprecated(since = "0.5.0", note = "renamed to `ParamType`")]
-pub use ParamType as Takes;
-
 /// A query parameter of a route.
 #[derive(Clone, Copy, Debug)]
 pub struct Param {

@@ -1,7 +1,7 @@
 //! The routes of plain HTTP, and how a request finds its route.
 //!
 //! A node refuses requests that are not in the [`table`]. The dispatcher, the deadlines, the limits, the metrics,
-//! `/openapi.json` and `bellwether docs surfaces` all read that table, so a new route needs one entry there.
+//! `/openapi.json` and `bellwether docs routes` all read that table, so a new route needs one entry there.
 
 pub(crate) mod schema;
 mod table;
@@ -14,12 +14,6 @@ use bellwether_api::policy::RequestPolicy;
 use params::Param;
 pub(crate) use table::handle;
 pub use table::{HTTP, Route};
-
-// The names in released versions.
-#[deprecated(since = "0.5.0", note = "renamed to `RouteMatch`")]
-pub use RouteMatch as Found;
-#[deprecated(since = "0.5.0", note = "renamed to `RouteSpec`")]
-pub use RouteSpec as HttpSurface;
 
 /// A method and a path of plain HTTP.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bellwether_base::duration::parse_unambiguous;
-use bellwether_base::text::strip_bom;
+use bellwether_base::text::decode;
 use bellwether_base::types::ElectionPolicy;
 use clap::ValueEnum;
 use toml::{Table, Value};
@@ -65,8 +65,7 @@ pub struct Assignment {
 impl Assignment {
     /// The error names the field or the line.
     pub fn parse(bytes: Vec<u8>) -> Result<Self, String> {
-        let bytes = strip_bom(bytes.into());
-        let text = str::from_utf8(&bytes).map_err(|_| "it is not saved as UTF-8")?;
+        let text = &*decode(&bytes)?;
         let mut table: Table = text.parse().map_err(|error| syntax_error(text, &error))?;
 
         let mut assignment = Self::default();

@@ -45,10 +45,6 @@ pub use self::grading::{Grading, Rules};
 pub use self::report::{Finding, Level, Outcome, Report, StageReport};
 pub use self::stages::{Part, STAGES, Stage};
 
-// The names in released versions.
-#[deprecated(since = "0.5.0", note = "renamed to `ProgressListener`")]
-pub use ProgressListener as Audience;
-
 /// A student's node.
 pub struct Program {
     /// The program and its arguments.

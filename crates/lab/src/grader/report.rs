@@ -196,7 +196,6 @@ impl StageReport {
     }
 
     /// The remarks on a pass, which may contain the student's text.
-    #[doc(hidden)]
     pub fn remark(&self) -> String {
         let untested = self.is_untested.then_some(Self::UNTESTED);
         untested.into_iter().chain(self.remarks.iter().map(String::as_str)).collect::<Vec<_>>().join(" ")
@@ -301,7 +300,6 @@ impl Report {
     }
 
     /// The sentences that must follow the number of passed stages, each after a space.
-    #[doc(hidden)]
     pub fn qualifications(&self) -> String {
         let counting = || self.stages.iter().filter(|stage| stage.counts);
         let mut text = String::new();

@@ -39,15 +39,6 @@ impl Alarm {
         Self { at: committed, why, certain: true, others_lost_it: true }
     }
 
-    #[deprecated(note = "a node that knows of a rollback reports a conflict instead")]
-    pub fn differs_after_copy(at: LogId, majority: &[MemberName]) -> Self {
-        let why = format!(
-            "{}, which have gone on with an older copy of a data directory. This node probably has acknowledged writes that are missing in the cluster",
-            Self::differs(at, majority).why
-        );
-        Self { at, why, certain: true, others_lost_it: true }
-    }
-
     pub fn differs_from_leader(at: LogId, leader: &MemberName) -> Self {
         let why = format!(
             "after log entry {at} this node's state differs from that of the leader, {leader}, and no majority tells which of the two is right"

@@ -53,7 +53,7 @@ impl Node {
         let clocks = Clocks { wall: world.clock.clone(), lease: lease.clone() };
         let write_log = WriteLog::default();
         let founding_format = local.identity.lock().bootstrap_format();
-        let versions = Arc::new(Versions::new(config.newest_format, config.silent_format, founding_format));
+        let versions = Arc::new(Versions::new(config.newest_format, founding_format));
         let (queue, batcher) =
             WriteQueue::new(config.memory.queue_bytes, consensus.pool().upcoming_writes().clone());
         let writes = Arc::new(Writes {

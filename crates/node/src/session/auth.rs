@@ -123,7 +123,6 @@ impl Session {
     }
 
     /// The permission that the caller lacked, if this session has denied anything.
-    #[doc(hidden)]
     pub fn missing_permission(&self) -> Option<&str> {
         self.missing_permission.get().map(AsRef::as_ref)
     }
@@ -172,7 +171,6 @@ impl Session {
     }
 
     /// Marks this session as that of a request which needs a login, or the role `root`.
-    #[doc(hidden)]
     pub fn admitted(self, needs_root: bool) -> Self {
         Self { admitted: if needs_root { Admitted::Root } else { Admitted::User }, ..self }
     }
@@ -253,11 +251,6 @@ impl Session {
     /// Whether authentication is on.
     pub fn auth_enabled(&self) -> bool {
         self.store().auth_enabled()
-    }
-
-    #[deprecated(note = "use `auth_enabled`")]
-    pub fn asks_who(&self) -> bool {
-        self.auth_enabled()
     }
 
     /// Whether the caller may know the members of the cluster and their addresses.

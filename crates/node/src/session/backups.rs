@@ -58,12 +58,6 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// `None`, as it has always been for a value that no node owns.
-    #[deprecated(since = "0.6.0", note = "a node reports `backup_lag_seconds` in its facts")]
-    pub fn lag(&self) -> Option<Duration> {
-        None
-    }
-
     fn find(&self, tag: u64) -> Option<Arc<BackupSource>> {
         self.sources.lock().get(&tag)?.upgrade()
     }
@@ -140,7 +134,6 @@ pub struct BackupParts {
 
 impl BackupParts {
     /// For a client that will confirm that it has stored the backup. A possibly stale one has no receipt.
-    #[doc(hidden)]
     pub fn take_receipt(&mut self) -> Option<Receipt> {
         self.receipt.take()
     }
@@ -181,21 +174,8 @@ impl Session {
 
     /// The changes after the revision `since`, for a continuous backup. If this store does not have them all, or
     /// without `since`, the page is empty and stands at the newest revision.
+    /// Only a page with all changes has a receipt.
     pub async fn backup_changes(
-        &self,
-        since: Option<Revision>,
-        pace: &impl Pace,
-        timeout: Duration,
-    ) -> Result<ChangePage> {
-        let (page, receipt) = self.backup_changes_with_receipt(since, pace, timeout).await?;
-        receipt.into_iter().for_each(|receipt| self.node().last_backup.note(receipt, &self.node().world));
-        Ok(page)
-    }
-
-    /// Like [`Session::backup_changes`], for a client that will confirm what it has stored. Only a page with all
-    /// changes has a receipt.
-    #[doc(hidden)]
-    pub async fn backup_changes_with_receipt(
         &self,
         since: Option<Revision>,
         pace: &impl Pace,
@@ -210,7 +190,6 @@ impl Session {
     }
 
     /// Counts a backup, or a page of changes, as stored.
-    #[doc(hidden)]
     pub fn confirm_backup(&self, receipt: Receipt) -> Result<()> {
         self.authorize("backup", Access::Root)?;
         self.node().last_backup.note(receipt, &self.node().world);

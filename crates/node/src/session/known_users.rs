@@ -52,7 +52,6 @@ impl Shared {
 }
 
 impl Session {
-    #[doc(hidden)]
     pub fn knows_users(&self) -> bool {
         self.node().knows_users()
     }
@@ -67,7 +66,6 @@ impl Session {
 
     /// Gives a node that has just started or joined a moment to learn the users. Later it fails at once, so that
     /// clients move on to another node. A request that `reads_keys` always waits that long for a node to find its cluster.
-    #[doc(hidden)]
     pub async fn wait_for_users(&self, reads_keys: bool) -> Result<()> {
         let node = self.node();
         let since = if reads_keys { Instant::now() } else { node.started };

@@ -192,7 +192,6 @@ impl Session {
     }
 
     /// Starts a read of the changes of a range after the revision `since`, newest first.
-    #[doc(hidden)]
     pub async fn range_history(
         &self,
         range: KeyRange,
@@ -254,7 +253,6 @@ impl Session {
     }
 
     /// Returns the author of the key's change at this revision, if that is known. It needs permission to read the key.
-    #[doc(hidden)]
     pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>> {
         self.read_authorized("history", Access::ReadKey(key), |node| node.store.author_of(key, revision))?
             .map_err(|error| error.at(None))

@@ -115,13 +115,6 @@ impl Session {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "a renewal never waits for others")]
-    #[must_use]
-    pub fn sharing_renewals(&self, _timeout: Duration, _idle: Duration) -> Self {
-        self.clone()
-    }
-
     fn is_leading(&self) -> bool {
         self.running().is_some_and(|it| it.consensus.role() == Role::Leader)
     }

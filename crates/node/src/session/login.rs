@@ -244,7 +244,6 @@ impl Session {
     }
 
     /// Returns a session for `NAME:PASSWORD`. Both may have colons, so the longest name of a user is tried first.
-    #[doc(hidden)]
     pub async fn identified_by_pair(&self, pair: &str) -> Result<Session> {
         const MAX_COLONS: usize = 16;
         let first = pair.find(':').ok_or(Unauthorized::AuthenticationFailed)?;

@@ -50,11 +50,6 @@ impl Session {
         self.running().map(|running| running.writes.formats())
     }
 
-    #[deprecated(since = "0.5.0", note = "use `log_formats`")]
-    pub fn idempotency_keys_work(&self) -> bool {
-        self.log_formats().is_some_and(LogFormats::has_idempotency_keys)
-    }
-
     /// Makes the cluster use the newest format, which ends the possibility of a rollback. Works only on the leader.
     pub async fn finish_upgrade(&self, timeout: Duration) -> Result<()> {
         let mut tracked = self.track_long("upgrade-finish", Kind::Write);

@@ -65,28 +65,13 @@ pub use self::timeline::Timeline;
 pub use self::usage::ClientUsage;
 pub(crate) use self::usage::LeaseOwners;
 pub use self::watches::{WatchEvent, Watches};
-#[doc(hidden)]
 pub use crate::maintenance::last_backup::{BackupKind, Receipt};
 pub use crate::reads::ReadOptions;
 pub use crate::requests::{Busiest, BusyClient, BusyPrefix, Load, SlowRequest};
 pub use crate::vitals::{ClusterEvent, ClusterEventKind, FAIR_TIMEOUT, POINT_SPAN, Point};
 pub use crate::writes::{WriteOptions, Written};
-#[doc(hidden)]
 pub use bellwether_store::is_implicit_lease;
-#[doc(hidden)]
 pub use revert::{RevertedPart, TTL_VERSIONS};
-
-// The names in released versions.
-#[deprecated(since = "0.5.0", note = "renamed to `Acquisition`")]
-pub use Acquisition as Served;
-#[deprecated(since = "0.5.0", note = "renamed to `QueueEntry`")]
-pub use QueueEntry as LinedUp;
-#[deprecated(since = "0.5.0", note = "renamed to `ResumePoint`")]
-pub use ResumePoint as Rest;
-#[deprecated(since = "0.5.0", note = "renamed to `RoleStatus`")]
-pub use RoleStatus as Leadership;
-#[deprecated(since = "0.5.0", note = "renamed to `WatchEvent`")]
-pub use WatchEvent as Told;
 
 impl Session {
     pub fn config(&self) -> &Config {

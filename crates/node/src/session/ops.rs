@@ -16,7 +16,6 @@ pub use bellwether_store::{
     RaisedAlarm, RangeQuery, RangeRead, RangeResult, ReadError, RevisionBounds, Sort, SortBy, StoreStats,
     TxnDone, TxnReply,
 };
-#[doc(hidden)]
 pub use bellwether_store::{Author, FoundChange, RangeHistory};
 
 #[derive(Clone, Debug)]

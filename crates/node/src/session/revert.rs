@@ -38,7 +38,6 @@ const PART_BYTES: usize = 1 << 20;
 const COMPARED_KEYS: usize = 200_000;
 const COMPARED_BYTES: usize = 256 << 20;
 /// The number of a key's last versions among which a revert looks for its newer time to live.
-#[doc(hidden)]
 pub const TTL_VERSIONS: usize = 8;
 /// How often a part is planned if leases end between the plan and its write, and the pause after that.
 const ATTEMPTS: usize = 3;
@@ -63,7 +62,6 @@ pub struct RevertPart {
     pub next: Option<Bytes>,
 }
 
-#[doc(hidden)]
 pub struct RevertedPart {
     pub part: RevertPart,
     /// The store's revision after the part.
@@ -95,7 +93,6 @@ pub enum RevertAction {
 
 /// All that decides what happens to a key that differs. `revert --from` has the old keys in a backup, and finds the same
 /// facts as a client.
-#[doc(hidden)]
 pub struct RevertFacts {
     pub is_at_target: bool,
     pub is_at_since: bool,
@@ -120,17 +117,7 @@ impl RevertFacts {
 }
 
 impl Session {
-    /// Returns what [`Session::revert`] would write.
-    pub async fn plan_revert(
-        &self,
-        query: RevertQuery,
-        pace: &impl Pace,
-        timeout: Duration,
-    ) -> Result<RevertPart> {
-        Ok(self.preview_revert(query, pace, timeout).await?.0)
-    }
-
-    /// Like [`Session::plan_revert`]. Returns also the number of places in queues that differ, and stay as they are.
+    /// Returns what [`Session::revert`] would write, and the number of places in queues that differ, and stay as they are.
     pub async fn preview_revert(
         &self,
         query: RevertQuery,
@@ -208,7 +195,6 @@ impl Session {
 
     /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are in their
     /// target state. Keys in that state leave the part, and are returned.
-    #[doc(hidden)]
     pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut already_reverted = Vec::new();
         for mut difference in std::mem::take(&mut part.differences) {
@@ -243,20 +229,8 @@ impl Session {
         }
     }
 
-    /// Writes one part in one transaction. Returns the part, and the store's revision after it.
+    /// Writes one part in one transaction. An undo first runs [`Session::mark_later_changes`].
     pub async fn revert(
-        &self,
-        query: RevertQuery,
-        pace: &impl Pace,
-        options: WriteOptions,
-    ) -> Result<(RevertPart, Revision)> {
-        let RevertedPart { part, revision, .. } = self.revert_or_undo(query, false, pace, options).await?;
-        Ok((part, revision))
-    }
-
-    /// Like [`Session::revert`], and for an undo with [`Session::mark_later_changes`].
-    #[doc(hidden)]
-    pub async fn revert_or_undo(
         &self,
         query: RevertQuery,
         is_undo: bool,
@@ -264,7 +238,7 @@ impl Session {
         options: WriteOptions,
     ) -> Result<RevertedPart> {
         for _ in 0..ATTEMPTS {
-            let mut part = self.plan_revert(query.clone(), pace, options.timeout).await?;
+            let (mut part, _) = self.preview_revert(query.clone(), pace, options.timeout).await?;
             let already_reverted =
                 if is_undo { self.mark_later_changes(&mut part, pace).await? } else { Vec::new() };
             // A caller who may write only some of the keys is refused before the first part, not halfway.

@@ -1,36 +1,31 @@
-//! The oldest log format that can express a command. `log.proto` says what each format added.
+//! The oldest log format that this version writes, and that can express a command. `log.proto` says what each format added.
 //!
 //! The patterns here name every field and variant of a command, without `..` or `_ =>`. So a new one does not compile
 //! until it has a format, and cannot reach an older member that would ignore it.
 
+use bellwether_base::proto::MIN_FORMAT;
 use bellwether_base::proto::log::change_users::Change;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, Caller, Command, caller, compare, precondition, txn_op};
 
-/// The oldest format that this version writes.
-pub(super) const OLDEST: u32 = 3;
-/// The first format with users and alarms.
-const WITH_USERS: u32 = 4;
-/// The first format with idempotency keys and increments.
-pub(super) const WITH_IDEMPOTENCY: u32 = 5;
-
 /// Returns the oldest format that has all of these commands.
 pub fn format_of(commands: &[Command]) -> u32 {
-    commands.iter().map(needed_by).max().unwrap_or(OLDEST)
+    commands.iter().map(needed_by).max().unwrap_or(MIN_FORMAT)
 }
 
 fn needed_by(command: &Command) -> u32 {
     let Command { op, precondition, caller, idempotency } = command;
     let for_precondition = match precondition.map(|log::Precondition { is }| is) {
-        None | Some(None | Some(precondition::Is::ModRevision(_) | precondition::Is::Exists(_))) => OLDEST,
+        None | Some(None | Some(precondition::Is::ModRevision(_) | precondition::Is::Exists(_))) => {
+            MIN_FORMAT
+        }
     };
     let for_caller = match caller.as_ref().and_then(|Caller { who, auth_revision: _ }| who.as_ref()) {
-        None | Some(caller::Who::Member(_)) => OLDEST,
-        Some(caller::Who::User(_)) => WITH_USERS,
+        None | Some(caller::Who::Member(_) | caller::Who::User(_)) => MIN_FORMAT,
     };
     let for_idempotency =
-        idempotency.as_deref().map_or(OLDEST, |log::Idempotency { key: _, command: _ }| WITH_IDEMPOTENCY);
-    op.as_ref().map_or(OLDEST, needed_by_op).max(for_precondition).max(for_caller).max(for_idempotency)
+        idempotency.as_deref().map_or(MIN_FORMAT, |log::Idempotency { key: _, command: _ }| MIN_FORMAT);
+    op.as_ref().map_or(MIN_FORMAT, needed_by_op).max(for_precondition).max(for_caller).max(for_idempotency)
 }
 
 fn needed_by_op(op: &Op) -> u32 {
@@ -44,39 +39,39 @@ fn needed_by_op(op: &Op) -> u32 {
         | Op::LeaseRenew(log::LeaseRenew { id: _ })
         | Op::LeaseExpire(log::LeaseExpire { ids: _, until_ms: _ })
         | Op::LeaseTick(log::LeaseTick {})
-        | Op::StateCheck(log::StateCheck { leader: _ }) => OLDEST,
-        Op::SetAlarm(log::SetAlarm { member: _, kind: _, raised: _ }) => WITH_USERS,
+        | Op::StateCheck(log::StateCheck { leader: _ })
+        | Op::SetAlarm(log::SetAlarm { member: _, kind: _, raised: _ })
+        | Op::Increment(log::Increment { key: _, by: _ }) => MIN_FORMAT,
         Op::ChangeUsers(log::ChangeUsers { change }) => {
-            change.as_ref().map_or(WITH_USERS, needed_by_user_change)
+            change.as_ref().map_or(MIN_FORMAT, needed_by_user_change)
         }
-        Op::Increment(log::Increment { key: _, by: _ }) => WITH_IDEMPOTENCY,
     }
 }
 
 fn needed_by_put(put: &log::Put) -> u32 {
     let log::Put { key: _, value: _, lease: _, prev_kv: _, ignore_value: _, ignore_lease: _ } = put;
-    OLDEST
+    MIN_FORMAT
 }
 
 fn needed_by_delete(delete: &log::Delete) -> u32 {
     let log::Delete { key: _, range_end: _, prev_kv: _ } = delete;
-    OLDEST
+    MIN_FORMAT
 }
 
 fn needed_by_txn(log::Txn { compares, success, failure }: &log::Txn) -> u32 {
     use compare::With::{CreateRevision, Lease, ModRevision, Value, Version};
     let compares =
         compares.iter().map(|log::Compare { key: _, range_end: _, comparison: _, with }| match with {
-            None | Some(Version(_) | CreateRevision(_) | ModRevision(_) | Value(_) | Lease(_)) => OLDEST,
+            None | Some(Version(_) | CreateRevision(_) | ModRevision(_) | Value(_) | Lease(_)) => MIN_FORMAT,
         });
     let operations = success.iter().chain(failure).map(|log::TxnOp { op }| match op {
         Some(txn_op::Op::Range(range)) => needed_by_range(range),
         Some(txn_op::Op::Put(put)) => needed_by_put(put),
         Some(txn_op::Op::Delete(delete)) => needed_by_delete(delete),
         Some(txn_op::Op::Txn(nested)) => needed_by_txn(nested),
-        None => OLDEST,
+        None => MIN_FORMAT,
     });
-    compares.chain(operations).max().unwrap_or(OLDEST)
+    compares.chain(operations).max().unwrap_or(MIN_FORMAT)
 }
 
 fn needed_by_range(range: &log::Range) -> u32 {
@@ -93,7 +88,7 @@ fn needed_by_range(range: &log::Range) -> u32 {
         keys_only: _,
         count_only: _,
     } = range;
-    OLDEST
+    MIN_FORMAT
 }
 
 fn needed_by_user_change(change: &Change) -> u32 {
@@ -102,41 +97,19 @@ fn needed_by_user_change(change: &Change) -> u32 {
         | Change::Disable(log::Nothing {})
         | Change::DeleteUser(_)
         | Change::AddRole(_)
-        | Change::DeleteRole(_) => WITH_USERS,
+        | Change::DeleteRole(_) => MIN_FORMAT,
         Change::AddUser(user) | Change::ChangePassword(user) => {
             let log::User { name: _, password_hash: _, no_password: _, roles: _, since: _ } = user;
-            WITH_USERS
+            MIN_FORMAT
         }
         Change::GrantRole(grant) | Change::RevokeRole(grant) => {
             let log::UserRole { user: _, role: _ } = grant;
-            WITH_USERS
+            MIN_FORMAT
         }
         Change::GrantPermission(grant) | Change::RevokePermission(grant) => {
             let log::RolePermission { role: _, permission } = grant;
             let (None | Some(log::Permission { kind: _, key: _, range_end: _ })) = permission;
-            WITH_USERS
+            MIN_FORMAT
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bellwether_base::proto::log::{ChangeUsers, Increment, Put};
-
-    #[test]
-    fn a_batch_has_the_oldest_format_that_all_its_commands_know() {
-        let command = |op| Command { op: Some(op), ..Command::default() };
-        let put = command(Op::Put(Put::default()));
-        let users = command(Op::ChangeUsers(ChangeUsers::default()));
-        let who = Some(caller::Who::User("joe".to_owned()));
-        let by_joe = Command { caller: Some(Caller { who, auth_revision: 1 }), ..put.clone() };
-        assert_eq!(format_of(&[]), 3);
-        assert_eq!(format_of(std::slice::from_ref(&put)), 3);
-        assert_eq!(format_of(&[put.clone(), users]), 4);
-        assert_eq!(format_of(&[by_joe.clone(), put]), 4);
-        assert_eq!(format_of(&[command(Op::Increment(Increment::default()))]), 5);
-        let idempotency = Some(Box::default());
-        assert_eq!(format_of(&[Command { idempotency, ..by_joe }]), 5);
     }
 }

@@ -7,15 +7,12 @@
 //! member cannot read the command's format. From the first entry in a new format on, members that
 //! cannot read it are not admitted.
 //!
-//! Example: one of three members still runs a version that reads format 3. Puts are written in
-//! format 3 and work. The first change of users needs format 4 and is refused until that member is
-//! upgraded.
+//! Every member reads [`MIN_FORMAT`], also one that has not reported its version: a node does not take part beside
+//! a member that reads less (`membership/boots/versions.rs`).
 //!
-//! That first entry also ends the possibility of a rollback, so it must not come by accident. Clients add
-//! idempotency keys by themselves only if the cluster already uses their format ([`LogFormats::in_use`]). An upgraded
-//! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`, which alone leads to
-//! formats 6 and 7. A new cluster has no earlier version to go back to, and uses the format of its initial members from
-//! its first write on.
+//! The first entry in a newer format ends the possibility of a rollback, so it must not come by accident. An upgraded
+//! cluster gets there by a request that explicitly needs the format, or by `upgrade finish`. A new cluster has no
+//! earlier version to go back to, and uses the format of its initial members from its first write on.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -27,12 +24,12 @@ use tokio::time::{Instant, sleep};
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Command;
-use bellwether_base::proto::{FIRST_FORMAT, peer as pb};
+use bellwether_base::proto::{MIN_FORMAT, peer as pb};
 use bellwether_base::types::MemberId;
 use bellwether_raft::Consensus;
 use bellwether_store::Store;
 
-use super::command_format::{OLDEST, WITH_IDEMPOTENCY, format_of};
+use super::command_format::format_of;
 
 /// For this time after boot, a node expects the reports of silent members. It asks them again every second.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -51,13 +48,6 @@ pub struct LogFormats {
     pub newest: u32,
 }
 
-impl LogFormats {
-    /// Whether a client may add idempotency keys that nobody has asked for.
-    pub fn has_idempotency_keys(self) -> bool {
-        self.in_use.min(self.read_by_all) >= WITH_IDEMPOTENCY
-    }
-}
-
 /// The program's version on a member.
 #[derive(Clone, Debug)]
 pub struct Version {
@@ -67,13 +57,9 @@ pub struct Version {
 }
 
 impl Version {
-    /// Version 0.1.0 does not report its version.
-    fn first() -> Self {
-        Self { name: "0.1.0".to_owned(), format: FIRST_FORMAT }
-    }
-
     pub fn from_message(message: Option<pb::Version>) -> Self {
-        message.map_or_else(Self::first, |version| Self { name: version.name, format: version.format })
+        let pb::Version { name, format } = message.unwrap_or_default();
+        Self { name, format }
     }
 
     pub fn to_message(&self) -> pb::Version {
@@ -84,8 +70,6 @@ impl Version {
 /// The versions of all members, as far as this node knows them.
 pub struct Versions {
     pub own: Version,
-    /// The newest format of a member that has not reported its version.
-    silent_format: u32,
     others: Mutex<BTreeMap<MemberId, Version>>,
     /// The format with which this node has bootstrapped the cluster. 0 if it has not, or once the log has that format.
     bootstrap_format: AtomicU32,
@@ -94,11 +78,10 @@ pub struct Versions {
 
 impl Versions {
     /// `newest_format`: the newest one that this node reads.
-    pub fn new(newest_format: u32, silent_format: u32, bootstrap_format: u32) -> Self {
+    pub fn new(newest_format: u32, bootstrap_format: u32) -> Self {
         let own = Version { name: env!("CARGO_PKG_VERSION").to_owned(), format: newest_format };
         Self {
             own,
-            silent_format,
             others: Mutex::default(),
             bootstrap_format: bootstrap_format.into(),
             booted_at: Instant::now(),
@@ -129,7 +112,7 @@ impl Versions {
         deadline: Instant,
     ) {
         let needed = format_of(commands);
-        if needed <= self.silent_format {
+        if needed <= MIN_FORMAT {
             return;
         }
 
@@ -157,16 +140,16 @@ impl Versions {
         consensus: &Consensus,
     ) -> Result<()> {
         let needed = format_of(commands);
-        if needed == OLDEST || is_planted(Bug::OlderVersionsForgotten) {
+        if needed == MIN_FORMAT {
             return Ok(());
         }
         self.require_all_read(needed, store, consensus)
     }
 
     pub fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
-        let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed)).max(OLDEST);
+        let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed)).max(MIN_FORMAT);
         let is_read = |format: &u32| self.require_all_read(*format, store, consensus).is_ok();
-        let read_by_all = (OLDEST..=self.own.format).rev().find(is_read).unwrap_or(OLDEST);
+        let read_by_all = (MIN_FORMAT..=self.own.format).rev().find(is_read).unwrap_or(MIN_FORMAT);
         LogFormats { in_use, read_by_all, newest: self.own.format }
     }
 
@@ -175,7 +158,7 @@ impl Versions {
     pub fn least_format(&self, store: &Store, consensus: &Consensus) -> u32 {
         let initial = self.bootstrap_format.load(Ordering::Relaxed);
         if initial == 0 || self.require_all_read(initial, store, consensus).is_err() {
-            return OLDEST;
+            return MIN_FORMAT;
         }
         if store.newest_format() >= initial {
             self.bootstrap_format.store(0, Ordering::Relaxed);
@@ -184,8 +167,8 @@ impl Versions {
     }
 
     pub(super) fn require_all_read(&self, needed: u32, store: &Store, consensus: &Consensus) -> Result<()> {
-        // The log already has an entry in this format, so all members can read it.
-        if needed <= store.newest_format() {
+        // If the log already has an entry in this format, all members can read it.
+        if needed <= store.newest_format() || is_planted(Bug::OlderVersionsForgotten) {
             return Ok(());
         }
         for member in consensus.view().members.iter() {
@@ -199,7 +182,7 @@ impl Versions {
                         version.name
                     )
                 }
-                None if self.silent_format < needed => format!(
+                None if MIN_FORMAT < needed => format!(
                     "{name} has not reported its version, and may not read this request: start it if it is down, or upgrade it first"
                 ),
                 _ => continue,

@@ -153,7 +153,7 @@ fn encode_request(WriteRequest { commands, options }: WriteRequest) -> pb::Forwa
     };
     let timeout_ms = options.timeout.as_millis() as u64;
     let format = format_of(&commands);
-    pb::ForwardRequest { ack, timeout_ms, commands, format, ..Default::default() }
+    pb::ForwardRequest { ack, timeout_ms, commands, format }
 }
 
 fn decode_ack(ack: u32) -> Ack {

@@ -191,7 +191,7 @@ impl Placement<'_> {
     /// whose failure this node was elected.
     pub fn advantage_of(&self, voter: MemberId, failed: Option<MemberId>) -> Option<Advantage> {
         let (its, mine) = (self.priority(voter), self.my_priority);
-        // A voter that reaches no majority would lose the election. An older version does not report its RTTs.
+        // A voter that reaches no majority would lose the election. One that has not reported its RTTs yet may not.
         let is_cut_off = self.candidacy(voter).is_some() && self.quorum_rtt(voter).is_none();
         if its < mine || is_cut_off || !self.is_present(voter) {
             return None;

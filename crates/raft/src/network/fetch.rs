@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::error::Elapsed;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use bellwether_base::env::Workers;
 use bellwether_base::proto::peer as pb;
@@ -93,10 +93,7 @@ pub enum FetchError {
 
 impl From<Status> for FetchError {
     fn from(status: Status) -> Self {
-        Self::Sender(match status.code() {
-            Code::Unimplemented => "it runs an older version, which sends no snapshot on request".to_owned(),
-            _ => status.message().to_owned(),
-        })
+        Self::Sender(status.message().to_owned())
     }
 }
 
@@ -212,6 +209,5 @@ mod tests {
             }
         });
         assert!(fault_of_sender(garbage.await).contains("snapshot"));
-        assert!(fault_of_sender(Err(Status::unimplemented("").into())).contains("older version"));
     }
 }

@@ -48,7 +48,6 @@ pub fn check_files(config: &Config) -> anyhow::Result<()> {
 }
 
 /// The network as a member uses it, with the secret and the certificates that exist already.
-#[doc(hidden)]
 pub fn net_of_member(config: &Config) -> Arc<dyn Net> {
     let secret = config.cluster_secret_file.as_deref().filter(|file| file.exists());
     let secret = secret.and_then(|file| secret_in(file).ok());

@@ -267,22 +267,10 @@ impl<R: ReadAt> BackupFile<R> {
     /// Restores the backup into an empty directory. The new history begins `ahead` revisions after
     /// the end of the backup. So a revision that a client has seen before never gets another
     /// meaning.
-    pub fn restore(
-        &self,
-        disk: &Arc<dyn Disk>,
-        workers: &Workers,
-        membership: Bytes,
-        ahead: Revision,
-    ) -> io::Result<Restored>
-    where
-        R: Sync,
-    {
-        self.restore_at(None, disk, workers, membership, ahead)
-    }
-
-    /// Like [`BackupFile::restore`]. If the restore makes a revision of its own, that revision gets this time, so
+    ///
+    /// If the restore makes a revision of its own, that revision gets `time_ms`, so
     /// that it can be found by any time before the first write.
-    pub fn restore_at(
+    pub fn restore(
         &self,
         time_ms: Option<u64>,
         disk: &Arc<dyn Disk>,
@@ -524,7 +512,7 @@ mod tests {
     fn restore(file: &[u8], ahead: Revision) -> io::Result<Restored> {
         let disk: Arc<dyn Disk> = Arc::new(FakeDisk::new());
         let workers = Workers::Tasks { delay: || Duration::ZERO };
-        BackupFile::open(file, true)?.restore(&disk, &workers, Bytes::new(), ahead)
+        BackupFile::open(file, true)?.restore(None, &disk, &workers, Bytes::new(), ahead)
     }
 
     #[test]

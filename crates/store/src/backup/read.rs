@@ -60,22 +60,9 @@ impl<R: ReadAt> BackupFile<R> {
         if self.item(META, USED_BY_ETCD)?.is_some() { Ok(None) } else { self.item(META, name) }
     }
 
-    /// Calls `each` for every change, in order, and with its time if that is known. Returns the last revision.
+    /// Calls `each` for every change, in order, with its time and its author if known. Returns the last revision.
     /// The hash is verified meanwhile, so the changes may be used only if this function succeeds.
-    pub fn for_each_change(
-        &self,
-        workers: &Workers,
-        each: &mut dyn FnMut(Change, Option<u64>) -> io::Result<()>,
-    ) -> io::Result<Revision>
-    where
-        R: Sync,
-    {
-        self.for_each_authored_change(workers, &mut |change, time_ms, _| each(change, time_ms))
-    }
-
-    /// Like [`BackupFile::for_each_change`], with the author of each change.
-    #[doc(hidden)]
-    pub fn for_each_authored_change(&self, workers: &Workers, each: EachChange<'_>) -> io::Result<Revision>
+    pub fn for_each_change(&self, workers: &Workers, each: EachChange<'_>) -> io::Result<Revision>
     where
         R: Sync,
     {

@@ -16,7 +16,6 @@ const ALLOCATION_BYTES: u64 = 46;
 const VERSION_BYTES: u64 = 20;
 
 /// An estimate of the memory that the key index takes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexMemory {
     /// The keys that exist now.

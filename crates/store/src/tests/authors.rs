@@ -98,7 +98,9 @@ async fn full_and_continuous_backups_carry_the_authors() {
     let empty = backups::try_backup(&Fixture::new().store).expect("a backup");
     let disk = FakeDisk::new();
     let backup = BackupFile::open(&empty[..], false).expect("whole").continued(later);
-    backup.restore(&(Arc::new(disk.boot()) as _), &Workers::Threads, Bytes::new(), 0).expect("restores");
+    backup
+        .restore(None, &(Arc::new(disk.boot()) as _), &Workers::Threads, Bytes::new(), 0)
+        .expect("restores");
     assert_eq!(authors(&Fixture::on(disk).store, "k"), expected);
 }
 

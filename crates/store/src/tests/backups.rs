@@ -24,7 +24,9 @@ pub fn restored(file: &[u8], ahead: Revision) -> Fixture {
     let disk = FakeDisk::new();
     let backup = BackupFile::open(file, false).expect("whole");
     let target: Arc<dyn Disk> = Arc::new(disk.boot());
-    backup.restore(&target, &Workers::Threads, Bytes::from_static(b"members"), ahead).expect("restores");
+    backup
+        .restore(None, &target, &Workers::Threads, Bytes::from_static(b"members"), ahead)
+        .expect("restores");
     Fixture::on(disk)
 }
 

@@ -46,7 +46,6 @@ pub enum Access<'a> {
 
 impl Access<'_> {
     /// Completes the sentence "This needs ...". The caller sees it, so the keys must be those of its request.
-    #[doc(hidden)]
     pub fn describe(self) -> String {
         let name = |key: &[u8]| format!("{:?}", truncated(&String::from_utf8_lossy(key)));
         let keys = |range: &KeyRange| match range {
@@ -145,7 +144,6 @@ impl Store {
     }
 
     /// Explains a denial by [`Store::authorize`].
-    #[doc(hidden)]
     pub fn missing_permission(&self, command: &Command) -> Option<String> {
         self.inner.shared.state.read().missing_permission(command)
     }

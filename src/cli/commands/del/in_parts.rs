@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bellwether_client::internal::{Admin, is_disk_full};
-use bellwether_client::{Client, Deleted, Error, Key, KeyRange, KeyValue, ReadOptions, WriteOptions};
+use bellwether_client::internal::Admin;
+use bellwether_client::{Cause, Client, Deleted, Error, Key, KeyRange, KeyValue, ReadOptions, WriteOptions};
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -23,7 +23,7 @@ pub async fn delete(client: &Client, range: &KeyRange, options: &WriteOptions) -
     let options = WriteOptions { timeout: options.timeout.max(MIN_TIMEOUT), ..options.clone() };
     let ended = delete_parts(client, range, &options, &mut done).await;
     ended.map_err(|error| {
-        let advice = match is_disk_full(&error) {
+        let advice = match error.cause() == Some(Cause::DiskFull) {
             true => "free some space on the nodes' disks, and then the same command continues",
             false if done.deleted == 0 => return error.into(),
             false => "the same command continues",
@@ -58,7 +58,7 @@ async fn delete_parts(
         let is_smallest = part_bytes == MIN_PART_BYTES;
         match delete_before(client, range, end.as_ref(), options, is_smallest).await {
             Ok(deleted) => *done = Deleted { deleted: done.deleted + deleted.deleted, ..deleted },
-            Err(error) if is_disk_full(&error) && !is_smallest => {
+            Err(error) if error.cause() == Some(Cause::DiskFull) && !is_smallest => {
                 part_bytes /= 2;
                 continue;
             }

@@ -1,9 +1,9 @@
-//! Collects the facts of all members for `bellwether doctor`, from nodes of any version.
+//! Collects the facts of all members for `bellwether doctor`.
 
 use std::time::Duration;
 
-use bellwether_base::env::tls::ConnectFault;
-use bellwether_client::{Client, Error};
+use bellwether_client::internal::reason_of;
+use bellwether_client::{Cause, Client, ConnectFault, Error, Reason};
 use bellwether_doctor::{Facts, Probe, Survey, Unanswered, diagnose};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(2);
 ///
 /// `are_named` is false for the default ports, which are only a guess and may have no listener.
 pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure> {
-    let (mut survey, mut refusal) = (Survey { probed: true, ..Survey::default() }, None);
+    let (mut survey, mut failures) = (Survey::default(), Vec::new());
     let mut members = Vec::new();
     let (responses, statuses) = tokio::join!(query_endpoints(client), client.status());
     for ((url, response), (_, status)) in responses.into_iter().zip(statuses) {
@@ -35,7 +35,6 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
             Ok((response, named)) => {
                 members.extend(named);
                 survey.facts.extend(response.facts);
-                survey.outdated.extend(response.outdated);
                 survey.unanswered.extend(response.unanswered);
             }
             Err(error) => {
@@ -44,7 +43,7 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
                 if are_named && !is_only_late {
                     survey.unusable.push(unanswered(url.clone(), &error));
                 }
-                note_failure(&mut survey, &mut refusal, url, error);
+                note_failure(&mut survey, &mut failures, url, error);
             }
         }
     }
@@ -68,21 +67,16 @@ pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure
                 survey.facts.extend(
                     response.facts.into_iter().filter(|facts| facts.node_id == *name && is_ours(facts)),
                 );
-                survey.outdated.extend(response.outdated);
             }
-            Err(error) => note_failure(&mut survey, &mut refusal, url.clone(), error),
+            Err(error) => note_failure(&mut survey, &mut failures, url.clone(), error),
         }
     }
 
     identify_joining_nodes(&mut survey);
-    let mut outdated = std::mem::take(&mut survey.outdated);
-    outdated.retain(|name| !has_reported(&survey, name));
-    outdated.sort();
-    outdated.dedup();
-    survey.outdated = outdated;
     // Even without any response, an expired certificate is a finding.
-    if survey.facts.is_empty() && survey.outdated.is_empty() && diagnose(&survey, &[]).findings.is_empty() {
-        let why = survey.unanswered.iter().map(|it| it.why.as_str()).collect::<Vec<_>>().join("; ");
+    if survey.facts.is_empty() && diagnose(&survey, &[]).findings.is_empty() {
+        let refusal = failures.iter().find(|error| !matches!(error, Error::Unreachable { .. })).cloned();
+        let why = failures.iter().map(Reason::from).collect();
         return Err(refusal.unwrap_or(Error::Unreachable { why }).into());
     }
     Ok(survey)
@@ -99,21 +93,16 @@ fn identify_joining_nodes(survey: &mut Survey) {
 }
 
 /// The client's own failure to reach a URL replaces that of a node.
-fn note_failure(survey: &mut Survey, refusal: &mut Option<Error>, url: String, error: Error) {
+fn note_failure(survey: &mut Survey, failures: &mut Vec<Error>, url: String, error: Error) {
     let failure = unanswered(url, &error);
-    if !matches!(error, Error::Unreachable { .. }) {
-        refusal.get_or_insert(error);
-    }
+    failures.push(error);
     survey.unanswered.retain(|other| other.url != failure.url);
     survey.unanswered.push(failure);
 }
 
 fn unanswered(url: String, error: &Error) -> Unanswered {
-    let why = match error {
-        Error::Unreachable { why } => why.clone(),
-        error => error.to_string(),
-    };
-    Unanswered { url, has_expired: ConnectFault::named_in(&why) == Some(ConnectFault::Expired), why }
+    let has_expired = error.cause() == Some(Cause::Connect(ConnectFault::Expired));
+    Unanswered { url, has_expired, why: Reason::from(error).to_string() }
 }
 
 /// The facts that one node has sent, and the names and URLs of the members that it knows.
@@ -121,9 +110,7 @@ type FactsResponse = Result<(Survey, Vec<(String, String)>), Error>;
 
 /// The responses in the order of the endpoints. A paused node delays them only by [`GRACE`].
 async fn query_endpoints(client: &Client) -> Vec<(String, FactsResponse)> {
-    let late = |url: &String| {
-        (url.clone(), Err(Error::Unreachable { why: format!("{url} did not answer in time") }))
-    };
+    let late = |url: &String| (url.clone(), Err(Error::Unreachable { why: Reason::silence_of(url) }));
     let mut responses: Vec<(String, FactsResponse)> = client.endpoints().iter().map(late).collect();
     let numbered = async |(index, url): (usize, &String)| (index, fetch_cluster_facts(client, url).await);
     let mut asking: FuturesUnordered<_> = client.endpoints().iter().enumerate().map(numbered).collect();
@@ -141,8 +128,7 @@ async fn query_endpoints(client: &Client) -> Vec<(String, FactsResponse)> {
 
 async fn fetch_cluster_facts(client: &Client, url: &str) -> FactsResponse {
     match get(client, url, "/v1/diagnosis?probe=true").await {
-        Ok(Some(survey)) => Ok(with_members(survey)),
-        Ok(None) => fetch_node_facts(client, url).await,
+        Ok(survey) => Ok(with_members(survey)),
         Err(error) => public_facts(client, url, error).await,
     }
 }
@@ -153,9 +139,7 @@ async fn public_facts(client: &Client, url: &str, refusal: Error) -> FactsRespon
         return Err(refusal);
     }
     match get(client, url, "/status").await {
-        Ok(Some(PublicStatus { node_id, version, uptime_seconds, not_ready, members }))
-            if members.is_empty() =>
-        {
+        Ok(PublicStatus { node_id, version, uptime_seconds, not_ready, members }) if members.is_empty() => {
             let not_ready = Some(not_ready);
             let probe = Some(Probe::default());
             let facts = Facts { node_id, version, uptime_seconds, not_ready, probe, ..Facts::default() };
@@ -175,24 +159,15 @@ struct PublicStatus {
     members: Vec<IgnoredAny>,
 }
 
-/// Asks a node for its own facts, through the newest route that its version supports.
+/// Asks a node for its own facts.
 async fn fetch_node_facts(client: &Client, url: &str) -> FactsResponse {
     let asking = async {
-        for path in ["/v1/facts?probe=true", "/v1/facts"] {
-            match get(client, url, path).await {
-                Ok(Some(facts)) => {
-                    return Ok(with_members(Survey { facts: vec![facts], ..Survey::default() }));
-                }
-                Ok(None) => {}
-                Err(error) => return public_facts(client, url, error).await,
-            }
+        match get(client, url, "/v1/facts?probe=true").await {
+            Ok(facts) => Ok(with_members(Survey { facts: vec![facts], ..Survey::default() })),
+            Err(error) => public_facts(client, url, error).await,
         }
-        let node = client.of([url])?;
-        let status = node.status_of(&node.endpoints()[0]).await?;
-        let members = status.members.into_iter().map(|member| (member.node_id, member.url));
-        Ok((Survey { outdated: vec![status.node_id], ..Survey::default() }, members.collect()))
     };
-    let late = |_| Error::Unreachable { why: format!("{url} did not answer within {FACTS_TIMEOUT:?}") };
+    let late = |_| Error::Unreachable { why: Reason::silence_of(url) };
     timeout(FACTS_TIMEOUT, asking).await.map_err(late)?
 }
 
@@ -202,23 +177,17 @@ fn with_members(survey: Survey) -> (Survey, Vec<(String, String)>) {
     (survey, members)
 }
 
-/// `None` if the node's version does not have this route or parameter.
-async fn get<T: DeserializeOwned>(client: &Client, url: &str, path: &str) -> Result<Option<T>, Error> {
+async fn get<T: DeserializeOwned>(client: &Client, url: &str, path: &str) -> Result<T, Error> {
     let node = client.of([url])?;
     match node.exchange(&node.endpoints()[0], Method::GET, path, String::new()).await? {
         (200, text) => serde_json::from_str(&text)
             .map_err(|error| Error::Server { status: 200, message: format!("unreadable facts: {error}") }),
-        (404 | 405, _) => Ok(None),
         (status, text) => {
             let refusal: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-            // Our requests are valid, unless the node does not know one of their parameters yet.
-            if refusal["code"] == "invalid" {
-                return Ok(None);
-            }
             let message = ["hint", "error"].iter().find_map(|field| refusal[field].as_str());
             let message = message.unwrap_or("the node refused to answer").to_owned();
             Err(match status {
-                401 | 403 => Error::Unauthenticated { message },
+                401 | 403 => Error::Unauthenticated { message: reason_of(message) },
                 _ => Error::Server { status, message },
             })
         }

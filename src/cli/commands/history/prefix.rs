@@ -17,7 +17,7 @@ pub(super) fn print(history: &PrefixHistory, limit: usize, format: Format) -> Re
     } else {
         let mut list = List::new(format);
         list.add(shown.iter().filter_map(|shown| match format {
-            Format::Raw => item(&shown.version, &shown.author, format),
+            Format::Raw => item(&shown.version, format),
             _ => Some(as_json(shown).into_bytes()),
         }))?;
         list.end()?;
@@ -52,10 +52,10 @@ pub(super) fn cut_revision(history: &PrefixHistory, limit: usize) -> Option<u64>
     Some(last.version.revision).filter(|revision| *revision == next.version.revision)
 }
 
-fn line(KeyChange { key, version, author, previous, lease, .. }: &KeyChange) -> Line<'_, 2> {
+fn line(KeyChange { key, version, previous, lease, .. }: &KeyChange) -> Line<'_, 2> {
     let part = table::changed_part(version, previous.as_ref());
     let shows_old_value = part.is_some();
-    let mut what = part.unwrap_or_else(|| table::new_value(version, author));
+    let mut what = part.unwrap_or_else(|| table::new_value(version));
 
     // Unlike in the history of one key, a person cannot find the old value in the next line.
     if let Some(new) = version.value.as_ref().filter(|_| io::stdout().is_terminal()) {
@@ -71,11 +71,11 @@ fn line(KeyChange { key, version, author, previous, lease, .. }: &KeyChange) -> 
             what += " (expires with its lease)";
         }
     }
-    Line { version, author, cells: [output::cell(&key.to_string()).into_owned(), what] }
+    Line { version, cells: [output::cell(&key.to_string()).into_owned(), what] }
 }
 
-fn as_json(KeyChange { key, cursor, version, author, lease, previous }: &KeyChange) -> String {
-    let mut fields = vec![key.to_fields(), json_fields(version, author)];
+fn as_json(KeyChange { key, cursor, version, lease, previous }: &KeyChange) -> String {
+    let mut fields = vec![key.to_fields(), json_fields(version)];
     fields.extend(lease.map(|lease| format!("\"lease\":\"{lease}\"")));
     fields.extend(
         previous.as_ref().map(|old| format!("\"previous\":{{{}}}", output::one_line(&old.to_fields()))),

@@ -4,7 +4,6 @@ use std::io::{self, IsTerminal};
 
 use bellwether_base::diff::{ChangedFields, first_difference};
 use bellwether_base::text::{EXCERPT_CHARS, differ_early, truncated};
-use bellwether_client::internal::Authorship;
 use bellwether_client::{KeyVersion, Value};
 
 use super::format_time;
@@ -15,7 +14,6 @@ const FIRST_COLUMNS: usize = 2;
 
 pub(super) struct Line<'a, const N: usize> {
     pub version: &'a KeyVersion,
-    pub author: &'a Authorship,
     pub cells: [String; N],
 }
 
@@ -23,13 +21,13 @@ pub(super) struct Line<'a, const N: usize> {
 /// scripts count the other columns.
 pub(super) fn of<const N: usize>(head: [&str; N], lines: Vec<Line<'_, N>>) -> String {
     let user_column = if io::stdout().is_terminal() { FIRST_COLUMNS } else { FIRST_COLUMNS + N };
-    let has_users = lines.iter().any(|line| line.author.user.is_some());
+    let has_users = lines.iter().any(|line| line.version.user.is_some());
 
     let head = ["REVISION", "TIME"].into_iter().chain(head).map(str::to_owned).collect();
-    let lines = lines.into_iter().map(|Line { version, author, cells }| {
+    let lines = lines.into_iter().map(|Line { version, cells }| {
         let time = version.time.map_or_else(|| "-".to_owned(), format_time);
         let cells = [version.revision.to_string(), time].into_iter().chain(cells).collect();
-        (cells, author.user.as_deref().unwrap_or("-"))
+        (cells, version.user.as_deref().unwrap_or("-"))
     });
 
     let lines = std::iter::once((head, "USER")).chain(lines).map(|(mut cells, user): (Vec<String>, _)| {
@@ -55,10 +53,10 @@ pub(super) fn changed_part(version: &KeyVersion, previous: Option<&Value>) -> Op
     is_hidden.then(|| output::cell(&format!("{from} → {to}")).into_owned())
 }
 
-pub(super) fn new_value(version: &KeyVersion, author: &Authorship) -> String {
+pub(super) fn new_value(version: &KeyVersion) -> String {
     match &version.value {
         Some(value) => output::listed_value(value),
-        None if author.expired => "deleted (lease expired)".to_owned(),
+        None if version.expired => "deleted (lease expired)".to_owned(),
         None => "deleted".to_owned(),
     }
 }

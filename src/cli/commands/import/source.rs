@@ -14,7 +14,7 @@ use super::existing::Existing;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
-use bellwether_base::text::strip_bom;
+use bellwether_base::text::{self, is_utf16};
 use bellwether_client::Client;
 use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
 
@@ -54,22 +54,23 @@ impl Source {
         let is_stdin = path == Path::new("-");
         let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
         let unreadable = |error: io::Error| Failure::error(format!("cannot read {name}: {error}"));
+        let invalid = |why: String| Failure::usage(format!("{name}: {why}"));
         let mut file = if is_stdin { copy(io::stdin().lock()) } else { open(path) }.map_err(unreadable)?;
         let (content, document) = if format == FileFormat::Jsonl {
-            (Content::Lines(file), None)
+            (Content::Lines(as_utf8(file).map_err(unreadable)?), None)
         } else {
             let mut bytes = Vec::new();
             file.read_to_end(&mut bytes).map_err(unreadable)?;
+            let text = formats::decode(&bytes).map_err(invalid)?;
             // Exports have written JSON under such names.
             let may_be_json = matches!(format, FileFormat::Properties | FileFormat::Toml) && chosen.is_none();
             let format =
-                if may_be_json && formats::begins_like_json(&bytes) { FileFormat::Json } else { format };
-            match read_dump(&bytes, format) {
-                Some(entries) => {
-                    (Content::Entries(entries.map_err(|why| Failure::usage(format!("{name}: {why}")))?), None)
-                }
+                if may_be_json && text.trim_start().starts_with('{') { FileFormat::Json } else { format };
+            match read_dump(&text, format) {
+                Some(entries) => (Content::Entries(entries.map_err(invalid)?), None),
                 None => {
-                    let (document, entries) = Document::open(&name, &bytes, format, objects, document)?;
+                    let (document, entries) =
+                        Document::open(&name, text.into_owned(), format, objects, document)?;
                     (Content::Entries(entries), Some(document))
                 }
             }
@@ -154,8 +155,8 @@ impl Source {
 }
 
 /// `None` if the file is no dump of another store.
-fn read_dump(bytes: &[u8], format: FileFormat) -> Option<Result<Vec<Entry>, String>> {
-    formats::dumps::read(formats::decode(bytes).ok().filter(|_| format == FileFormat::Json)?, output::note)
+fn read_dump(text: &str, format: FileFormat) -> Option<Result<Vec<Entry>, String>> {
+    (format == FileFormat::Json).then(|| formats::dumps::read(text, output::note)).flatten()
 }
 
 struct Document {
@@ -171,16 +172,11 @@ impl Document {
     /// Returns also the keys that an empty cluster would get.
     fn open(
         name: &str,
-        bytes: &[u8],
+        text: String,
         format: FileFormat,
         objects: Objects,
         number: Option<usize>,
     ) -> Result<(Self, Vec<Entry>), Failure> {
-        let text = match format {
-            FileFormat::Properties => formats::properties::decode(bytes).map(String::from),
-            _ => formats::decode_file(bytes).map(String::from),
-        };
-        let text = text.map_err(|why| Failure::usage(format!("{name}: {why}")))?;
         let document = Self { text, format, objects, number, parents: Vec::new() };
 
         let mut parents = Vec::new();
@@ -230,37 +226,28 @@ fn at_line(entry: &Entry, why: &str) -> String {
     format!("{line}{key:?}: {why}")
 }
 
-/// Opens a file that can be read twice, as UTF-8.
+/// Opens a file that can be read twice.
 fn open(path: &Path) -> io::Result<File> {
-    let mut file = File::open(path)?;
-    if !file.metadata()?.is_file() {
-        return copy(file);
-    }
-    let is_utf16 = is_utf16(&start_of(&mut file)?);
-    file.rewind()?;
-    if is_utf16 { copy(file) } else { Ok(file) }
+    let file = File::open(path)?;
+    if file.metadata()?.is_file() { Ok(file) } else { copy(file) }
 }
 
-fn start_of(file: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut start = Vec::new();
-    file.take(2).read_to_end(&mut start)?;
-    Ok(start)
-}
-
-fn is_utf16(start: &[u8]) -> bool {
-    matches!(start, [0xff, 0xfe] | [0xfe, 0xff])
-}
-
-/// Copies the input to an anonymous temporary file, and converts UTF-16 to UTF-8.
+/// Copies the input to an anonymous temporary file.
 fn copy(mut from: impl Read) -> io::Result<File> {
-    let (mut start, mut copied) = (start_of(&mut from)?, tempfile::tempfile()?);
-    if is_utf16(&start) {
-        from.read_to_end(&mut start)?;
-        start = strip_bom(start.into()).into();
-    }
-    io::copy(&mut start.as_slice().chain(from), &mut copied)?;
+    let mut copied = tempfile::tempfile()?;
+    io::copy(&mut from, &mut copied)?;
     copied.rewind()?;
     Ok(copied)
+}
+
+/// JSON Lines are split before they are decoded, so that they need little memory. That works only for UTF-8.
+fn as_utf8(mut file: File) -> io::Result<File> {
+    let mut bytes = Vec::new();
+    (&file).take(2).read_to_end(&mut bytes)?;
+    if !is_utf16(&bytes) {
+        return Ok(file);
+    }
+    copy(text::of_file(file.read_to_end(&mut bytes).map(|_| bytes))?.as_bytes())
 }
 
 /// The keys of a file. A long file has many, so each is only a hash. Of ten million files with a million keys,
@@ -304,15 +291,17 @@ mod tests {
         let utf16 = |text: &str| -> Vec<u8> {
             [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect()
         };
-        let (json, lines) = ("{\"é\":1}", "{\"key\":\"é\",\"value\":1}\r\n\r\n");
-        for (text, name) in [(json, "a.json"), (lines, "a.jsonl"), ("é: 1\r\n", "a.yaml")] {
-            let marked = format!("\u{feff}{text}").into_bytes();
-            for bytes in [text.as_bytes().to_vec(), marked] {
-                assert_eq!(keys(&bytes, name), Ok(vec!["p/é".to_owned()]), "{name}");
+        let (json, lines) = ("{\"Ü\":1}", "{\"key\":\"Ü\",\"value\":1}\r\n\r\n");
+        for (text, name) in
+            [(json, "a.json"), (lines, "a.jsonl"), ("Ü: 1\r\n", "a.yaml"), ("Ü=1", "a.properties")]
+        {
+            for bytes in [text.as_bytes().to_vec(), format!("\u{feff}{text}").into_bytes(), utf16(text)] {
+                assert_eq!(keys(&bytes, name), Ok(vec!["p/Ü".to_owned()]), "{name}");
             }
         }
-        assert_eq!(keys(&utf16(json), "a.json"), Ok(vec!["p/é".to_owned()]));
-        assert_eq!(keys(&utf16(lines), "a.jsonl"), Ok(vec!["p/é".to_owned()]));
+        assert!(
+            keys(b"a=1\nb=K\xf6ln", "a.properties").is_err_and(|why| why.contains("line 2: it is not UTF-8"))
+        );
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use std::io::ErrorKind;
 
+use bellwether_http::web;
 use bellwether_lab::grader::live::{self, NODES};
-use bellwether_web as web;
 
 use super::program::{ProgramArgs, print_finding};
 use crate::cli::Failure;
@@ -47,7 +47,7 @@ impl Up {
 
         output::note("Starting three nodes. This is no sandbox: the command runs with your permissions.");
         let finding = endpoints::run(Call::Read, async {
-            let ran = live::build_and_run(build, &program, self.port, web::file, announce).await;
+            let ran = live::run(build, &program, self.port, web::file, announce).await;
             ran.map_err(|error| {
                 let failure = Failure::error(format!("cannot start the lab: {error}"));
                 match error.kind() {

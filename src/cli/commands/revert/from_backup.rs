@@ -11,10 +11,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bellwether_base::text::{excerpt, excerpts};
-use bellwether_client::internal::{Admin, Deletions, jittered};
-use bellwether_client::{
-    Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, RevertAction, Value,
-};
+use bellwether_client::internal::{Admin, Deletions, RevertAction, jittered};
+use bellwether_client::{Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, Value};
 use bellwether_node::session::{self, RevertFacts};
 use serde_json::{Value as Json, json};
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use bellwether_client::{Client, Error, Key, Revert, RevertAction};
+use bellwether_client::internal::{Revert, RevertAction};
+use bellwether_client::{Client, Error, Key};
 
 use super::prefix::{Difference, PartError, Parts};
 use crate::cli::Failure;
@@ -34,9 +35,6 @@ impl Undo {
 fn explain(error: Error, range: &RangeInclusive<u64>) -> PartError {
     let before = range.start() - 1;
     let hint = match &error {
-        Error::Invalid { message, .. } if message.contains("unknown parameter") => format!(
-            "this node is too old for --only. Name an upgraded one with --endpoint, or undo all changes after revision {before} with `--at {before}`"
-        ),
         Error::Invalid { message, .. } if message.to_lowercase().contains("future") => {
             "`bellwether history` with --prefix lists the revisions".to_owned()
         }

@@ -6,7 +6,8 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use bellwether_base::problem::Problem;
-use bellwether_client::{Error, Key, LeaseId, Revert, RevertAction};
+use bellwether_client::internal::{Revert, RevertAction};
+use bellwether_client::{Error, Key, LeaseId};
 use serde_json::json;
 
 use crate::cli::child::Signals;
@@ -71,7 +72,7 @@ impl Goal {
     }
 }
 
-/// A key that differs from its earlier state, with the fields of [`bellwether_client::Difference`].
+/// A key that differs from its earlier state, with the fields of [`bellwether_client::internal::Difference`].
 pub struct Difference {
     pub key: Key,
     pub action: RevertAction,
@@ -80,9 +81,9 @@ pub struct Difference {
     pub lease: Option<LeaseId>,
 }
 
-impl From<bellwether_client::Difference> for Difference {
+impl From<bellwether_client::internal::Difference> for Difference {
     fn from(
-        bellwether_client::Difference { key, action, from, to, lease, .. }: bellwether_client::Difference,
+        bellwether_client::internal::Difference { key, action, from, to, lease, .. }: bellwether_client::internal::Difference,
     ) -> Self {
         Self { key, action, from, to, lease }
     }

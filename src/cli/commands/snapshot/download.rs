@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use bellwether_client::internal::Receipt;
-use bellwether_client::{Client, Download, Error};
+use bellwether_client::internal::{Download, Receipt};
+use bellwether_client::{Client, Error};
 use bellwether_node::HashCheck;
 use indicatif::{ProgressBar, ProgressStyle};
 

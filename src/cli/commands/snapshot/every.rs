@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bellwether_client::internal::Admin;
-use bellwether_client::{Client, Download};
+use bellwether_client::Client;
+use bellwether_client::internal::{Admin, Download};
 
 use super::Save;
 use super::download::{self, Destination};
@@ -103,7 +103,7 @@ impl Saver<'_> {
     }
 }
 
-/// The id of the client's cluster. Older nodes do not send it in the response headers of a backup.
+/// The id of the client's cluster. The schedule needs it before the first backup.
 async fn cluster(client: &Client) -> Result<String, Failure> {
     let mut failure = Failure::error("no node names its cluster");
     for endpoint in client.endpoints() {

@@ -133,7 +133,7 @@ pub struct FailureStreak {
 impl FailureStreak {
     /// Counts a failure. Returns it as an error if the schedule must end.
     pub fn record(&mut self, client: &Client, failure: Failure) -> Result<Failure, Failure> {
-        if failure.exit() == Exit::Authentication && !should_retry_login(client, &failure.to_string()) {
+        if failure.exit() == Exit::Authentication && !should_retry_login(client, failure.cause()) {
             return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
         }
         if self.is_persistent(Instant::now()) {

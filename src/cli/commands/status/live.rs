@@ -67,7 +67,7 @@ async fn poll_nodes(client: &Client, before: &mut BTreeMap<String, Counters>) ->
     let table = output::table(HEAD, cells);
     let mut lines: Vec<Line> = styles.into_iter().zip(table.lines().map(str::to_owned)).collect();
     if rows.is_empty() {
-        lines.extend(unreachable.into_iter().map(|(_, why)| (AnsiColor::Red.on_default(), why)));
+        lines.extend(unreachable.into_iter().map(|why| (AnsiColor::Red.on_default(), why.to_string())));
     }
     lines
 }

@@ -20,7 +20,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::numbers::{self, Spellings};
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
-use bellwether_base::text::strip_bom;
 
 type TemplateValue = minijinja::Value;
 
@@ -221,8 +220,7 @@ impl Renderer {
 
 /// Reads a template, also one that an editor has saved with a byte-order mark.
 pub fn read(file: &Path) -> io::Result<String> {
-    let bytes = strip_bom(std::fs::read(file)?.into());
-    Ok(formats::decode_file(&bytes).map_err(io::Error::other)?.to_owned())
+    Ok(formats::decode(&std::fs::read(file)?).map_err(io::Error::other)?.into_owned())
 }
 
 /// Reads a file that a template includes. Its name may come from a key, so it must not lead out of the directory.

@@ -206,7 +206,7 @@ impl Supervisor {
         let slots = plan.nodes.iter().cloned().map(Slot::new).collect();
         let lab = plan
             .has_lab()
-            .then(|| Lab::start_under(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
+            .then(|| Lab::start(&plan.dir.join(control::SOCKET), client.clone(), plan.election));
         Self { plan, client, terminal, slots, ended, has_printed_examples: false, hints, lab }
     }
 

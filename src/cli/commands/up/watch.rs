@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use bellwether_client::{Client, NodeStatus};
+use bellwether_client::Client;
+use bellwether_client::internal::NodeStatus;
 use tokio::sync::mpsc;
 
 /// The pause between two requests while there is no leader, because users wait for one.

@@ -46,11 +46,7 @@ static IS_QUOTED: AtomicBool = AtomicBool::new(false);
 
 /// Notes which shell asks. This must happen first, because clap removes the variable.
 pub fn recognize() {
-    let is_quoted = match env::var(super::VARIABLE).as_deref() {
-        // The script of an older version does not pass the line.
-        Ok("bash") => env::var_os(LINE).is_some(),
-        shell => matches!(shell, Ok("zsh" | "fish" | "elvish")),
-    };
+    let is_quoted = matches!(env::var(super::VARIABLE).as_deref(), Ok("bash" | "zsh" | "fish" | "elvish"));
     IS_QUOTED.store(is_quoted, Ordering::Relaxed);
 }
 
@@ -152,12 +148,13 @@ impl EnvCompleter for Bash {
     fn write_complete(
         &self,
         command: &mut clap::Command,
-        words: Vec<OsString>,
+        _: Vec<OsString>,
         dir: Option<&Path>,
         out: &mut dyn Write,
     ) -> io::Result<()> {
         let (Ok(line), Ok(replaced)) = (env::var(LINE), env::var(REPLACED)) else {
-            return clap_env::Bash.write_complete(command, words, dir, out);
+            // Without the line, no name can be quoted safely.
+            return Ok(());
         };
         // `$'` begins a third kind of quotes, with other rules.
         let Some(kept) = line.strip_suffix(&replaced).filter(|kept| !kept.ends_with("$'")) else {

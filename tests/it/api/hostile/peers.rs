@@ -112,8 +112,17 @@ fn harmful(method: &str, header: Option<pb::Header>) -> Vec<u8> {
     match method {
         "FetchSnapshot" => pb::FetchRequest { header, at_least: 0 }.encode_to_vec(),
         "Register" | "CheckStart" => {
-            pb::RegisterRequest { header, last, term: u64::MAX, committed: last, ..Default::default() }
-                .encode_to_vec()
+            let version =
+                Some(pb::Version { name: "this".to_owned(), format: bellwether_base::proto::BATCH_FORMAT });
+            pb::RegisterRequest {
+                header,
+                last,
+                term: u64::MAX,
+                committed: last,
+                version,
+                ..Default::default()
+            }
+            .encode_to_vec()
         }
         "Append" => {
             let entry = pb::Entry { id: last, payload: Some(pb::entry::Payload::Blank(pb::Blank {})) };

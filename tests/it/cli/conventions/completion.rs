@@ -1,7 +1,6 @@
 //! The Tab key in real shells. After it, Enter must read exactly the key, and run nothing else.
 
 use super::user::User;
-use crate::support::{WAIT_TIMEOUT, eventually};
 
 /// Each key, with what the user types before the Tab key.
 const KEYS: [(&str, &str); 17] = [
@@ -55,7 +54,7 @@ async fn completes(shell: &str, flags: &str, load: &str) {
     }
     check("get line\t", "\"only this\"").await;
     // Commands and flags complete, and no space follows a prefix.
-    check("ge\t--ra\tap\t\t", "value 0").await;
+    check("ge\t--linea\tap\t\t", "\"value 0\"").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,17 +73,4 @@ async fn in_zsh() {
 #[ignore = "needs fish: .ci/full clients"]
 async fn in_fish() {
     completes("fish", "--no-config -i", "bellwether completions fish | source").await;
-}
-
-/// A script that an older version has written inserts any string verbatim.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_old_script_gets_only_keys_that_need_no_quotes() {
-    let user = User::new().await;
-    for key in ["a;b", "ab", "a\u{1b}[2J"] {
-        user.put(key, "1").await;
-    }
-    let complete = "COMPLETE=bash _CLAP_COMPLETE_INDEX=2 bellwether -- bellwether get a";
-    let words =
-        || async { Some(user.run_ok(complete).await.out).filter(|out| !out.is_empty()).ok_or("none".into()) };
-    assert_eq!(eventually(WAIT_TIMEOUT, words).await, "ab");
 }

@@ -19,7 +19,7 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
     user.run_ok(&format!("set -e; {prepare}")).await;
 
     for command in [
-        "get \"$N\" --raw",
+        "get \"$N\" -o raw",
         "get \"$N\"",
         "get \"$N\" --json",
         "get x --prefix",
@@ -28,9 +28,9 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
         "ls --output raw",
         "du",
         "history \"$N\"",
-        "txn --if-missing \"$N\" --else-get \"$N\"",
+        "txn --if-absent \"$N\" --else-get \"$N\"",
         "export --flat",
-        "export --format jsonl",
+        "export --output jsonl",
         "import a.json --dry-run",
         "import a.json --prefix \"$N\"",
         "template a.tmpl",
@@ -56,7 +56,7 @@ async fn no_command_passes_an_escape_sequence_to_the_terminal() {
     }
     let screen = user.terminal("exec bellwether watch x --prefix --initial").until("waiting").await;
     assert!(screen.contains("title") && !screen.contains(['\u{7}', '\u{9b}']), "{screen:?}");
-    assert_eq!(user.run_ok("bellwether get \"$(cat name)\" --raw").await.out, name, "a pipe gets the bytes");
+    assert_eq!(user.run_ok("bellwether get \"$(cat name)\" -o raw").await.out, name, "a pipe gets the bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,7 +153,7 @@ async fn a_failed_transaction_names_its_conditions() {
     let user = User::new().await;
     user.put("a", "1").await;
     // The other branch changes the key, so it must be read as it was before.
-    let flags = "--if-exists a --if-value a=2 --if-missing a --if-revision a=99 --if-exists b --else-put a=2";
+    let flags = "--if-exists a --if-value a=2 --if-absent a --if-match a=99 --if-exists b --else-put a=2";
     let ran = user.run(&format!("bellwether txn {flags}")).await;
     let expected = "\
 condition 2 does not hold: \"a\" has the value 1, but the condition needs 2

@@ -61,7 +61,7 @@ impl User {
     }
 
     pub async fn put(&self, key: &str, json: &str) {
-        let key = bellwether_client::encode_key(key).expect("a key");
+        let key = bellwether_client::internal::encode_key(key).expect("a key");
         self.node.put(0, &format!("/key/{key}"), json).await.expect(200);
     }
 

@@ -44,13 +44,13 @@ async fn an_export_says_what_an_import_will_not_restore() {
     etcd.put(&format!("long/{}", "k".repeat(5_000)), "1", 0).await.expect("written");
 
     for (arguments, note) in [
-        ("name/ --format env", "names of 1 key, such as \"name/db/host\""),
-        ("object/ --format env", "type of the value"),
-        ("object/ --format yaml", "--flat"),
+        ("name/ --output env", "names of 1 key, such as \"name/db/host\""),
+        ("object/ --output env", "type of the value"),
+        ("object/ --output yaml", "--flat"),
         ("text/", "an import needs --raw"),
-        ("long/ --format jsonl", "will refuse"),
+        ("long/ --output jsonl", "will refuse"),
         ("object/ --flat --file a.json", "needs --flat"),
-        ("same/ --format docker-env --file a.env", "needs --format docker-env"),
+        ("same/ --output docker-env --file a.env", "needs --format docker-env"),
     ] {
         let ran = user.run_ok(&format!("bellwether export {arguments}")).await;
         assert!(ran.stderr.contains(note), "{arguments}: {ran:?}");
@@ -59,7 +59,7 @@ async fn an_export_says_what_an_import_will_not_restore() {
 
     for format in ["json", "jsonl", "yaml", "env", "docker-env"] {
         let copy = format!(
-            "bellwether export same/ --format {format} | bellwether import --prefix same/ --format {format}"
+            "bellwether export same/ --output {format} | bellwether import --prefix same/ --format {format}"
         );
         let ran = user.run_ok(&copy).await;
         assert_eq!(
@@ -72,8 +72,8 @@ async fn an_export_says_what_an_import_will_not_restore() {
 
 /// The commands that write a file, each with a string that the file then has. All use the path that `login` needs.
 const WRITERS: [(&str, &str); 4] = [
-    ("bellwether export --format json --file bellwether/logins.json", "\"key\": 1"),
-    ("bellwether template a.tmpl --output-file bellwether/logins.json -- true", "is 1"),
+    ("bellwether export --output json --file bellwether/logins.json", "\"key\": 1"),
+    ("bellwether template a.tmpl --file bellwether/logins.json -- true", "is 1"),
     ("bellwether snapshot save bellwether/logins.json", "key"),
     ("XDG_CONFIG_HOME=$PWD bellwether login --out", "{}"),
 ];
@@ -137,10 +137,7 @@ async fn a_failure_leaves_a_file_that_is_written_in_place_as_it_was() {
 
     // The marker of a failed reload cannot lie beside the file.
     for (command, code) in [("false", 1), ("false", 1), ("true", 0), ("false", 0)] {
-        assert_eq!(
-            run(&format!("template a.tmpl --output-file dir/out -- {command}")).await.code,
-            Some(code)
-        );
+        assert_eq!(run(&format!("template a.tmpl --file dir/out -- {command}")).await.code, Some(code));
     }
     user.run_ok("chmod +w dir").await;
 }
@@ -148,8 +145,8 @@ async fn a_failure_leaves_a_file_that_is_written_in_place_as_it_was() {
 #[tokio::test(flavor = "multi_thread")]
 async fn versions_and_ids_keep_their_digits() {
     let user = User::new().await;
-    let latin_1 = r"printf 'VERSION=3.10\nCOMMIT=12e3456\nPORT=80\nCITY=K\xf6ln\n'";
-    user.run_ok(&format!("{latin_1} | bellwether import --format properties --prefix a/")).await;
+    let file = r"printf 'VERSION=3.10\nCOMMIT=12e3456\nPORT=80\nCITY=Köln\n'";
+    user.run_ok(&format!("{file} | bellwether import --format properties --prefix a/")).await;
     let keys = user.run_ok("bellwether export a/ | tr -d ' \\n'").await.out;
     assert_eq!(keys, r#"{"CITY":"Köln","COMMIT":"12e3456","PORT":80,"VERSION":"3.10"}"#);
 

@@ -203,8 +203,7 @@ async fn a_signal_ends_a_command_whose_output_nobody_reads() {
 async fn a_template_runs_its_command_until_it_has_succeeded_once() {
     let user = user().await;
     user.write("a.tmpl", "{{ get('key') }}\n");
-    let template =
-        |command: &str| format!("exec bellwether template a.tmpl --output-file out -- sh -c '{command}'");
+    let template = |command: &str| format!("exec bellwether template a.tmpl --file out -- sh -c '{command}'");
     let reload = template("cat out >> loaded");
     assert_eq!(user.run(&template("exit 9")).await.code, Some(9));
     user.run_ok(&reload).await;

@@ -52,7 +52,7 @@ async fn an_operator_sees_who_holds_a_lock_and_releases_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn anybody_can_follow_an_election() {
     let cluster = Cluster::started(1, &[]).await;
-    let mut follower = start(&cluster, &["elect", "boss", "--follow"]);
+    let mut follower = start(&cluster, &["elect", "boss", "--watch"]);
     let mut said = lines(&mut follower);
     assert_eq!(next(&mut said).await, "nobody leads");
     assert_eq!(run(&cluster, &["elect", "boss", "--value=a", "--", "true"]).await.0, Some(0));

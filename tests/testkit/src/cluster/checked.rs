@@ -56,6 +56,11 @@ impl Cluster {
         self.wait_responding(i).await;
     }
 
+    /// Like [`Cluster::start_version`], without waiting for a response.
+    pub fn spawn_version(&self, i: usize, program: &Path) {
+        self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
+    }
+
     /// Starts a node without waiting for a response.
     pub fn spawn(&self, i: usize) {
         self.spawn_with(i, &self.env_of(i));

@@ -129,12 +129,6 @@ impl Tls {
         certificate.common_name.clone().filter(|_| counts)
     }
 
-    /// The name of each file, and the time at which its first certificate expires, in seconds since 1970.
-    #[deprecated(note = "use `validities`")]
-    pub fn certificate_ends(&self) -> Vec<(String, i64)> {
-        self.validities().into_iter().map(|(file, validity)| (file, validity.not_after)).collect()
-    }
-
     /// The name of each file, and the validity of its certificate that expires first.
     pub fn validities(&self) -> Vec<(String, Validity)> {
         self.setup.now().dates().ends.clone()

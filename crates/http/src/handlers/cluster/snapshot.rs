@@ -17,7 +17,7 @@ use crate::request::params::{RECEIPT, SINCE};
 use bellwether_base::error::Error;
 use bellwether_node::session::{BackupParts, Receipt, ResumePoint};
 
-/// A request with this header asks for a receipt, and its response has one. Older nodes would refuse a parameter.
+/// A request with this header asks for a receipt, and its response has one.
 const RECEIPT_HEADER: HeaderName = HeaderName::from_static("x-bellwether-receipt");
 
 #[derive(Serialize, JsonSchema)]
@@ -59,11 +59,11 @@ pub async fn changes(request: &Request<'_>) -> ApiResult {
     let (session, long_reads) = (request.session, request.long_reads());
     let _entered = long_reads.enter()?;
     let since = request.query.number(SINCE);
-    let (page, receipt) = if request.headers.contains_key(RECEIPT_HEADER) {
-        session.backup_changes_with_receipt(since, long_reads, request.timeout()).await?
-    } else {
-        (session.backup_changes(since, long_reads, request.timeout()).await?, None)
-    };
+    let (page, mut receipt) = session.backup_changes(since, long_reads, request.timeout()).await?;
+    // A client that will not confirm what it has stored is taken at its word.
+    if let Some(unconfirmed) = receipt.take_if(|_| !request.headers.contains_key(RECEIPT_HEADER)) {
+        session.confirm_backup(unconfirmed)?;
+    }
 
     let mut response = reply::with_node_headers(session, Response::new(Body::from(page.encode_to_vec())));
     let headers = response.headers_mut();

@@ -78,8 +78,7 @@ impl Write for Revert<'_> {
     type Result = RevertedPart;
 
     async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<RevertedPart>> {
-        let done =
-            writer.session().revert_or_undo(self.query, self.is_undo, self.pace, writer.options).await?;
+        let done = writer.session().revert(self.query, self.is_undo, self.pace, writer.options).await?;
         Ok(WriteOutcome::at(done.revision, done))
     }
 }

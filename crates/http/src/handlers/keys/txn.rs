@@ -246,7 +246,6 @@ impl<'a> TxnBody<'a> {
 }
 
 /// The checks of a transaction that need no cluster, for a dry run.
-#[doc(hidden)]
 pub fn validate_txn(body: &str) -> Result<(), String> {
     if body.len() > MAX_BODY_BYTES {
         return Err(format!("it has {} bytes; the maximum is {MAX_BODY_BYTES}", body.len()));

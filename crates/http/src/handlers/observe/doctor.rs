@@ -49,8 +49,6 @@ pub struct DiagnosisReply {
     report: Report,
     /// The measurements from which the report was made, this node's first.
     facts: Vec<Facts>,
-    /// The members whose version is too old to send measurements.
-    outdated: Vec<String>,
     /// The members that did not respond.
     unanswered: Vec<Unanswered>,
 }
@@ -77,11 +75,10 @@ pub async fn cluster_diagnosis(request: &Request<'_>) -> ApiResult {
         tokio::join!(asking, async { if probed { session.probe().await } else { Ok(()) } });
     own_probe?;
 
-    let mut survey = Survey { facts: vec![session.facts()?], probed, ..Survey::default() };
+    let mut survey = Survey { facts: vec![session.facts()?], ..Survey::default() };
     for (member, answer) in members.values().zip(answers) {
         match answer {
             Ok(facts) => survey.facts.push(facts),
-            Err(RelayError::Outdated) => survey.outdated.push(member.node_id.clone()),
             Err(error) => survey.unanswered.push(Unanswered {
                 url: member.url.clone(),
                 why: error.to_string(),
@@ -90,8 +87,8 @@ pub async fn cluster_diagnosis(request: &Request<'_>) -> ApiResult {
         }
     }
     let report = diagnose(&survey, &flags);
-    let Survey { facts, outdated, unanswered, .. } = survey;
-    Ok(reply::json(StatusCode::OK, &DiagnosisReply { report, facts, outdated, unanswered }))
+    let Survey { facts, unanswered, .. } = survey;
+    Ok(reply::json(StatusCode::OK, &DiagnosisReply { report, facts, unanswered }))
 }
 
 async fn facts_of(session: &Session, member: &Member, probed: bool) -> Result<Facts, RelayError> {
@@ -145,13 +142,13 @@ fn parse(text: &[u8]) -> Result<DiagnosisRequest, String> {
     }
     let parsed: DiagnosisRequest =
         serde_json::from_slice(text).map_err(|error| format!("invalid facts: {error}"))?;
-    let Survey { facts, outdated, unanswered, .. } = &parsed.survey;
+    let Survey { facts, unanswered, .. } = &parsed.survey;
     let lists =
         facts.iter().flat_map(|facts| [facts.members.len(), facts.settings.len(), facts.alarms.len()]);
     let sides = facts.iter().filter_map(|facts| facts.conflict.as_ref()).map(|conflict| &conflict.sides);
     let lists =
         lists.chain(sides.flat_map(|sides| sides.iter().map(|side| side.nodes.len()).chain([sides.len()])));
-    match lists.chain([facts.len(), outdated.len(), unanswered.len()]).all(|length| length <= MAX_NODES) {
+    match lists.chain([facts.len(), unanswered.len()]).all(|length| length <= MAX_NODES) {
         true => Ok(parsed),
         false => Err(format!("a list has more than {MAX_NODES} items")),
     }

@@ -105,7 +105,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
         uptime_seconds: session.uptime().as_secs(),
         disk_bytes: stats.disk_bytes + session.log_disk_bytes(),
         free_disk_bytes: session.free_disk_bytes(),
-        idempotency_keys: formats.is_some_and(LogFormats::has_idempotency_keys),
+        idempotency_keys: formats.is_some(),
         log_format: formats.map(Into::into),
         cluster_fingerprint,
     };

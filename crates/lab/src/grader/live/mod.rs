@@ -33,17 +33,8 @@ pub type Files = fn(&str) -> Option<&'static [u8]>;
 
 /// Runs three nodes on the ports from `first_port` on, and the page on the next one, until the future is dropped.
 /// `on_ready` is called when all listen. Returns only if the nodes do not start, with the reason.
+/// `build` is a command that builds the program before each start.
 pub async fn run(
-    program: &Program,
-    first_port: u16,
-    files: Files,
-    on_ready: impl FnOnce(),
-) -> io::Result<Finding> {
-    build_and_run(None, program, first_port, files, on_ready).await
-}
-
-/// Like [`run`], with a command that builds the program before each start.
-pub async fn build_and_run(
     build: Option<&[OsString]>,
     program: &Program,
     first_port: u16,

@@ -96,8 +96,6 @@ async fn request_hash(peer: &Arc<Peer>, at: LogId) -> Option<HashStatus> {
     };
     match peer.call(control.client().state_hash(message)).await {
         Ok(response) => Some(hash_status(response.into_inner())),
-        // The member runs an older version, which does not compare states.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Some(HashStatus::Unavailable),
         Err(status) => {
             let why = peer.failed(&control, &status);
             tracing::debug!(peer = %peer.url(), "no answer about its state: {why}");

@@ -89,7 +89,6 @@ fn side(nodes: &[&Report]) -> Option<Side> {
         newest_write_ms: newest.contents.newest_write_ms,
         has_quorum,
         is_serving: has_quorum && nodes.iter().any(|node| node.stance.state == State::Serving),
-        is_older_version: nodes.iter().any(|node| node.is_older_version()),
         is_restored: nodes.iter().any(|node| node.contents.backup.is_some()),
         ..Side::default()
     })

@@ -224,7 +224,7 @@ fn is_quorum_rolled_back(me: &Report, members: &[&Report]) -> bool {
 
 fn has_removed(leader: &Report, me: &Report) -> bool {
     // A leader on a copy from before this node joined does not list it either.
-    let is_newer = leader.is_older_version() || leader.membership_index >= me.membership_index;
+    let is_newer = leader.membership_index >= me.membership_index;
     leader.leads()
         && leader.is_membership_committed
         && !leader.members.contains_key(&me.member)

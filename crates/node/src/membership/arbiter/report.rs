@@ -63,7 +63,6 @@ pub struct Report {
     pub leader: Option<MemberId>,
     pub contents: Contents,
     /// The last boot of each member that it knows, and its own.
-    /// Empty for an older version, which cannot take part in a decision.
     pub boots: BTreeMap<MemberId, BootRecord>,
     pub stance: Stance,
     /// The relation of its log to the entries that this node has applied.
@@ -90,10 +89,6 @@ impl Report {
 
     pub fn is_fenced(&self) -> bool {
         matches!(self.stance.state, State::RolledBack | State::LeftBehind)
-    }
-
-    pub fn is_older_version(&self) -> bool {
-        self.boots.is_empty()
     }
 }
 

@@ -142,8 +142,6 @@ impl OtherCluster<'_> {
 /// Whether `node` names one of the nodes in `own`, of which this node is the first.
 fn names_one_of(own: &[&Report], node: &Report, link: &Link) -> bool {
     let Stance { seen, named, rivals, .. } = &node.stance;
-    // Version 0.5.0, which reports nothing as seen, also takes mere callers for rivals.
-    let rivals = rivals.iter().filter(|_| !seen.is_empty() || node.is_alone());
     let has_said_so = named.iter().chain(rivals).any(|id| own.iter().any(|it| it.member == *id));
     has_said_so || (!seen.contains(&own[0].member) && link.is_configured_by(node))
 }
@@ -232,7 +230,7 @@ impl<'a> Rivals<'a> {
 
         all.sort_by_key(|OtherCluster { strength: it, .. }| Reverse((it.is_serving, it.has_data, it.size)));
         stance.rivals = all.iter().flat_map(|rival| &rival.nodes).map(|node| node.member).collect();
-        assert!(stance.rivals.is_subset(&stance.seen), "only 0.5.0 has rivals that it has not seen");
+        assert!(stance.rivals.is_subset(&stance.seen), "a rival has been seen");
         Self { own, strength, all, neighbours }
     }
 

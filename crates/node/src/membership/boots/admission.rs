@@ -9,8 +9,6 @@
 //! All checks come before the boot is recorded, so a refusal changes nothing here. It only keeps the copy away
 //! from this node: the copy's arbiter decides what follows from it.
 
-use std::time::Duration;
-
 use tonic::Status;
 
 use crate::writes::formats::Version;
@@ -23,18 +21,11 @@ use super::register::Registration;
 use super::{BootRecord, Verdict};
 use crate::membership::discovery::hello::log_id;
 
-/// An older version registers without asking first. If another member refuses it, it exits within this time, which
-/// cancels its call to this node before the boot is recorded.
-const OLDER_VERSION_EXIT_DELAY: Duration = Duration::from_millis(700);
-
 impl Registration {
     /// Refuses a message from a boot of a copied directory, and records any other boot.
     pub async fn admit_boot(&self, from: MemberId, boot: BootRecord) -> Result<(), Status> {
         if !self.check_boot(from, &boot).await? {
             return Ok(());
-        }
-        if boot.run.starts > 1 && boot.ancestors.is_empty() && boot.first_term == 0 {
-            tokio::time::sleep(OLDER_VERSION_EXIT_DELAY).await;
         }
         if let Some(log_end) = boot.log_end {
             self.guard.note_start(&self.consensus, log_end);
@@ -48,17 +39,12 @@ impl Registration {
 
     /// Fails unless the boot may be admitted, and returns whether it is new to this node.
     async fn check_boot(&self, from: MemberId, boot: &BootRecord) -> Result<bool, Status> {
-        match self.classify(from, boot) {
-            Ok(false) => Ok(false),
-            Ok(true) => match self.other_boot(from, boot.run).await {
-                Some(other) => Err(self.copied(from, boot.run, other)),
-                None => Ok(true),
-            },
-            // An older version exits at any refusal, so a single witness would stop a quorum.
-            Err(refused) if boot.log_end.is_none() && self.is_in_another_quorum(from).await => {
-                Err(refusal(RefusalKind::NotReady, refused.message().to_owned()))
-            }
-            Err(refused) => Err(refused),
+        if !self.classify(from, boot)? {
+            return Ok(false);
+        }
+        match self.other_boot(from, boot.run).await {
+            Some(other) => Err(self.copied(from, boot.run, other)),
+            None => Ok(true),
         }
     }
 
@@ -70,13 +56,6 @@ impl Registration {
             Verdict::Copy { known } => Err(self.copied(from, boot.run, known)),
             Verdict::LostEntries { applied } => Err(self.lost_entries(from, boot.log_end, applied)),
         }
-    }
-
-    /// Whether the member has a leader, while this node has none.
-    async fn is_in_another_quorum(&self, member: MemberId) -> bool {
-        let url = self.locator.url_of(member).filter(|_| self.consensus.leader().is_none());
-        let Some(url) = url else { return false };
-        self.local.ask(&url).await.is_some_and(|hello| hello.member == Some(member) && hello.leader.is_some())
     }
 
     /// Returns another boot of the member's directory, if one is running at the member's address.
@@ -121,25 +100,14 @@ impl Registration {
         self.check_log(from, request)
     }
 
-    /// Refuses a member whose log has lost entries, or that cannot read the entries to come.
+    /// Refuses a member that cannot read the entries to come, or whose log has lost entries.
     fn check_log(&self, from: MemberId, request: &pb::RegisterRequest) -> Result<(), Status> {
-        let name = &self.local.config.name;
+        self.admit_version(from, &Version::from_message(request.version.clone()))?;
+
         let last = request.last.map(log_id);
         let peer = self.consensus.peer(from).filter(|_| !request.has_answered);
         if let Some(acknowledged) = peer.and_then(|peer| peer.acknowledged_beyond(request.term, last)) {
             return Err(self.lost_entries(from, last.map(|last| last.index), acknowledged.index));
-        }
-
-        let version = Version::from_message(request.version.clone());
-        let needed = self.store.newest_format();
-        if version.format < needed {
-            let why = format!(
-                "version {} reads log entries up to format {}, and the cluster uses format {needed}: start this node with a newer version, {name} runs {}",
-                version.name,
-                version.format,
-                env!("CARGO_PKG_VERSION")
-            );
-            return Err(refusal(RefusalKind::TooOld, why));
         }
         Ok(())
     }
@@ -151,7 +119,7 @@ impl Registration {
         last: BootRecord,
         request: &pb::RegisterRequest,
     ) -> Result<pb::RegisterReply, Status> {
-        // An older version does not ask first, so its log is checked before its boot is recorded.
+        // This node may have been down when the member asked first.
         self.check_log(from, request)?;
         self.admit_boot(from, last).await?;
         self.versions.note(from, Version::from_message(request.version.clone()));

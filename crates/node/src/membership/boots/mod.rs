@@ -24,6 +24,7 @@
 
 mod admission;
 pub mod register;
+mod versions;
 
 use std::collections::BTreeMap;
 use std::io;

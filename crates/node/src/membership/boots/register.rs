@@ -9,8 +9,8 @@
 //!    question changes nothing. Otherwise a member that knows less would record a copy that another one refuses,
 //!    and would then refuse the original.
 //! 2. Then it registers with all members at once ([`Registration::keep_registering`]). Until that round is over it
-//!    responds to no member, so a leader's entries and vote requests wait. Only the boot in which the node became a
-//!    member need not wait.
+//!    responds to no member, so a leader's entries and vote requests wait. Only the boot in which the node founded
+//!    its cluster need not wait.
 //! 3. A member that could not be reached is tried again, at the latest before this node responds to it
 //!    ([`Registration::register_before_answering`]).
 //! 4. The response lists the last boot of every member that the responder has recorded, so a node that was down when a
@@ -40,7 +40,7 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use crate::health::Health;
 use crate::membership::guard::Guard;
@@ -230,13 +230,7 @@ impl Registration {
             return BTreeSet::new();
         }
         let members = self.consensus.view().members;
-        let check = |mut client: Client, request| async move {
-            match client.check_start(request).await {
-                // An older version does not support the check.
-                Err(status) if status.code() == Code::Unimplemented => Ok(()),
-                response => response.map(drop),
-            }
-        };
+        let check = |mut client: Client, request| async move { client.check_start(request).await };
         // `call` acts on the refusals that matter. Any other response is no objection.
         let all = BTreeSet::from_iter(self.others(&members).map(|member| member.id));
         let calls =
@@ -247,12 +241,27 @@ impl Registration {
 
     /// Runs `task`, which sends messages to members, once no member has objected to this boot.
     pub fn after_check<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let mut checked = self.progress.checked.subscribe();
+        let (mut checked, mut all_asked) =
+            (self.progress.checked.subscribe(), self.progress.all_asked.subscribe());
+        // Only its registration tells a member's version.
+        let needs_versions = self.may_have_older_members() && !self.progress.is_first_run;
+        let health = self.health.clone();
         async move {
-            if checked.wait_for(|checked| *checked).await.is_ok() {
-                task.await;
+            if checked.wait_for(|checked| *checked).await.is_err() {
+                return;
             }
+            if needs_versions
+                && (all_asked.wait_for(Option::is_some).await.is_err() || health.failure().is_some())
+            {
+                return;
+            }
+            task.await;
         }
+    }
+
+    /// Whether this boot has a leader. Before its first round, it can only remember one.
+    pub(super) fn has_taken_part(&self) -> bool {
+        self.progress.all_asked.borrow().is_some() && self.consensus.leader().is_some()
     }
 
     /// Returns when members that are silent since this call count as down.
@@ -311,7 +320,10 @@ impl Registration {
         member: MemberId,
         place: &SenderAddress,
     ) -> Result<(), Status> {
-        if self.progress.is_first_run {
+        // A node that joins asks for the leader's version first, or it might become a voter and then have to exit.
+        let is_joining =
+            || self.local.identity.lock().initial_cluster().is_none() && self.consensus.committed().is_none();
+        if self.progress.is_first_run && !is_joining() {
             return Ok(());
         }
         // It fails only when the node is stopping.
@@ -363,7 +375,9 @@ impl Registration {
             client.register(request).await.map(Response::into_inner)
         };
         let reply = self.call(member, has_answered, register).await?;
-        self.versions.note(member, Version::from_message(reply.version));
+        let version = Version::from_message(reply.version);
+        self.require_supported(member, &version)?;
+        self.versions.note(member, version);
 
         let runs =
             reply.runs.into_iter().map(|known| (MemberId(known.member), BootRecord::from_message(known)));

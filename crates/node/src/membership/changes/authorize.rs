@@ -8,7 +8,6 @@ use tokio::time::Instant;
 
 use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::{Caller, caller::Who};
-use bellwether_base::types::MemberId;
 use bellwether_store::Access;
 
 use super::Members;
@@ -42,12 +41,5 @@ impl Members {
             1 => Ok(Some(change_guard)),
             _ => Err(Error::Invalid(CANNOT_AUTHENTICATE.to_owned())),
         }
-    }
-
-    /// The caller of a change from a version that names none. A voter has had the users for its own check, but a
-    /// learner may have had an empty store, so its client counts as anonymous.
-    pub(super) fn unnamed_caller(&self, sender: MemberId) -> Caller {
-        let is_voter = self.consensus.view().member(sender).is_some_and(|member| member.voter);
-        Caller { who: is_voter.then_some(Who::Member(sender.0)), auth_revision: 0 }
     }
 }

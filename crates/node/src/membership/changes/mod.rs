@@ -232,21 +232,17 @@ impl Members {
     /// Handles a change that another member has forwarded.
     pub async fn handle_forwarded_change(
         self: &Arc<Self>,
-        sender: MemberId,
         request: pb::ChangeMembersRequest,
     ) -> pb::ChangeMembersReply {
         let Some(change) = request.change else { return refused(Unfit::NotLeader, String::new()) };
-        let caller = request.caller.unwrap_or_else(|| self.unnamed_caller(sender));
+        let caller = request.caller.unwrap_or_default();
         let result = match self.change_as_leader(change, caller).await {
             Ok(member) => Outcome::Done(member.0),
             Err(Error::Unfit(why, text)) => return refused(why, text),
             Err(Error::Refused(Refusal::Unauthorized(why))) => {
-                // Older versions read only the result.
-                let text =
-                    "this node is a learner of an older version: send the request to a voter".to_owned();
                 return pb::ChangeMembersReply {
                     denied: Some(why.into()),
-                    ..refused(Unfit::NotCaughtUp, text)
+                    ..refused(Unfit::NotCaughtUp, String::new())
                 };
             }
             Err(Error::NotLeader { .. } | Error::NoQuorum { .. } | Error::ReadTimeout { .. }) => {

@@ -47,9 +47,14 @@ pub async fn bootstrap_from<R: ReadAt + Sync>(
     let incarnation = import.identity.incarnation;
     let set = InitialCluster::new(vec![InitialMember { name: name.clone(), incarnation, url }]);
     let membership = bellwether_raft::initial_membership(&set.members())?;
-    let restored = backup.restore_at(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
+    let restored = backup.restore(Some(world.clock.now_ms()), disk, &world.workers, membership, ahead)?;
 
-    let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::new(Metrics::default()))?;
+    let log = Log::open(
+        disk.clone(),
+        &world.workers,
+        crate::config::log_options(config),
+        Arc::new(Metrics::default()),
+    )?;
     bellwether_raft::seed(&log, &set.members()).await?;
     // A new member must receive a snapshot instead of replaying this entry.
     log.purge(LogId { term: 0, index: 0 }).await?;

@@ -147,7 +147,7 @@ impl LocalNode {
 
     /// The deadlines for a node whose RTT is not known.
     pub fn timing(&self) -> Timing {
-        Timing::from(&*self.config)
+        crate::config::timing(&self.config)
     }
 
     /// Connects for a single call.

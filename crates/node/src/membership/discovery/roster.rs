@@ -16,7 +16,6 @@ use bellwether_base::proto::peer::{HelloReply, HelloRequest};
 use bellwether_base::types::MemberId;
 use bellwether_doctor::StaleSettings;
 use bellwether_raft::network::connection::{add_aliases, dial};
-use bellwether_raft::timing::Timing;
 
 use crate::config::Config;
 use crate::membership::directory::Directory;
@@ -24,7 +23,6 @@ use crate::membership::discovery::addresses;
 use crate::membership::{invalid, unverified};
 
 /// The members of a node's cluster, at their present addresses.
-#[doc(hidden)]
 pub struct Roster {
     pub(crate) me: MemberId,
     pub(crate) membership: Membership,
@@ -118,7 +116,7 @@ impl Roster {
 }
 
 async fn hello(net: &Arc<dyn Net>, config: &Config, url: &str) -> Option<HelloReply> {
-    let timing = Timing::from(config);
+    let timing = crate::config::timing(config);
     let call = async { dial(net, url, timing).await.ok()?.hello(HelloRequest::default()).await.ok() };
     Some(tokio::time::timeout(timing.callback_timeout(), call).await.ok()??.into_inner())
 }

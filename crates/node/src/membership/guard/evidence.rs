@@ -10,7 +10,7 @@ use bellwether_raft::types::{PromotionPlan, decode_member};
 use bellwether_store::{Store, Users};
 use bellwether_wal::Log;
 
-use crate::membership::arbiter::{Contents, Report, Stance, State};
+use crate::membership::arbiter::{Contents, Report, Stance};
 use crate::membership::boots::BootRecord;
 use crate::membership::discovery::hello::{log_id, log_id_message};
 use crate::membership::invalid;
@@ -88,10 +88,7 @@ pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
     let stays_learner =
         members.iter().any(|(id, it)| *id == member && it.promotion == PromotionPlan::StayLearner);
 
-    // An older version says nothing about its data, so it may have some.
-    let state = if leader.is_some() { State::Serving } else { State::Held };
-    let unknown = pb::Report { state: state.into(), has_data: true, has_writes: true, ..Default::default() };
-    let report = reply.report.as_ref().unwrap_or(&unknown);
+    let report = reply.report.as_ref().ok_or_else(|| invalid("a member's hello without a report"))?;
     let boots = report.boots.iter().map(|it| (MemberId(it.member), BootRecord::from_message(it.clone())));
     Ok(Report {
         name,

@@ -46,10 +46,11 @@ impl Takeover<'_> {
         let target = disk.clone();
         let workers = world.workers.clone();
         let encoded_membership = membership.clone();
-        let restore = move || backup.restore(&target, &workers, encoded_membership, 0);
+        let restore = move || backup.restore(None, &target, &workers, encoded_membership, 0);
         let Restored { keys, revision, .. } = world.workers.run("takeover", restore).await??;
 
-        let log = Log::open(disk.clone(), &world.workers, config.into(), Arc::default())?;
+        let log =
+            Log::open(disk.clone(), &world.workers, crate::config::log_options(config), Arc::default())?;
         let first = Entry { id: FIRST, kind: EntryKind::Membership, payload: membership };
         let entries = (1..).zip(commands).map(|(index, command)| entry(index, command, world.clock.now_ms()));
         for entry in std::iter::once(first).chain(entries) {

@@ -8,7 +8,8 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use bellwether_client::{Client, Login, Tls, encode_key};
+use bellwether_client::internal::encode_key;
+use bellwether_client::{Client, Login, Tls};
 use bellwether_node::config::Pod;
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

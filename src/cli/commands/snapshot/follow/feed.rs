@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bellwether_base::types::Revision;
-use bellwether_client::internal::{ANOTHER_CLUSTER, Receipt, jittered};
-use bellwether_client::{Client, Error};
+use bellwether_client::internal::{Receipt, jittered};
+use bellwether_client::{Cause, Client, Error};
 use bellwether_node::ChangePage;
 use prost::Message;
 use tokio::time::{sleep, timeout};
@@ -96,7 +96,7 @@ impl<'a> Feed<'a> {
         // A transient error comes first, because the node that returned it may yet respond.
         let rank = |error: &Error| match error {
             Error::Timeout { .. } => 0,
-            Error::Unreachable { why } if why.contains(ANOTHER_CLUSTER) => 3,
+            Error::Unreachable { why } if why.cause() == Some(Cause::AnotherCluster) => 3,
             Error::Unreachable { .. } => 4,
             Error::Unauthenticated { .. } | Error::Invalid { .. } => 2,
             _ => 1,
@@ -110,7 +110,8 @@ impl<'a> Feed<'a> {
         since: Option<Revision>,
         idle_timeout: Duration,
     ) -> Result<FetchedPage, Error> {
-        let silent = |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {idle_timeout:?}") };
+        let silent =
+            |_| Error::Timeout { why: format!("{endpoint} has sent nothing for {idle_timeout:?}").into() };
         let odd = |what: &str| Error::Server { status: 200, message: format!("{endpoint} has sent {what}") };
         // The node times out first, so that a missing leader is reported as such.
         let mut path = format!(

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bellwether_base::proto::log::Users;
-use bellwether_client::internal::Receipt;
-use bellwether_client::{Client, Download};
+use bellwether_client::Client;
+use bellwether_client::internal::{Download, Receipt};
 use bellwether_node::{ChangePage, RevisionTime};
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -82,7 +82,7 @@ fn follow(session: Session, name: String) -> impl Stream<Item = Vec<u8>> + Send 
                 }
             };
 
-            let data = json!({"why": error.to_string(), "outdated": matches!(error, RelayError::Outdated)});
+            let data = json!({"why": error.to_string()});
             let mut text = Vec::new();
             sse::write(&mut text, "member", &Wrapped { node_id: &name, event: "gone", data });
             yield text;

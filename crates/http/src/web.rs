@@ -63,7 +63,6 @@ fn modules() -> String {
 }
 
 /// The paths of all files: those at the top, and those in the folder of each screen.
-#[doc(hidden)]
 pub fn names() -> impl Iterator<Item = &'static str> {
     FILES.files().chain(FILES.dirs().flat_map(Dir::files)).filter_map(|file| file.path().to_str())
 }
