@@ -25,7 +25,7 @@ export function readRow(text) {
 function decode(bytes) {
   const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[bytes.slice(0, 2).join()] ?? "utf-8";
   const text = textOf(bytes, encoding);
-  if (text === null || text.includes("\0")) throw new Error("it is not UTF-8; save it as UTF-8");
+  if (text === null) throw new Error("it is not UTF-8; save it as UTF-8");
   return text.replace(/^\ufeff/, "");
 }
 

@@ -26,9 +26,9 @@ pub mod series;
 mod unpack;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use bellwether_base::at::{At, describe_revision};
+use bellwether_base::at::{At, describe_revision, format_time, timestamp};
 use bellwether_base::types::Revision;
 use bellwether_store::{BackupFile, RevisionTime};
 
@@ -122,7 +122,7 @@ impl RestorePoint {
             At::Ago(ago) => {
                 Self::Time(now_ms().saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)))
             }
-            At::Time(time) => Self::Time(time.timestamp_millis().try_into().unwrap_or(0)),
+            At::Time(time) => Self::Time(time.as_millisecond().try_into().unwrap_or(0)),
         }
     }
 }
@@ -132,14 +132,7 @@ fn now_ms() -> u64 {
 }
 
 pub fn time(time_ms: u64) -> SystemTime {
-    /// The last second that RFC 3339 can show.
-    const LAST_MS: u64 = 253_402_300_799_000;
-    SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms.min(LAST_MS))
-}
-
-/// Formats a time as RFC 3339, rounded down to seconds.
-pub fn format_time(time_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(time(time_ms)).to_string()
+    SystemTime::UNIX_EPOCH + timestamp(time_ms).as_duration().unsigned_abs()
 }
 
 /// Returns `None` for the file's last revision.
@@ -191,7 +184,7 @@ fn revision_at(times: &[RevisionTime], time_ms: u64, last: Revision, note: Note)
     let is_recent = |it: &&RevisionTime| time_ms < it.time_ms + PRECISION_MS;
     let certain = before.last().filter(is_recent).map_or(revision, |it| it.revision);
 
-    let asked = humantime::format_rfc3339_millis(time(time_ms)).to_string().replace(".000Z", "Z");
+    let asked = timestamp(time_ms).to_string();
     note(describe_revision(Some(&asked), revision, before.last().map(|it| format_time(it.time_ms)), certain));
     revision
 }

@@ -22,6 +22,7 @@ use bellwether_base::env::Disk;
 use bellwether_base::env::disk::sync_directory_of;
 use bellwether_base::env::target::remove_abandoned;
 use bellwether_base::types::Revision;
+use jiff::Timestamp;
 
 use bellwether_base::problem::{Problem, cannot};
 
@@ -61,12 +62,12 @@ pub struct Listing {
 
 /// A time in UTC without colons, which some file systems refuse.
 pub fn stamp(time: SystemTime) -> String {
-    humantime::format_rfc3339_seconds(time).to_string().replace(':', "")
+    Timestamp::try_from(time).unwrap_or(Timestamp::MAX).strftime("%Y-%m-%dT%H%M%SZ").to_string()
 }
 
 pub(crate) fn parse_stamp(stamp: &str) -> Option<SystemTime> {
     let (hour, minute, second) = (stamp.get(..13)?, stamp.get(13..15)?, stamp.get(15..)?);
-    humantime::parse_rfc3339(&format!("{hour}:{minute}:{second}")).ok()
+    format!("{hour}:{minute}:{second}").parse::<Timestamp>().ok()?.try_into().ok()
 }
 
 /// Splits a name of the form `number-stamp-rest`.

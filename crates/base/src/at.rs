@@ -6,10 +6,10 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use chrono::{
-    DateTime, FixedOffset, MappedLocalTime, NaiveDate, NaiveDateTime, NaiveTime, Offset, SecondsFormat,
-    TimeZone, Utc,
-};
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
 use crate::duration;
 use crate::types::Revision;
@@ -21,7 +21,7 @@ pub enum At {
     Revision(Revision),
     /// Counts from the clock of the node that answers, so the client's clock does not matter.
     Ago(Duration),
-    Time(DateTime<Utc>),
+    Time(Timestamp),
 }
 
 /// The form that needs no time zone to be parsed again.
@@ -29,15 +29,15 @@ impl Display for At {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             At::Revision(revision) => write!(f, "{revision}"),
-            At::Ago(time) => write!(f, "{} ago", humantime::format_duration(*time)),
-            At::Time(time) => f.write_str(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true)),
+            At::Ago(time) => write!(f, "{} ago", duration::format(*time)),
+            At::Time(time) => write!(f, "{time}"),
         }
     }
 }
 
 impl At {
     /// `local` is the zone of times that name none. The error says what is wrong, and what to write instead.
-    pub fn parse(text: &str, now: DateTime<Utc>, local: Option<&impl TimeZone>) -> Result<Self, String> {
+    pub fn parse(text: &str, now: Timestamp, local: Option<&TimeZone>) -> Result<Self, String> {
         let text = text.trim();
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
             let revision = text.parse().ok().filter(|revision| *revision > 0);
@@ -46,7 +46,7 @@ impl At {
                 .ok_or_else(|| "a revision is a number from 1 to 2^64-1".to_owned());
         }
         if let Some(seconds) = text.strip_prefix('@') {
-            let time = seconds.parse().ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
+            let time = seconds.parse().ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
             return time.map(At::Time).ok_or_else(|| "@ needs the whole seconds since 1970".to_owned());
         }
         if let Some(time) = ago(text)? {
@@ -55,7 +55,7 @@ impl At {
 
         let (day, time, zone) = split(&from_program(text).as_deref().unwrap_or(text).to_lowercase())?;
         let time = match (zone, local) {
-            (Some(zone), _) => in_zone(day, time, now, &zone),
+            (Some(zone), _) => in_zone(day, time, now, &zone.to_time_zone()),
             (None, Some(local)) => in_zone(day, time, now, local),
             (None, None) => {
                 Err("the time has no zone; add Z for UTC, or an offset such as +01:00".to_owned())
@@ -67,17 +67,22 @@ impl At {
 
 /// Rewrites the time in the name of a backup, or the output of `date` or `date -R`, as a person would type it.
 fn from_program(text: &str) -> Option<String> {
-    if let Ok(time) = NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H%M%SZ") {
-        // chrono would also accept a missing digit. The name is rounded down, so it means the whole second.
+    if let Ok(time) = DateTime::strptime("%Y-%m-%dT%H%M%SZ", text) {
+        // jiff would also accept a missing digit. The name is rounded down, so it means the whole second.
         return (text.len() == "2026-01-31T143000Z".len()).then(|| format!("{time}.999 UTC"));
     }
 
     let mut words = Vec::from_iter(text.split_whitespace());
     let is_year = words.last()?.bytes().all(|byte| byte.is_ascii_digit());
     let zone = words.remove(words.len().checked_sub(1 + usize::from(is_year))?);
-    let formats = ["%a %b %d %T %Y", "%a %b %d %r %Y", "%a %d %b %T %Y", "%a %d %b %Y %r", "%a, %d %b %Y %T"];
-    let time =
-        formats.iter().find_map(|format| NaiveDateTime::parse_from_str(&words.join(" "), format).ok())?;
+    let formats = [
+        "%a %b %d %T %Y",
+        "%a %b %d %I:%M:%S %p %Y",
+        "%a %d %b %T %Y",
+        "%a %d %b %Y %I:%M:%S %p",
+        "%a, %d %b %Y %T",
+    ];
+    let time = formats.iter().find_map(|format| DateTime::strptime(format, words.join(" ")).ok())?;
     Some(format!("{time} {zone}"))
 }
 
@@ -97,14 +102,15 @@ fn ago(text: &str) -> Result<Option<Duration>, String> {
 }
 
 enum Day {
-    Date(NaiveDate),
+    Date(Date),
     Today,
     Yesterday,
 }
 
 /// Splits lowercase text such as `2026-01-31t14:30z`, `yesterday 14:30` or `14:30:05 +01:00`.
-fn split(text: &str) -> Result<(Day, NaiveTime, Option<FixedOffset>), String> {
-    let (day, rest) = if let Ok((date, rest)) = NaiveDate::parse_and_remainder(text, "%Y-%m-%d")
+fn split(text: &str) -> Result<(Day, Time, Option<Offset>), String> {
+    let (day, rest) = if let Some((date, rest)) = beginning("%Y-%m-%d", text)
+        && let Ok(date) = date.to_date()
         && text.find('-') == Some("2026".len())
     {
         (Day::Date(date), rest.strip_prefix('t').unwrap_or(rest))
@@ -119,7 +125,10 @@ fn split(text: &str) -> Result<(Day, NaiveTime, Option<FixedOffset>), String> {
         );
     }
 
-    let clock = |format| NaiveTime::parse_and_remainder(rest.trim_start(), format).ok();
+    let clock = |format| {
+        let (time, zone) = beginning(format, rest.trim_start())?;
+        Some((time.to_time().ok()?, zone))
+    };
     let Some((time, zone)) = clock("%H:%M:%S%.f").or_else(|| clock("%H:%M")) else {
         let numbers: Vec<&str> = text.split(' ').next().unwrap_or_default().split(['/', '.', '-']).collect();
         return Err(match numbers[..] {
@@ -133,46 +142,53 @@ fn split(text: &str) -> Result<(Day, NaiveTime, Option<FixedOffset>), String> {
     Ok((day, time, offset(zone.trim())?))
 }
 
-fn offset(zone: &str) -> Result<Option<FixedOffset>, String> {
-    let digits = zone.strip_prefix(['+', '-']).map(|digits| digits.replacen(':', "", 1));
-    let is_offset =
-        |digits: &String| matches!(digits.len(), 2 | 4) && digits.bytes().all(|it| it.is_ascii_digit());
+/// Parses the beginning of the text, and returns the rest too.
+fn beginning<'a>(format: &str, text: &'a str) -> Option<(BrokenDownTime, &'a str)> {
+    let (parsed, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+    Some((parsed, text.get(length..)?))
+}
+
+fn offset(zone: &str) -> Result<Option<Offset>, String> {
     let offset = match zone {
         "" => return Ok(None),
-        "z" | "utc" | "gmt" => Some(Utc.fix()),
+        "z" | "utc" | "gmt" => Some(Offset::UTC),
         "am" | "pm" => return Err("write the time with 24 hours, such as 14:30".to_owned()),
         _ if zone.bytes().all(|byte| byte.is_ascii_alphabetic()) => {
             let why = "zone names are ambiguous, as CST is in both Chicago and China";
             return Err(format!("{why}; write UTC, or an offset such as +01:00"));
         }
-        _ => digits.filter(is_offset).and_then(|digits| format!("{}{digits:0<4}", &zone[..1]).parse().ok()),
+        _ => ["%z", "%:::z"].iter().find_map(|format| BrokenDownTime::parse(format, zone).ok()?.offset()),
     };
     offset.map(Some).ok_or_else(|| "the zone is not valid; write UTC, or an offset such as +01:00".to_owned())
 }
 
-fn in_zone(
-    day: Day,
-    time: NaiveTime,
-    now: DateTime<Utc>,
-    zone: &impl TimeZone,
-) -> Result<DateTime<Utc>, String> {
-    let today = now.with_timezone(zone).date_naive();
+fn in_zone(day: Day, time: Time, now: Timestamp, zone: &TimeZone) -> Result<Timestamp, String> {
+    let today = zone.to_datetime(now).date();
     let date = match day {
         Day::Date(date) => date,
         Day::Today => today,
-        Day::Yesterday => today.pred_opt().unwrap_or(today),
+        Day::Yesterday => today.yesterday().unwrap_or(today),
     };
-    match zone.from_local_datetime(&date.and_time(time)) {
-        MappedLocalTime::Single(time) => Ok(time.to_utc()),
-        MappedLocalTime::Ambiguous(one, other) => Err(format!(
-            "the time is ambiguous: it occurs twice, because the clocks were set back; add {} or {}",
-            one.offset().fix(),
-            other.offset().fix()
+    let time = zone.to_ambiguous_timestamp(date.to_datetime(time));
+    match time.offset() {
+        AmbiguousOffset::Unambiguous { .. } => time.unambiguous().map_err(|error| error.to_string()),
+        AmbiguousOffset::Fold { before, after } => Err(format!(
+            "the time is ambiguous: it occurs twice, because the clocks were set back; add {before} or {after}"
         )),
-        MappedLocalTime::None => {
+        AmbiguousOffset::Gap { .. } => {
             Err("the time does not exist, because the clocks were set forward".to_owned())
         }
     }
+}
+
+/// A stored time, in milliseconds since 1970. A wrong clock may have stored one beyond the year 9999.
+pub fn timestamp(time_ms: u64) -> Timestamp {
+    time_ms.try_into().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX)
+}
+
+/// Formats a stored time as RFC 3339, rounded down to seconds.
+pub fn format_time(time_ms: u64) -> String {
+    format!("{:.0}", timestamp(time_ms))
 }
 
 /// Names the revision that was found for the time `asked`, with its own time.
@@ -200,12 +216,16 @@ mod tests {
 
     /// In a zone that is two hours ahead, it is already February.
     fn parse(text: &str) -> Result<At, String> {
-        At::parse(text, "2026-01-31T23:00:00Z".parse().expect("a time"), FixedOffset::east_opt(7200).as_ref())
+        At::parse(
+            text,
+            "2026-01-31T23:00:00Z".parse().expect("a time"),
+            Some(&jiff::tz::offset(2).to_time_zone()),
+        )
     }
 
     #[test]
     fn the_times_that_programs_print_are_accepted() {
-        let at = |text| At::parse(text, DateTime::UNIX_EPOCH, None::<&Utc>).map(|at| at.to_string());
+        let at = |text| At::parse(text, Timestamp::UNIX_EPOCH, None).map(|at| at.to_string());
         for text in [
             "Sat Jan  3 14:30:05 UTC 2026",
             "Sat Jan  3 02:30:05 PM UTC 2026",
@@ -229,10 +249,10 @@ mod tests {
             ("an hour ago", "1h ago"),
             ("1 hour 30 min ago", "1h 30m ago"),
             ("90s", "1m 30s ago"),
-            ("2 days ago", "2days ago"),
+            ("2 days ago", "48h ago"),
             ("@1769860800", "2026-01-31T12:00:00Z"),
             ("2026-01-31T12:00:00Z", "2026-01-31T12:00:00Z"),
-            ("2026-01-31T12:00:00.25-01:30", "2026-01-31T13:30:00.250Z"),
+            ("2026-01-31T12:00:00.25-01:30", "2026-01-31T13:30:00.25Z"),
             ("2026-01-31 12:00:00 +0100", "2026-01-31T11:00:00Z"),
             ("2026-01-31 12:00+01", "2026-01-31T11:00:00Z"),
             ("2026-01-31 12:00 UTC", "2026-01-31T12:00:00Z"),
@@ -244,7 +264,7 @@ mod tests {
         ] {
             let at = parse(text).expect(text);
             assert_eq!(at.to_string(), meant, "{text}");
-            assert_eq!(At::parse(meant, DateTime::UNIX_EPOCH, None::<&Utc>), Ok(at), "a node reads {meant}");
+            assert_eq!(At::parse(meant, Timestamp::UNIX_EPOCH, None), Ok(at), "a node reads {meant}");
         }
     }
 
@@ -266,7 +286,7 @@ mod tests {
         ] {
             assert!(parse(text).is_err_and(|why| why.contains(cause)), "{text}: {:?}", parse(text));
         }
-        let at_a_node = At::parse("2026-01-31 12:00", DateTime::UNIX_EPOCH, None::<&Utc>);
+        let at_a_node = At::parse("2026-01-31 12:00", Timestamp::UNIX_EPOCH, None);
         assert!(at_a_node.is_err_and(|why| why.contains("no zone")));
     }
 }

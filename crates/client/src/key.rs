@@ -2,8 +2,6 @@
 
 use std::fmt::{self, Debug, Display, Formatter};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -29,14 +27,6 @@ impl Key {
 
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
-    }
-
-    /// The key as fields of a JSON object, as the HTTP API shows it.
-    pub fn to_fields(&self) -> String {
-        match self.as_str() {
-            Some(key) => format!("\"key\":{}", serde_json::Value::from(key)),
-            None => format!("\"key\":\"{}\",\"keyEncoding\":\"base64\"", BASE64_STANDARD.encode(&self.0)),
-        }
     }
 }
 

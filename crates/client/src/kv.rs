@@ -158,10 +158,10 @@ pub(crate) struct VersionRow<'a> {
 
 impl VersionRow<'_> {
     pub fn read(self) -> Result<KeyVersion, String> {
-        let time = self.time.map(|time| humantime::parse_rfc3339(&time)).transpose();
+        let time = self.time.map(|time| time.parse::<jiff::Timestamp>()?.try_into()).transpose();
         Ok(KeyVersion {
             revision: self.revision,
-            time: time.map_err(|error| error.to_string())?,
+            time: time.map_err(|error: jiff::Error| error.to_string())?,
             value: self.value.map(|value| Value::from_fields(value, self.encoding)).transpose()?,
             version: self.version,
             create_revision: self.create_revision,

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use http::Method;
-use serde::{Deserialize, Deserializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::call_queue::CallQueue;
 use crate::options::DEFAULT_TIMEOUT;
@@ -54,6 +54,12 @@ impl FromStr for LeaseId {
                 "{text:?} is no lease; write its id as it was shown, such as 32695410dcc0ca06"
             ))
         })
+    }
+}
+
+impl Serialize for LeaseId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
     }
 }
 

@@ -18,6 +18,7 @@ mod error;
 mod hold;
 mod idempotency;
 mod jitter;
+mod json;
 mod kept_lease;
 mod key;
 mod kv;
@@ -80,6 +81,7 @@ pub mod internal {
     pub use crate::download::{Download, Receipt};
     pub use crate::endpoint::{parse_endpoint, parse_endpoints};
     pub use crate::jitter::jittered;
+    pub use crate::json::{Fields, json_line};
     pub use crate::key::encode_key;
     pub use crate::password::{should_retry, should_retry_login};
     pub use crate::prefix_history::{KeyChange, PrefixHistory, RevisionSummary};

@@ -1,16 +1,20 @@
 //! Keys and changes, as lists, watches and transactions show them.
 
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::json::{Fields, json_line};
 use crate::value::{Encoding, decode};
 use crate::{Error, Key, LeaseId, Value};
 
-/// A key with its value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A key with its value. With serde_json, it serializes as the HTTP API shows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct KeyValue {
+    #[serde(flatten, serialize_with = "fields")]
     pub key: Key,
     /// Empty bytes if only the keys were asked for.
+    #[serde(flatten, serialize_with = "fields")]
     pub value: Value,
     /// The revision of the last write. [`crate::Condition::IfMatch`] takes this number.
     pub revision: u64,
@@ -19,13 +23,14 @@ pub struct KeyValue {
     /// The number of writes since then.
     pub version: u64,
     /// The key is deleted when this lease ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
 }
 
 impl KeyValue {
     /// The key as the HTTP API shows it, in one line. The value keeps all its digits.
     pub fn to_json(&self) -> String {
-        format!("{{{}}}", self.to_fields())
+        json_line(self)
     }
 
     /// Reads a key as [`KeyValue::to_json`] and the HTTP API write it. The fields after the value may be missing.
@@ -36,25 +41,25 @@ impl KeyValue {
         }
         row.entry().map_err(Error::invalid)
     }
+}
 
-    fn to_fields(&self) -> String {
-        // JSON has line ends only between its parts, where a space means the same.
-        let (value, revision) = (self.value.to_fields().replace(['\n', '\r'], " "), self.revision);
-        let lease = self.lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default();
-        format!(
-            "{},{value},\"revision\":{revision},\"createRevision\":{},\"version\":{}{lease}",
-            self.key.to_fields(),
-            self.create_revision,
-            self.version
-        )
-    }
+fn fields<'a, T, S: Serializer>(part: &'a T, to: S) -> Result<S::Ok, S::Error>
+where
+    Fields<&'a T>: Serialize,
+{
+    Fields(part).serialize(to)
 }
 
 /// A change of one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
 pub enum Change {
     Put(KeyValue),
-    Delete { key: Key, revision: u64 },
+    Delete {
+        #[serde(flatten, serialize_with = "fields")]
+        key: Key,
+        revision: u64,
+    },
 }
 
 impl Change {
@@ -74,12 +79,7 @@ impl Change {
 
     /// The change as the HTTP API shows it, in one line.
     pub fn to_json(&self) -> String {
-        match self {
-            Change::Put(entry) => format!("{{\"type\":\"put\",{}}}", entry.to_fields()),
-            Change::Delete { key, revision } => {
-                format!("{{\"type\":\"delete\",{},\"revision\":{revision}}}", key.to_fields())
-            }
-        }
+        json_line(self)
     }
 }
 

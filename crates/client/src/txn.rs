@@ -1,15 +1,15 @@
 //! Transactions: several reads and writes at once, under conditions.
 //!
-//! A [`Txn`] holds its parts as JSON text, exactly as they are sent. So values keep all their digits, and a
-//! transaction from a file goes to the server as it was written, which checks it.
+//! Values keep all their digits, and a transaction from a file goes to the server as it was written, which checks it.
 
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use http::Method;
 
+use crate::json::{Fields, Verbatim};
 use crate::reply::{found, is_replay, parse, unexpected_reply};
 use crate::rows::{Row, present};
 use crate::target::Target;
@@ -30,29 +30,86 @@ use crate::{Client, Error, KeyValue, LeaseId, Value, WriteOptions};
 ///     .then(Op::put("running/7", Value::string("node-1")))
 ///     .otherwise(Op::get("running/7"));
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Txn {
-    conditions: Vec<String>,
-    then: Vec<String>,
-    otherwise: Vec<String>,
+    #[serde(rename = "if")]
+    conditions: Vec<Part<Compare>>,
+    then: Vec<Part<Op>>,
+    #[serde(rename = "else")]
+    otherwise: Vec<Part<Op>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+enum Part<T> {
+    Built(T),
+    Written(Verbatim<String>),
 }
 
 /// How a condition compares.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Is {
+    #[serde(rename = "=")]
     Equal,
+    #[serde(rename = "!=")]
     NotEqual,
+    #[serde(rename = "<")]
     Less,
+    #[serde(rename = ">")]
     Greater,
 }
 
 /// A condition of a [`Txn`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compare(String);
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Compare {
+    key: String,
+    /// `None` means equal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is: Option<Is>,
+    #[serde(flatten)]
+    operand: Operand,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Operand {
+    Exists(bool),
+    Revision(u64),
+    CreateRevision(u64),
+    Version(u64),
+    Lease(LeaseId),
+    #[serde(untagged)]
+    Value(Fields<Value>),
+}
 
 /// An operation of a [`Txn`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Op(String);
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Op(Action);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Action {
+    Delete(String),
+    DeletePrefix(String),
+    Get(String),
+    GetPrefix(String),
+    #[serde(untagged)]
+    Put {
+        put: String,
+        #[serde(flatten)]
+        value: Fields<Value>,
+        #[serde(flatten)]
+        end: Option<End>,
+    },
+}
+
+/// What deletes the key of a put.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum End {
+    Lease(LeaseId),
+    Ttl(String),
+}
 
 /// The outcome of a [`Txn`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,114 +149,107 @@ impl Txn {
             r#else: Vec<&'a RawValue>,
         }
         let parts: Parts = serde_json::from_str(text)?;
-        let texts = |parts: Vec<&RawValue>| parts.into_iter().map(|part| part.get().to_owned()).collect();
-        Ok(Self { conditions: texts(parts.r#if), then: texts(parts.then), otherwise: texts(parts.r#else) })
+        Ok(Self {
+            conditions: written(&parts.r#if),
+            then: written(&parts.then),
+            otherwise: written(&parts.r#else),
+        })
     }
 
     pub fn when(mut self, condition: Compare) -> Self {
-        self.conditions.push(condition.0);
+        self.conditions.push(Part::Built(condition));
         self
     }
 
     pub fn then(mut self, op: Op) -> Self {
-        self.then.push(op.0);
+        self.then.push(Part::Built(op));
         self
     }
 
     pub fn otherwise(mut self, op: Op) -> Self {
-        self.otherwise.push(op.0);
+        self.otherwise.push(Part::Built(op));
         self
     }
 
     pub(crate) fn has_otherwise(&self) -> bool {
         !self.otherwise.is_empty()
     }
+}
 
-    fn to_body(&self) -> String {
-        let [conditions, then, otherwise] =
-            [&self.conditions, &self.then, &self.otherwise].map(|part| part.join(","));
-        format!("{{\"if\":[{conditions}],\"then\":[{then}],\"else\":[{otherwise}]}}")
-    }
+fn written<T>(parts: &[&RawValue]) -> Vec<Part<T>> {
+    parts.iter().map(|part| Part::Written(Verbatim(part.get().to_owned()))).collect()
 }
 
 impl Compare {
     pub fn exists(key: &str) -> Self {
-        Self::of(key, Is::Equal, "\"exists\":true")
+        Self::of(key, Is::Equal, Operand::Exists(true))
     }
 
     pub fn missing(key: &str) -> Self {
-        Self::of(key, Is::Equal, "\"exists\":false")
+        Self::of(key, Is::Equal, Operand::Exists(false))
     }
 
     /// Compares the revision of the key's last write.
     pub fn revision(key: &str, is: Is, revision: u64) -> Self {
-        Self::of(key, is, &format!("\"revision\":{revision}"))
+        Self::of(key, is, Operand::Revision(revision))
     }
 
     /// Compares the revision of the key's first write. For a lock, this is its fencing token.
     pub fn create_revision(key: &str, is: Is, revision: u64) -> Self {
-        Self::of(key, is, &format!("\"createRevision\":{revision}"))
+        Self::of(key, is, Operand::CreateRevision(revision))
     }
 
     /// Compares the number of writes since the key was missing.
     pub fn version(key: &str, is: Is, version: u64) -> Self {
-        Self::of(key, is, &format!("\"version\":{version}"))
+        Self::of(key, is, Operand::Version(version))
     }
 
     pub fn value(key: &str, is: Is, value: &Value) -> Self {
-        Self::of(key, is, &value.to_fields())
+        Self::of(key, is, Operand::Value(Fields(value.clone())))
     }
 
     pub fn lease(key: &str, is: Is, lease: LeaseId) -> Self {
-        Self::of(key, is, &format!("\"lease\":\"{lease}\""))
+        Self::of(key, is, Operand::Lease(lease))
     }
 
-    fn of(key: &str, is: Is, fields: &str) -> Self {
-        let is = match is {
-            Is::Equal => "",
-            Is::NotEqual => "\"is\":\"!=\",",
-            Is::Less => "\"is\":\"<\",",
-            Is::Greater => "\"is\":\">\",",
-        };
-        Self(format!("{{\"key\":{},{is}{fields}}}", serde_json::Value::from(key)))
+    fn of(key: &str, is: Is, operand: Operand) -> Self {
+        Self { key: key.to_owned(), is: (is != Is::Equal).then_some(is), operand }
     }
 }
 
 impl Op {
     pub fn put(key: &str, value: Value) -> Self {
-        Self(format!("{{\"put\":{},{}}}", serde_json::Value::from(key), value.to_fields()))
+        Self::put_until(key, value, None)
     }
 
     /// A put whose key is deleted when the lease ends.
     pub fn put_with_lease(key: &str, value: Value, lease: LeaseId) -> Self {
-        let key = serde_json::Value::from(key);
-        Self(format!("{{\"put\":{key},{},\"lease\":\"{lease}\"}}", value.to_fields()))
+        Self::put_until(key, value, Some(End::Lease(lease)))
     }
 
     /// A put whose key is deleted after this time. The keys of a branch that have the same time go together.
     pub fn put_with_ttl(key: &str, value: Value, ttl: Duration) -> Self {
-        let key = serde_json::Value::from(key);
-        Self(format!("{{\"put\":{key},{},\"ttl\":\"{}ms\"}}", value.to_fields(), ttl.as_millis()))
+        Self::put_until(key, value, Some(End::Ttl(format!("{}ms", ttl.as_millis()))))
     }
 
     pub fn delete(key: &str) -> Self {
-        Self::of("delete", key)
+        Self(Action::Delete(key.to_owned()))
     }
 
     pub fn delete_prefix(prefix: &str) -> Self {
-        Self::of("deletePrefix", prefix)
+        Self(Action::DeletePrefix(prefix.to_owned()))
     }
 
     pub fn get(key: &str) -> Self {
-        Self::of("get", key)
+        Self(Action::Get(key.to_owned()))
     }
 
     pub fn get_prefix(prefix: &str) -> Self {
-        Self::of("getPrefix", prefix)
+        Self(Action::GetPrefix(prefix.to_owned()))
     }
 
-    fn of(name: &str, key: &str) -> Self {
-        Self(format!("{{\"{name}\":{}}}", serde_json::Value::from(key)))
+    fn put_until(key: &str, value: Value, end: Option<End>) -> Self {
+        Self(Action::Put { put: key.to_owned(), value: Fields(value), end })
     }
 }
 
@@ -217,7 +267,9 @@ impl Client {
         options.only(false, false)?;
         let mut write = self.key_write(Method::POST, Target::new("/v1/txn"), options);
         write.headers.push(("content-type", "application/json".to_owned()));
-        write.body = txn.to_body().into();
+        let body = serde_json::to_vec(txn);
+        write.body =
+            body.map_err(|error| Error::invalid(format!("a value is not valid JSON: {error}")))?.into();
         let response = found(self.write(write).await?)?;
         let TxnBody { succeeded, revision, results } = parse(&response)?;
         let results = results.into_iter().map(|result| op_reply(result.get()));
@@ -286,8 +338,11 @@ mod tests {
             r#"{"key":"c","is":"!=","value":"x","encoding":"text"}],"#,
             r#""then":[{"put":"a","value":1.00},{"deletePrefix":"tmp/"}],"else":[{"get":"a"}]}"#
         );
-        assert_eq!(txn.to_body(), body);
-        assert_eq!(Txn::json(body).expect("a transaction"), txn);
+        for txn in [txn, Txn::json(body).expect("a transaction")] {
+            assert_eq!(serde_json::to_string(&txn).expect("JSON"), body);
+        }
+        let smuggled = Value::Json(r#"1},{"deletePrefix":"b""#.to_owned());
+        assert!(serde_json::to_string(&Txn::new().then(Op::put("a", smuggled))).is_err());
         assert!(Txn::json(r#"{"when":[]}"#).is_err());
     }
 

@@ -94,15 +94,6 @@ impl Value {
         }
     }
 
-    /// The value as fields of a JSON object, as the HTTP API shows it: `"value":...`, and `"encoding":...` if it
-    /// is not JSON.
-    pub fn to_fields(&self) -> String {
-        match self.to_json() {
-            (json, None) => format!("\"value\":{json}"),
-            (json, Some(encoding)) => format!("\"value\":{json},\"encoding\":\"{encoding}\""),
-        }
-    }
-
     /// Reads the fields `value` and `encoding` of a JSON object.
     pub(crate) fn from_fields(value: &RawValue, encoding: Option<Encoding>) -> Result<Self, String> {
         let Some(encoding) = encoding else { return Ok(Self::Json(value.get().to_owned())) };
@@ -161,7 +152,7 @@ mod tests {
             encoding: Option<Encoding>,
         }
         for value in [Value::Json("null".into()), Value::bytes("a\"b"), Value::bytes(&b"\xff\0"[..])] {
-            let json = format!("{{{}}}", value.to_fields());
+            let json = crate::json::json_line(&crate::json::Fields(&value));
             let fields: Fields = serde_json::from_str(&json).expect(&json);
             assert_eq!(Value::from_fields(fields.value, fields.encoding), Ok(value));
         }

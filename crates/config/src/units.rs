@@ -2,37 +2,20 @@
 
 use std::time::Duration;
 
-/// Kubernetes leaves out the `B`. A bare `G` is refused, because it is 1000^3 there, but 1024^3 in Docker and systemd.
-const SIZES: [(&[&str], u64); 9] = [
-    (&["", "b"], 1),
-    (&["kb"], 1000),
-    (&["mb"], 1000_u64.pow(2)),
-    (&["gb"], 1000_u64.pow(3)),
-    (&["tb"], 1000_u64.pow(4)),
-    (&["kib", "ki"], 1 << 10),
-    (&["mib", "mi"], 1 << 20),
-    (&["gib", "gi"], 1 << 30),
-    (&["tib", "ti"], 1 << 40),
-];
+use bytesize::ByteSize;
 
-pub fn bytes<T: TryFrom<u128>>(text: &str) -> Result<T, String> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let unit = unit.trim().to_lowercase();
-    if matches!(unit.as_str(), "k" | "m" | "g" | "t") {
-        let (number, unit) = (number.trim(), unit.to_uppercase());
-        return Err(format!("the unit is ambiguous; write {number}{unit}iB or {number}{unit}B"));
+pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    // A bare `G` is 1000^3 in Kubernetes, but 1024^3 in Docker and systemd.
+    if text.trim().to_lowercase().ends_with(['k', 'm', 'g', 't']) && text.parse::<ByteSize>().is_ok() {
+        let size = text.trim().to_uppercase();
+        return Err(format!("the unit is ambiguous; write {size}iB or {size}B"));
     }
 
-    // The digits without their point, so that no precision is lost: 1.5 is 15 / 10.
-    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
-    let size = || {
-        let (_, factor) = SIZES.iter().find(|(names, _)| names.contains(&unit.as_str()))?;
-        let digits: u128 =
-            format!("{whole}{fraction}").parse().ok().filter(|_| *factor > 1 || fraction.is_empty())?;
-        let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-        T::try_from(digits.checked_mul((*factor).into())? / divisor).ok()
-    };
-    size().ok_or_else(|| "write a number of bytes, or a size such as 64MiB or 8GB".to_owned())
+    // bytesize saturates, and would round a bare `1.5` down.
+    let with_unit = || text.parse().ok().map(|ByteSize(size)| size).filter(|size| *size < u64::MAX);
+    let size = if text.contains(char::is_alphabetic) { with_unit() } else { text.trim().parse().ok() };
+    size.and_then(|size| T::try_from(size).ok())
+        .ok_or_else(|| "write a number of bytes, or a size such as 64MiB or 8GB".to_owned())
 }
 
 pub fn milliseconds(text: &str) -> Result<u64, String> {
@@ -45,7 +28,7 @@ pub fn seconds(text: &str) -> Result<u64, String> {
 
 fn time(text: &str, unit: Duration, units: &str) -> Result<u64, String> {
     let with_unit = || {
-        let nanos = bellwether_base::duration::parse_unambiguous(text)?.as_nanos();
+        let nanos = bellwether_base::duration::parse(text)?.as_nanos();
         // Rounding could turn a short time into 0, which switches many settings off.
         u64::try_from(nanos / unit.as_nanos()).ok().filter(|_| nanos.is_multiple_of(unit.as_nanos()))
     };

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use chrono::DateTime;
+use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -177,11 +177,11 @@ impl Side {
 
     /// `51 keys, revision 52, newest write at 2026-01-31 12:00:00 UTC, serving`.
     pub fn summary(&self) -> String {
-        let time = self.newest_write_ms.and_then(|ms| DateTime::from_timestamp_millis(ms.try_into().ok()?));
+        let time = self.newest_write_ms.and_then(|ms| Timestamp::from_millisecond(ms.try_into().ok()?).ok());
         let parts = [
             (self.revision > 0)
                 .then(|| format!("{}, revision {}", words::count(self.keys, "key"), self.revision)),
-            time.map(|time| format!("newest write at {}", time.format("%Y-%m-%d %H:%M:%S UTC"))),
+            time.map(|time| format!("newest write at {}", time.strftime("%Y-%m-%d %H:%M:%S UTC"))),
             self.is_restored.then(|| "restored from a backup".to_owned()),
             (self.is_restored && time.is_none()).then(|| "no write since".to_owned()),
             self.is_rolled_back.then(|| "rolled back".to_owned()),

@@ -1,6 +1,7 @@
 //! Arbitrary files in each format of `import`.
 
 use super::*;
+use serde_json::value::RawValue;
 
 /// What people write, but no export does.
 const BY_HAND: &[(FileFormat, &str)] = &[

@@ -35,7 +35,6 @@ use std::path::Path;
 
 use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
-use serde_json::value::RawValue;
 
 pub use self::env::name_of as variable_name;
 pub use self::kinds::{Kinds, is_json_string, is_plain_text};
@@ -202,15 +201,15 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     if let Some(row) = dumps::read_line(text, line) {
         return row.map(Some);
     }
-    let read = KeyValue::from_json(text).map_err(|error| match serde_json::from_str::<&RawValue>(text) {
-        _ if text.starts_with('[') => {
+    let read = KeyValue::from_json(text).map_err(|error| match () {
+        () if text.starts_with('[') => {
             "JSON Lines have one object in each line, and no array around them".to_owned()
         }
-        _ if text.contains("}\r") => {
+        () if text.contains("}\r") => {
             "the line ends are carriage returns; save the file with line feeds".to_owned()
         }
-        Ok(_) => error.to_string(),
-        Err(syntax) => json::cause(text, &syntax),
+        // The parser sees only this line.
+        () => error.to_string().replace(" at line 1 column ", " at column "),
     })?;
     let key = read.key.as_str().ok_or("only clients of etcd can write a key that is not text")?;
     Ok(Some(Entry { is_leased: read.lease.is_some(), ..Entry::new(key.to_owned(), read.value, line) }))

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use bellwether_base::problem::Problem;
+use bellwether_client::internal::{Fields, json_line};
 use bellwether_client::{Key, LeaseId, Value};
+use serde::Serialize;
 
 use crate::nested::{Nested, Style};
 use crate::{FileFormat, docker, env, properties};
@@ -73,13 +75,21 @@ impl Writer {
 }
 
 fn to_line(name: &Key, value: &Value, lease: Option<LeaseId>) -> String {
-    let fields = match value {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        #[serde(flatten)]
+        key: Fields<&'a Key>,
+        #[serde(flatten)]
+        value: Fields<&'a Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lease: Option<LeaseId>,
+    }
+    let value = match value {
         // As a string, the value keeps its line breaks.
-        Value::Json(json) if json.contains(['\n', '\r']) => Value::bytes(json.clone()).to_fields(),
-        value => value.to_fields(),
+        Value::Json(json) if json.contains(['\n', '\r']) => &Value::bytes(json.clone()),
+        value => value,
     };
-    let lease = lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default();
-    format!("{{{},{fields}{lease}}}\n", name.to_fields())
+    json_line(&Line { key: Fields(name), value: Fields(value), lease }) + "\n"
 }
 
 /// The key, and its value as JSON.

@@ -2,7 +2,7 @@
 //! of this module.
 
 use bellwether_client::Value;
-use saphyr_parser::{ScalarStyle, ScanError, Tag};
+use saphyr_parser::{ScalarStyle, Tag};
 
 use super::json::{self, Part};
 use super::{is_inexact, unquoted};
@@ -51,22 +51,6 @@ fn string(text: &str) -> String {
         .replace('\u{feff}', "\\ufeff")
         .replace('\u{fffe}', "\\ufffe")
         .replace('\u{ffff}', "\\uffff")
-}
-
-/// The parser often notices a mistake only in the next line, and cannot tell what an editor has put there.
-pub fn syntax_error(text: &str, error: &ScanError) -> String {
-    let cause = |(line, text): (usize, &str)| {
-        let cause = match text.trim_start_matches(' ') {
-            text if text.starts_with("```") => json::FENCE,
-            text if text.starts_with('\t') => "YAML is indented with spaces, not with tabs",
-            text if text.contains(":\u{a0}") => json::NO_BREAK_SPACE,
-            _ => return None,
-        };
-        Some(format!("line {line}: {cause}"))
-    };
-    let line = error.marker().line();
-    let near = (1..).zip(text.lines()).skip(line.saturating_sub(2)).take(2).find_map(cause);
-    near.unwrap_or_else(|| format!("line {line}: {}", error.info()))
 }
 
 /// The tag as people write it: `!!int`, `!Ref`, or `!` alone.
@@ -169,15 +153,9 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_what_an_editor_has_put_there() {
-        for (yaml, start) in [
-            ("a:\n\tb: 1\n", "line 2: YAML is indented with spaces"),
-            ("a: 1\nb:\u{a0}2\nc: 3\n", "line 2: there is a no-break space"),
-            ("a:\n\u{a0}\u{a0}b: 1\n", "line 2: there is a no-break space"),
-            ("```yaml\na: 1\n```\n", "line 1: ``` belongs to Markdown"),
-        ] {
-            let why = to_json(yaml).expect_err(yaml);
-            assert!(why.starts_with(start), "{why}");
+    fn an_error_names_the_line() {
+        for yaml in ["a:\n\tb: 1\n", "a:\n\u{a0}\u{a0}b: 1\n"] {
+            assert!(to_json(yaml).is_err_and(|why| why.starts_with("line 2")), "{yaml}");
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
 use super::nested::{Lines, duplicate_name, fields_of};
-use super::{json, no_such_document, yaml};
+use super::{no_such_document, yaml};
 use bellwether_base::text;
 
 /// The most text that anchors and aliases may copy. Each level of aliases can multiply the size of a file.
@@ -56,7 +56,10 @@ fn convert(text: &str, chosen: Option<usize>) -> Result<Converter, String> {
 fn documents_in(text: &str) -> Result<Vec<Vec<(Event<'_>, Span)>>, String> {
     let mut documents: Vec<Vec<_>> = Vec::new();
     for event in Parser::new_from_str(text) {
-        match event.map_err(|error| yaml::syntax_error(text, &error))? {
+        match event.map_err(|error| {
+            let place = error.marker();
+            format!("line {}, column {}: {}", place.line(), place.col() + 1, error.info())
+        })? {
             (Event::StreamStart | Event::StreamEnd | Event::DocumentEnd | Event::Nothing, _) => {}
             start @ (Event::DocumentStart(_), _) => documents.push(vec![start]),
             event => documents.last_mut().expect("content is in a document").push(event),
@@ -157,7 +160,7 @@ impl Converter {
         let (name, anchor) = match event {
             // It looks like indentation, but would move the field out of its section.
             Event::Scalar(name, ScalarStyle::Plain, ..) if name.starts_with('\u{a0}') => {
-                return Err(json::NO_BREAK_SPACE.to_owned());
+                return Err("there is a no-break space; replace it with a space".to_owned());
             }
             Event::Scalar(name, ScalarStyle::Plain, ..) if name == "<<" => {
                 self.innermost().is_merging = true;

@@ -242,7 +242,7 @@ const TIMES: &[&str] = &[
 #[test]
 fn times_of_random_pieces_are_read_back_or_refused() {
     let now = "2026-01-31T23:00:00Z".parse().expect("a time");
-    let zone = chrono::FixedOffset::east_opt(-86_399);
+    let zone = Some(jiff::tz::offset(-25).to_time_zone());
     explore(LONG_PIECES, |input| {
         // A whole string is seldom valid, but its short parts often are.
         for pieces in (1..=4).flat_map(|count| input.windows(count)).chain([input]) {

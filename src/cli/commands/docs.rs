@@ -8,6 +8,7 @@ use crate::cli::ui::help::GROUPS;
 use crate::cli::ui::output;
 use crate::cli::{Cli, Failure};
 use bellwether_api::policy::{AccessLevel, DeadlineClass, Limit, RequestPolicy};
+use bellwether_base::duration;
 use bellwether_config::WrittenSettings;
 use bellwether_http::routes::HTTP;
 use bellwether_server::routes::CALLS;
@@ -181,7 +182,7 @@ fn in_larger_unit(name: &str, default: &str) -> Option<String> {
     if name.ends_with("_BYTES") && number >= MIB {
         Some(format!("{} MiB", f64::from(number) / f64::from(MIB)))
     } else if name.ends_with("_MS") && number >= MS_PER_SECOND {
-        Some(humantime::format_duration(Duration::from_millis(number.into())).to_string())
+        Some(duration::format(Duration::from_millis(number.into())))
     } else {
         None
     }

@@ -4,8 +4,9 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use bellwether_client::internal::should_retry;
+use bellwether_client::internal::{Fields, json_line, should_retry};
 use bellwether_client::{Client, Leader, Value};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::cli::child::hold::{self, HoldArgs};
@@ -135,15 +136,20 @@ async fn follow(client: &Client, name: &str, start: StartArgs, format: Format) -
 }
 
 fn show(name: &str, leader: &Leader, format: Format) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Shown<'a> {
+        name: &'a str,
+        #[serde(flatten)]
+        value: Fields<&'a Value>,
+        fencing_token: u64,
+        revision: u64,
+    }
+    let Leader { ref value, fencing_token, revision, .. } = *leader;
     match format {
-        // Built by hand, so that the value keeps every digit as it was stored.
-        Format::Json | Format::Jsonl => output::data(format!(
-            "{{\"name\":{},{},\"fencingToken\":{},\"revision\":{}}}",
-            json!(name),
-            leader.value.to_fields(),
-            leader.fencing_token,
-            leader.revision
-        )),
+        Format::Json | Format::Jsonl => {
+            output::data(json_line(&Shown { name, value: Fields(value), fencing_token, revision }))
+        }
         Format::Raw => output::data(leader.value.plain()),
         Format::Table => {
             let value = String::from_utf8_lossy(&leader.value.plain()).into_owned();

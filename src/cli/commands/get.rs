@@ -1,6 +1,8 @@
 //! `bellwether get`: prints only the value on standard output, so that other programs can read it.
 
-use bellwether_client::{Client, Entry, KeyValue, Value};
+use bellwether_client::internal::Fields;
+use bellwether_client::{Client, Entry, KeyValue, LeaseId, Value};
+use serde::Serialize;
 
 use crate::cli::Failure;
 use crate::cli::connect::best_effort::ExpiringKeys;
@@ -124,19 +126,22 @@ fn plain(value: &Value) -> Vec<u8> {
     text.map_or_else(|_| value.as_bytes().to_vec(), String::into_bytes)
 }
 
-/// The names are those of the HTTP API. `revision` is the key's revision, for `--if-match`. `modRevision` is
-/// the same number, for scripts that know it by this older name.
+/// The names are those of the HTTP API. `revision` is the key's revision, for `--if-match`.
 fn as_json(key: &str, entry: &Entry) -> String {
-    let key = serde_json::Value::from(key);
-    let value = entry.value.to_fields();
-    let number = |n: Option<u64>| n.map_or("null".to_owned(), |n| n.to_string());
-    // Built by hand, so that the value keeps every digit as it was stored.
-    format!(
-        "{{\"key\":{key},{value},\"revision\":{0},\"storeRevision\":{1},\"modRevision\":{0}{2}}}",
-        number(entry.revision),
-        number(entry.store_revision),
-        entry.lease.map(|lease| format!(",\"lease\":\"{lease}\"")).unwrap_or_default()
-    )
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Shown<'a> {
+        key: &'a str,
+        #[serde(flatten)]
+        value: Fields<&'a Value>,
+        revision: Option<u64>,
+        store_revision: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lease: Option<LeaseId>,
+    }
+    let Entry { ref value, revision, store_revision, lease } = *entry;
+    serde_json::to_string(&Shown { key, value: Fields(value), revision, store_revision, lease })
+        .expect("the value is valid JSON")
 }
 
 #[cfg(test)]
@@ -151,8 +156,7 @@ mod tests {
     #[test]
     fn values_are_printed_as_they_were_stored() {
         let value = || Value::Json("1.00".to_owned());
-        let json =
-            "{\"key\":\"a\\\"b\",\"value\":1.00,\"revision\":2,\"storeRevision\":null,\"modRevision\":2}\n";
+        let json = "{\"key\":\"a\\\"b\",\"value\":1.00,\"revision\":2,\"storeRevision\":null}\n";
         assert_eq!([text(value(), Format::Json), text(value(), Format::Jsonl)], [json, json]);
         assert_eq!(text(value(), Format::Table), "1.00\n");
         assert_eq!(text(Value::bytes("a"), Format::Table), "\"a\"\n", "written by a client of etcd");

@@ -8,8 +8,10 @@ mod table;
 use std::time::SystemTime;
 
 use bellwether_base::history::ChangeId;
-use bellwether_client::internal::{PrefixHistory, RevisionSummary};
-use bellwether_client::{Client, KeyVersion, ReadOptions};
+use bellwether_client::internal::{Fields, PrefixHistory, RevisionSummary, json_line};
+use bellwether_client::{Client, KeyVersion, ReadOptions, Value};
+use jiff::Timestamp;
+use serde::Serialize;
 
 use self::table::Line;
 use crate::cli::Failure;
@@ -156,31 +158,51 @@ fn item(version: &KeyVersion, format: Format) -> Option<Vec<u8>> {
     match format {
         // A deletion has no value.
         Format::Raw => version.value.as_ref().map(|value| value.plain().into_owned()),
-        _ => Some(format!("{{{}}}", json_fields(version)).into_bytes()),
+        _ => Some(json_line(&Shown::of(version)).into_bytes()),
     }
 }
 
-/// The fields of the version as the HTTP API shows them, in one line.
-fn json_fields(version: &KeyVersion) -> String {
-    let KeyVersion { revision, create_revision, version: number, .. } = version;
-    let time = version.time.map(|time| format!(",\"time\":\"{}\"", format_time(time))).unwrap_or_default();
-    let user = version.user.as_deref().map(|user| format!(",\"user\":{}", serde_json::Value::from(user)));
-    let author =
-        [user.as_deref().unwrap_or_default(), if version.expired { ",\"expired\":true" } else { "" }]
-            .concat();
-    match &version.value {
-        None => format!("\"revision\":{revision}{time},\"deleted\":true{author}"),
-        Some(value) => {
-            let value = output::one_line(&value.to_fields());
-            format!(
-                "\"revision\":{revision}{time},{value},\"createRevision\":{create_revision},\"version\":{number}{author}"
-            )
-        }
+/// A version as the HTTP API shows it.
+#[derive(Serialize)]
+struct Shown<'a> {
+    revision: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<String>,
+    #[serde(flatten)]
+    state: State<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    expired: bool,
+}
+
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum State<'a> {
+    Deleted {
+        deleted: bool,
+    },
+    Written {
+        #[serde(flatten)]
+        value: Fields<&'a Value>,
+        create_revision: u64,
+        version: u64,
+    },
+}
+
+impl<'a> Shown<'a> {
+    fn of(of: &'a KeyVersion) -> Self {
+        let KeyVersion { revision, create_revision, version, expired, .. } = *of;
+        let state = match &of.value {
+            None => State::Deleted { deleted: true },
+            Some(value) => State::Written { value: Fields(value), create_revision, version },
+        };
+        Self { revision, time: of.time.map(format_time), state, user: of.user.as_deref(), expired }
     }
 }
 
 fn format_time(time: SystemTime) -> String {
-    humantime::format_rfc3339_seconds(time).to_string()
+    format!("{:.0}", Timestamp::try_from(time).unwrap_or(Timestamp::MAX))
 }
 
 /// Versions beyond the limit serve only for comparison.

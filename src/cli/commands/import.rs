@@ -365,8 +365,8 @@ fn batches(
 /// The bytes that a key takes in a transaction, which names it in a condition and in an operation.
 fn size(entry: &Entry) -> usize {
     /// The names of the fields, and a revision.
-    const FIELDS: usize = 120;
-    2 * entry.key.len() + entry.value.to_fields().len() + FIELDS
+    const FIELDS: usize = 150;
+    2 * entry.key.len() + entry.value.to_json().0.len() + FIELDS
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@
 //! with the number of its keys. Once a page ends below a prefix, the next page begins after this prefix. So a list
 //! costs one request for each 1000 keys that it shows, and one for each long prefix.
 
-use bellwether_client::{KeyValue, Page, Pages};
-use serde_json::json;
+use bellwether_client::internal::{Fields, json_line};
+use bellwether_client::{Key, KeyValue, Page, Pages};
+use serde::Serialize;
 
 use crate::cli::Failure;
 use crate::cli::connect::best_effort::ExpiringKeys;
@@ -152,18 +153,28 @@ impl Prefix {
     }
 
     fn as_json(&self) -> String {
-        let name = json!(String::from_utf8_lossy(&self.name));
-        format!("{{\"prefix\":{name},\"keys\":{}}}", self.keys)
+        #[derive(Serialize)]
+        struct Shown<'a> {
+            prefix: &'a str,
+            keys: u64,
+        }
+        json_line(&Shown { prefix: &String::from_utf8_lossy(&self.name), keys: self.keys })
     }
 }
 
 /// The key as the HTTP API shows it with `keys_only`.
 fn without_value(entry: &KeyValue) -> String {
-    let KeyValue { key, revision, create_revision, version, .. } = entry;
-    format!(
-        "{{{},\"revision\":{revision},\"createRevision\":{create_revision},\"version\":{version}}}",
-        key.to_fields()
-    )
+    #[derive(Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Shown<'a> {
+        #[serde(flatten)]
+        key: Fields<&'a Key>,
+        revision: u64,
+        create_revision: u64,
+        version: u64,
+    }
+    let KeyValue { ref key, revision, create_revision, version, .. } = *entry;
+    json_line(&Shown { key: Fields(key), revision, create_revision, version })
 }
 
 /// Turns pages of keys into lines.

@@ -6,14 +6,14 @@ mod preview;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bellwether_client::internal::json_line;
 use bellwether_client::{
-    Client, KeyValue, LeaseId, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
+    Client, Compare, Is, KeyValue, LeaseId, Op, OpReply, Txn as Transaction, TxnReply, Value, WriteOptions,
 };
 use bellwether_formats as formats;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use futures::future::join_all;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::cli::connect::best_effort;
@@ -66,69 +66,47 @@ pub struct Txn {
 #[derive(Debug)]
 struct Parts(Vec<Part>);
 
-/// A condition or an operation.
+/// A condition or an operation. Values are still text, because `--raw` decides about them, and may come later.
 #[derive(Clone, Debug)]
-struct Part {
-    list: &'static str,
-    /// As `POST /v1/txn` takes it, but without a value.
-    fields: String,
-    /// The key and the value as the user wrote them. `--raw` decides about the value, and may come later.
-    value: Option<(String, String)>,
+enum Part {
+    If(Compare),
+    IfValue(String, String),
+    Do(Branch, Op),
+    Put(Branch, String, String),
 }
 
-impl Part {
-    fn to_json(&self, is_raw: bool, ttl: Option<Duration>) -> Result<String, Failure> {
-        let mut fields = self.fields.clone();
-        if let Some((key, text)) = &self.value {
-            let value = if is_raw { Value::bytes(text.clone()) } else { json_value(key, text)? };
-            fields += &format!(",{}", value.to_fields());
-            // Only a put takes the time to live.
-            fields.extend(
-                ttl.filter(|_| self.list != IF).map(|ttl| format!(",\"ttl\":\"{}s\"", ttl.as_secs())),
-            );
-        }
-        Ok(format!("{{{fields}}}"))
-    }
-}
+type Branch = fn(Transaction, Op) -> Transaction;
 
-const IF: &str = "if";
-const THEN: &str = "then";
-const ELSE: &str = "else";
+const THEN: Branch = Transaction::then;
+const ELSE: Branch = Transaction::otherwise;
 
 /// The name of a flag, its value, its help, and the part that it adds.
 type Flag = (&'static str, &'static str, &'static str, fn(&str) -> Result<Part, String>);
 
 const FLAGS: [Flag; 10] = [
-    ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| with_value(IF, "key", text)),
-    ("if-match", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
-        with_revision(text).map(|(key, revision)| condition(key, &format!("\"revision\":{revision}")))
+    ("if-value", "KEY=JSON", "Only if the key has exactly this value", |text| {
+        split(text).map(|(key, value)| Part::IfValue(key.to_owned(), value.to_owned()))
     }),
-    ("if-exists", "KEY", "Only if the key exists", |key| Ok(condition(key, "\"exists\":true"))),
-    ("if-absent", "KEY", "Only if the key does not exist", |key| Ok(condition(key, "\"exists\":false"))),
-    ("put", "KEY=JSON", "Store a value", |text| with_value(THEN, "put", text)),
-    ("delete", "KEY", "Delete a key", |key| Ok(operation(THEN, "delete", key))),
-    ("get", "KEY", "Read a key", |key| Ok(operation(THEN, "get", key))),
-    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| with_value(ELSE, "put", text)),
-    ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(operation(ELSE, "delete", key))),
-    ("else-get", "KEY", "Otherwise, read a key", |key| Ok(operation(ELSE, "get", key))),
+    ("if-match", "KEY=REVISION", "Only if the key was last written at this revision", |text| {
+        with_revision(text).map(|(key, revision)| Part::If(Compare::revision(key, Is::Equal, revision)))
+    }),
+    ("if-exists", "KEY", "Only if the key exists", |key| Ok(Part::If(Compare::exists(key)))),
+    ("if-absent", "KEY", "Only if the key does not exist", |key| Ok(Part::If(Compare::missing(key)))),
+    ("put", "KEY=JSON", "Store a value", |text| put(THEN, text)),
+    ("delete", "KEY", "Delete a key", |key| Ok(Part::Do(THEN, Op::delete(key)))),
+    ("get", "KEY", "Read a key", |key| Ok(Part::Do(THEN, Op::get(key)))),
+    ("else-put", "KEY=JSON", "Otherwise, store a value", |text| put(ELSE, text)),
+    ("else-delete", "KEY", "Otherwise, delete a key", |key| Ok(Part::Do(ELSE, Op::delete(key)))),
+    ("else-get", "KEY", "Otherwise, read a key", |key| Ok(Part::Do(ELSE, Op::get(key)))),
 ];
-
-fn condition(key: &str, fields: &str) -> Part {
-    Part { list: IF, fields: format!("\"key\":{},{fields}", json!(key)), value: None }
-}
-
-fn operation(list: &'static str, name: &str, key: &str) -> Part {
-    Part { list, fields: format!("\"{name}\":{}", json!(key)), value: None }
-}
 
 /// Splits a string at its first `=`.
 fn split(text: &str) -> Result<(&str, &str), String> {
     text.split_once('=').ok_or_else(|| "write the key, = and the value".to_owned())
 }
 
-fn with_value(list: &'static str, name: &str, text: &str) -> Result<Part, String> {
-    let (key, value) = split(text)?;
-    Ok(Part { value: Some((key.to_owned(), value.to_owned())), ..operation(list, name, key) })
+fn put(branch: Branch, text: &str) -> Result<Part, String> {
+    split(text).map(|(key, value)| Part::Put(branch, key.to_owned(), value.to_owned()))
 }
 
 fn json_value(key: &str, text: &str) -> Result<Value, Failure> {
@@ -211,14 +189,26 @@ impl Txn {
         if self.parts.0.is_empty() {
             return Err(Failure::usage("the transaction is empty").hint("add flags such as --put, or a file"));
         }
-        let mut lists = Vec::new();
-        for name in [IF, THEN, ELSE] {
-            let parts = self.parts.0.iter().filter(|part| part.list == name);
-            let parts: Vec<String> =
-                parts.map(|part| part.to_json(self.raw, self.ttl)).collect::<Result<_, _>>()?;
-            lists.push(format!("\"{name}\":[{}]", parts.join(",")));
+
+        let value = |key: &str, text: &str| match self.raw {
+            true => Ok(Value::bytes(text.to_owned())),
+            false => json_value(key, text),
+        };
+        let mut txn = Transaction::new();
+        for part in self.parts.0.iter().cloned() {
+            txn = match (part, self.ttl) {
+                (Part::If(condition), _) => txn.when(condition),
+                (Part::IfValue(key, text), _) => {
+                    txn.when(Compare::value(&key, Is::Equal, &value(&key, &text)?))
+                }
+                (Part::Do(branch, op), _) => branch(txn, op),
+                (Part::Put(branch, key, text), None) => branch(txn, Op::put(&key, value(&key, &text)?)),
+                (Part::Put(branch, key, text), Some(ttl)) => {
+                    branch(txn, Op::put_with_ttl(&key, value(&key, &text)?, ttl))
+                }
+            };
         }
-        Ok(format!("{{{}}}", lists.join(",")))
+        Ok(serde_json::to_string(&txn).expect("the values have been checked"))
     }
 }
 
@@ -300,34 +290,41 @@ fn lines(reply: &TxnReply) -> Vec<String> {
 
 /// The reply with the names of the HTTP API, in one line.
 fn as_json(reply: &TxnReply) -> String {
-    let revision = json!(reply.revision);
-    let result = |result: &OpReply| match result {
-        OpReply::Put => format!("{{\"revision\":{revision}}}"),
-        OpReply::Deleted(keys) => format!("{{\"deleted\":{keys}}}"),
-        OpReply::Got(None) => "{\"exists\":false}".to_owned(),
-        OpReply::Got(Some(entry)) => entry.to_json(),
-        OpReply::GotPrefix(entries) => {
-            let entries: Vec<String> = entries.iter().map(KeyValue::to_json).collect();
-            format!("{{\"keys\":[{}]}}", entries.join(","))
-        }
-    };
-    let results: Vec<String> = reply.results.iter().map(result).collect();
-    format!(
-        "{{\"succeeded\":{},\"revision\":{revision},\"results\":[{}]}}",
-        reply.succeeded,
-        results.join(",")
-    )
+    #[derive(Serialize)]
+    struct Shown<'a> {
+        succeeded: bool,
+        revision: Option<u64>,
+        results: Vec<Outcome<'a>>,
+    }
+    #[derive(Serialize)]
+    #[serde(rename_all = "lowercase")]
+    enum Outcome<'a> {
+        Revision(Option<u64>),
+        Deleted(u64),
+        Exists(bool),
+        Keys(&'a [KeyValue]),
+        #[serde(untagged)]
+        Key(&'a KeyValue),
+    }
+
+    let results = reply.results.iter().map(|result| match result {
+        OpReply::Put => Outcome::Revision(reply.revision),
+        OpReply::Deleted(keys) => Outcome::Deleted(*keys),
+        OpReply::Got(None) => Outcome::Exists(false),
+        OpReply::Got(Some(entry)) => Outcome::Key(entry),
+        OpReply::GotPrefix(entries) => Outcome::Keys(entries),
+    });
+    json_line(&Shown { succeeded: reply.succeeded, revision: reply.revision, results: results.collect() })
 }
 
 #[cfg(test)]
 mod tests {
-    use bellwether_client::{Compare, Is, Op};
+    use serde_json::json;
 
     use super::*;
 
-    fn transaction(arguments: &[&str]) -> Result<Transaction, Failure> {
-        let text = crate::cli::parse::<Txn>(arguments).expect("parses").text()?;
-        Ok(Transaction::json(&text).expect("a transaction"))
+    fn transaction(arguments: &[&str]) -> Result<String, Failure> {
+        crate::cli::parse::<Txn>(arguments).expect("parses").text()
     }
 
     #[test]
@@ -353,7 +350,7 @@ mod tests {
             .then(Op::delete("a"))
             .then(Op::put("c", Value::Json("1.00".to_owned())))
             .otherwise(Op::get("a"));
-        assert_eq!(transaction(&flags).expect("a transaction"), expected);
+        assert_eq!(transaction(&flags).expect("a transaction"), json_line(&expected));
         assert_eq!(transaction(&[]).expect_err("empty").exit(), Exit::Usage);
     }
 
@@ -362,7 +359,7 @@ mod tests {
         let refusal = transaction(&["--put", "name=Alice"]).expect_err("no JSON").to_string();
         assert!(refusal.contains("--raw") && refusal.contains("name=\"text\""), "{refusal}");
         let expected = Transaction::new().then(Op::put("name", Value::bytes("Alice")));
-        assert_eq!(transaction(&["--put", "name=Alice", "--raw"]).expect("plain text"), expected);
+        assert_eq!(transaction(&["--put", "name=Alice", "--raw"]).expect("plain text"), json_line(&expected));
     }
 
     #[test]

@@ -1,10 +1,12 @@
 //! `--at`: the flag of the commands that read or bring back an earlier state.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use bellwether_base::at::{At, describe_revision};
 use bellwether_client::{Client, Moment, ReadOptions};
-use chrono::{Local, Utc};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use crate::cli::Failure;
 use crate::cli::ui::output;
@@ -18,28 +20,19 @@ pub struct AtArgs {
 }
 
 fn parse(text: &str) -> Result<At, String> {
-    let now = Utc::now();
-    let zone = match std::env::var_os("TZ") {
-        // As in the C library, an empty variable means UTC. These names need no database of zones.
-        Some(zone) if ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"].iter().any(|utc| zone == *utc) => {
-            return At::parse(text, now, Some(&Utc));
-        }
-        Some(zone) if !zone.to_str().is_some_and(is_known) => zone,
-        _ => return At::parse(text, now, Some(&Local)),
+    let now = Timestamp::now();
+    // Without a database of zones, as in a container, the C library takes UTC too.
+    let is_utc = |name: &OsString| ["UTC", "Etc/UTC", "GMT", "Etc/GMT"].iter().any(|utc| name == *utc);
+    let unknown = match (TimeZone::try_system(), std::env::var_os("TZ")) {
+        (Err(_), Some(name)) if !is_utc(&name) => name,
+        (zone, _) => return At::parse(text, now, Some(&zone.unwrap_or(TimeZone::UTC))),
     };
 
     // Only a local time needs the zone, and errors in any other input are reported first.
-    At::parse(text, now, Some(&Utc))?;
-    At::parse(text, now, None::<&Utc>).map_err(|_| {
-        format!("the time zone TZ={zone:?} is unknown; correct it, or add Z or an offset such as +01:00 to the time")
+    At::parse(text, now, Some(&TimeZone::UTC))?;
+    At::parse(text, now, None).map_err(|_| {
+        format!("the time zone TZ={unknown:?} is unknown; correct it, or add Z or an offset such as +01:00 to the time")
     })
-}
-
-/// Whether chrono uses this value of `TZ`. Otherwise it silently takes another zone.
-fn is_known(zone: &str) -> bool {
-    const DAY_S: i32 = 24 * 3600;
-    let fits = |kind: &tz::LocalTimeType| kind.ut_offset().abs() < DAY_S;
-    tz::TimeZone::from_posix_tz(zone).is_ok_and(|zone| zone.as_ref().local_time_types().iter().all(fits))
 }
 
 impl AtArgs {

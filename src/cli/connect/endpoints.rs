@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bellwether_base::duration::parse_unambiguous;
+use bellwether_base::duration;
 use bellwether_client::internal::{Admin, parse_endpoints};
 use bellwether_client::{Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions};
 use rustix::process::Signal;
@@ -428,13 +428,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let time = parse_unambiguous(text).filter(|time| *time <= MAX_WAIT);
+    let time = duration::parse(text).filter(|time| *time <= MAX_WAIT);
     time.ok_or_else(|| format!("{text:?} is not a valid duration; write 500ms, 5s or 1m"))
 }
 
 /// Parses a time to live, in whole seconds: `30s`, `1m30s`, `12h`, `7d`.
 pub fn ttl(text: &str) -> Result<Duration, String> {
-    let time = parse_unambiguous(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
+    let time = duration::parse(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
     time.ok_or_else(|| format!("{text:?} is not a valid time to live; write 30s, 10m, 12h or 7d"))
 }
 

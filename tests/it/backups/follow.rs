@@ -270,7 +270,7 @@ async fn a_gap_a_rollback_and_another_cluster_each_begin_a_series() {
 async fn a_time_selects_keys_leases_and_users() {
     let (node, dir) =
         (Cluster::started(1, &[LONGER_ELECTION_TIMEOUT]).await, tempfile::tempdir().expect("a directory"));
-    let (dir, now) = (dir.path(), || humantime::format_rfc3339_millis(SystemTime::now()).to_string());
+    let (dir, now) = (dir.path(), || crate::cli::revert::rfc3339(SystemTime::now()));
     node.put(0, "/key/k/0", "0").await.expect(200);
     let _archiver = follow(&node, dir, &[]);
     caught_up(&node, dir).await;
@@ -364,7 +364,7 @@ async fn a_follower_s_clock_does_not_shift_a_time() {
     cluster.put(leader, "/key/k/0", "1").await.expect(200);
     let _archiver = follow(&cluster, dir.path(), &["--endpoint", &cluster.url(follower)]);
     caught_up(&cluster, dir.path()).await;
-    let between = humantime::format_rfc3339_millis(crate::cli::revert::pause().await);
+    let between = crate::cli::revert::rfc3339(crate::cli::revert::pause().await);
     cluster.put(leader, "/key/k/0", "2").await.expect(200);
     assert_eq!(wait_read(&cluster, dir.path(), &format!("get k/0 --at {between}")).await, "1\n");
 }

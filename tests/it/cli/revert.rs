@@ -43,16 +43,20 @@ fn is_refused(ran: ScriptOutput, code: i32, why: &str) {
     assert!(ran.code == Some(code) && ran.stderr.contains(why), "expected {code} and {why:?}: {ran:?}");
 }
 
+pub fn rfc3339(time: SystemTime) -> String {
+    format!("{:.3}", jiff::Timestamp::try_from(time).expect("a time"))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_read_and_revert_at_a_time() {
     let user = User::new().await;
     user.put("app/color", "\"red\"").await;
     let between = pause().await;
-    let time = humantime::format_rfc3339_millis(between).to_string();
+    let time = rfc3339(between);
     user.put("app/color", "\"blue\"").await;
     user.put("app/size", "2").await;
 
-    let in_the_east = humantime::format_rfc3339_millis(between + Duration::from_hours(9)).to_string();
+    let in_the_east = rfc3339(between + Duration::from_hours(9));
     let local = format!("export TZ=EAST-9; T='{}'", in_the_east.replace('T', " ").trim_end_matches('Z'));
     for at in [format!("T={time}"), local, "T=2".to_owned()] {
         for (command, out) in [
@@ -73,7 +77,7 @@ async fn commands_read_and_revert_at_a_time() {
     is_refused(user.run(&in_berlin("2025-10-26 02:30")).await, 2, "occurs twice");
     is_refused(user.run(&in_berlin("2025-03-30 02:30")).await, 2, "does not exist");
     is_refused(user.run(&in_berlin("2999-01-01 12:00")).await, 2, "in the future");
-    for zone in ["Europe/Berln", "CEST", "XXX-24", ":/no/such/file"] {
+    for zone in ["Europe/Berln", "CEST", "XXX-99", ":/no/such/file"] {
         is_refused(
             user.run(&format!("TZ={zone} bellwether ls --at '2026-01-31 12:00'")).await,
             2,
@@ -91,7 +95,7 @@ async fn a_time_among_revisions_with_one_recorded_time_is_called_inexact() {
     // On a busy machine, two writes may be more than a second apart.
     eventually(WAIT_TIMEOUT, || async {
         user.put("a", "1").await;
-        let time = humantime::format_rfc3339_millis(SystemTime::now());
+        let time = rfc3339(SystemTime::now());
         let before = revision(&user.node).await;
         user.put("a", "2").await;
         let ran = user.run_ok(&format!("bellwether get a --at {time}")).await;
@@ -110,7 +114,7 @@ async fn a_time_among_revisions_with_one_recorded_time_is_called_inexact() {
 async fn a_time_before_the_history_is_refused_with_the_oldest_time() {
     let user = User::new().await;
     user.put("a", "1").await;
-    let time = humantime::format_rfc3339_millis(pause().await).to_string();
+    let time = rfc3339(pause().await);
     is_refused(user.run("bellwether revert --prefix a --at '1 day ago'").await, 1, "revision 2");
     user.put("a", "2").await;
     user.node.ask(0, Request::new(http::Method::POST, "/v1/compact?revision=3")).await.expect(200);
@@ -338,9 +342,7 @@ async fn a_preview_shows_where_values_differ() {
 async fn a_clock_that_was_ahead_selects_no_wrong_state() {
     let node = Cluster::started(1, &[("LAB", "true")]).await;
     let set_clock = async |ms: u64| node.put(0, "/v1/lab/clock", &json!({"aheadMs": ms}).to_string()).await;
-    let at = async |time| {
-        node.get(0, &format!("/v1/revision?at={}", humantime::format_rfc3339_millis(time))).await
-    };
+    let at = async |time| node.get(0, &format!("/v1/revision?at={}", rfc3339(time))).await;
     node.put(0, "/key/before", "1").await.expect(200);
     let before_jump = pause().await;
     set_clock(86_400_000).await.expect(200);
@@ -441,7 +443,7 @@ async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     let export = ["export", "many/", "--output", "jsonl"];
     let before = run(&export);
     assert_eq!(before.lines().count(), 100_000);
-    let time = humantime::format_rfc3339_millis(pause().await).to_string();
+    let time = rfc3339(pause().await);
 
     run(&["del", "--prefix", "many/", "--timeout", "60s"]);
     assert_eq!(run(&export), "");

@@ -143,7 +143,7 @@ async fn the_first_write_after_a_restore_can_be_undone_by_its_time() {
     node.start(0).await;
     node.wait_leader().await;
 
-    let time = humantime::format_rfc3339_millis(pause().await).to_string();
+    let time = crate::cli::revert::rfc3339(pause().await);
     node.put(0, "/key/a", "2").await.expect(200);
     run_ok(&["revert", "--prefix", "a", "--at", &time, "--endpoint", &node.url(0)]);
     node.get(0, "/key/a").await.expect_json(200, json!({"value": 1}));

@@ -65,7 +65,7 @@ async fn changes_over_every_protocol_are_recorded_without_their_values() {
         let record = audit.find(fields).await;
         assert_eq!((&record["operation"], &record["outcome"]), (&json!("put"), &json!("ok")), "{record}");
         assert!(record["address"].as_str().is_some_and(|it| it.starts_with("127.0.0.1:")), "{record}");
-        assert!(record["time"].as_str().is_some_and(|it| humantime::parse_rfc3339(it).is_ok()), "{record}");
+        assert!(record["time"].as_str().is_some_and(|it| it.parse::<jiff::Timestamp>().is_ok()), "{record}");
     }
 
     let (put, delete) =

@@ -11,7 +11,8 @@ pub fn boolean(text: &str) -> Option<bool> {
 
 /// Parses a duration such as `1h30m`, `1.5s` or `0`, rounded to milliseconds. Negative durations are invalid.
 pub fn milliseconds(text: &str) -> Option<u64> {
-    let micros = bellwether_base::duration::parse_unambiguous(text)?.as_micros();
+    let zero = if text.starts_with('.') { "0" } else { "" };
+    let micros = bellwether_base::duration::parse(&format!("{zero}{text}"))?.as_micros();
     u64::try_from((micros + 500) / 1000).ok()
 }
 

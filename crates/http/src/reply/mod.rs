@@ -114,7 +114,7 @@ const LAST_MS: u64 = 253_402_300_799_999;
 
 /// A time as JSON shows it, such as `2026-01-31T12:00:00Z`.
 pub fn time(ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
+    bellwether_base::at::format_time(ms)
 }
 
 /// A time as a header shows it.

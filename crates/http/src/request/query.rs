@@ -190,7 +190,7 @@ fn boolean(param: &Param, value: &str) -> Result<bool, ApiError> {
 /// Accepts a duration such as `500ms` or `1h30m`, or a plain number of milliseconds.
 fn time(param: &Param, value: &str) -> Result<Duration, ApiError> {
     let (least, most) = param.takes.bounds();
-    let time = digits(value).map(Duration::from_millis).or_else(|| duration::parse_unambiguous(value));
+    let time = digits(value).map(Duration::from_millis).or_else(|| duration::parse(value));
     let allowed = Duration::from_millis(least)..=Duration::from_millis(most);
     time.filter(|time| allowed.contains(time)).ok_or_else(|| {
         let shown =

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fmt;
 use std::time::Duration;
 
-use bellwether_base::duration::parse_unambiguous;
+use bellwether_base::duration;
 use bellwether_base::text::decode;
 use bellwether_base::types::ElectionPolicy;
 use clap::ValueEnum;
@@ -193,7 +193,7 @@ fn choice<T: ValueEnum>(value: &Value) -> Result<T, String> {
 }
 
 fn duration(value: &Value) -> Result<Duration, String> {
-    let time = value.as_str().and_then(parse_unambiguous);
+    let time = value.as_str().and_then(duration::parse);
     time.ok_or("write a time with its unit and in quotes, such as \"500ms\" or \"10m\"".to_owned())
 }
 

@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::record::Record;
 use super::{Finished, Kind};
+use bellwether_base::at::timestamp;
 use bellwether_base::env::lines::LineFile;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::env::{Clock, World};
@@ -74,9 +75,9 @@ impl PendingRecords {
     fn push(&mut self, object: &[u8]) {
         let now_ms = self.clock.now_ms();
         if self.stamp.0 != now_ms {
-            let time = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(now_ms));
+            let time = timestamp(now_ms);
             // The name of a node needs no escapes.
-            self.stamp = (now_ms, format!(r#"{{"time":"{time}","node":"{}","seq":"#, self.node));
+            self.stamp = (now_ms, format!(r#"{{"time":"{time:.3}","node":"{}","seq":"#, self.node));
         }
         self.sequence += 1;
         self.lines.extend_from_slice(self.stamp.1.as_bytes());

@@ -185,7 +185,6 @@ fn encode_written(done: WritesDone) -> pb::Written {
         leader: done.leader.to_string(),
         acked: done.acked.iter().map(ToString::to_string).collect(),
         replies: done.replies.into_iter().map(pb::Reply::from).collect(),
-        ..Default::default()
     }
 }
 

@@ -2,10 +2,12 @@
 
 use std::io::{self, IsTerminal};
 
-use bellwether_client::internal::{KeyChange, PrefixHistory};
+use bellwether_client::internal::{Fields, KeyChange, PrefixHistory, json_line};
+use bellwether_client::{Key, LeaseId, Value};
+use serde::Serialize;
 
 use super::table::{self, Line};
-use super::{item, json_fields};
+use super::{Shown, item};
 use crate::cli::Failure;
 use crate::cli::ui::output::{self, Format, List};
 
@@ -75,11 +77,18 @@ fn line(KeyChange { key, version, previous, lease, .. }: &KeyChange) -> Line<'_,
 }
 
 fn as_json(KeyChange { key, cursor, version, lease, previous }: &KeyChange) -> String {
-    let mut fields = vec![key.to_fields(), json_fields(version)];
-    fields.extend(lease.map(|lease| format!("\"lease\":\"{lease}\"")));
-    fields.extend(
-        previous.as_ref().map(|old| format!("\"previous\":{{{}}}", output::one_line(&old.to_fields()))),
-    );
-    fields.push(format!("\"cursor\":{}", serde_json::Value::from(cursor.as_str())));
-    format!("{{{}}}", fields.join(","))
+    #[derive(Serialize)]
+    struct Change<'a> {
+        #[serde(flatten)]
+        key: Fields<&'a Key>,
+        #[serde(flatten)]
+        version: Shown<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        lease: Option<LeaseId>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        previous: Option<Fields<&'a Value>>,
+        cursor: &'a str,
+    }
+    let previous = previous.as_ref().map(Fields);
+    json_line(&Change { key: Fields(key), version: Shown::of(version), lease: *lease, previous, cursor })
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bellwether_base::duration;
 use bellwether_client::Client;
 use bellwether_client::internal::{Admin, Download};
 
@@ -64,7 +65,7 @@ impl Saver<'_> {
         rotation::delete_oldest(&last.path, &rotation::label_of(cluster), self.options.keep as usize)?;
         let pause = self.schedule.resume(Some(last.time));
         if pause.as_secs() > 0 {
-            let shown = humantime::format_duration(Duration::from_secs(pause.as_secs()));
+            let shown = duration::format(Duration::from_secs(pause.as_secs()));
             output::note(format_args!(
                 "{} is recent, so the next backup is due in {shown}",
                 last.path.display()

@@ -27,16 +27,7 @@ const DAY: Duration = Duration::from_hours(24);
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";
 
 pub fn interval(text: &str) -> Result<Duration, String> {
-    let interval = duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())?;
-    // Other flags refuse this unit, but a monthly schedule may be in use.
-    if duration::parse_unambiguous(text).is_none() {
-        let days = interval.as_secs() / DAY.as_secs();
-        let minutes = text.replace('M', "m");
-        output::note(format_args!(
-            "warning: M means months, so {text} is {days} days. For minutes, write {minutes}"
-        ));
-    }
-    Ok(interval)
+    duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())
 }
 
 /// Decides when the next full backup is due.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use bellwether_base::at::format_time;
 use bellwether_base::env::Workers;
 use bellwether_node::Restored;
 use serde_json::json;
@@ -134,9 +135,8 @@ fn span_as_json(span: &Span) -> serde_json::Value {
 fn gap(before: &Span, after: &Span) -> String {
     let (end, start) = (before.last(), after.first());
     let times = before.times_ms.zip(after.times_ms);
-    let times = times.map(|((_, end), (start, _))| {
-        format!(" from {} to {}", backups::format_time(end), backups::format_time(start))
-    });
+    let times =
+        times.map(|((_, end), (start, _))| format!(" from {} to {}", format_time(end), format_time(start)));
     let what = match start.checked_sub(end) {
         _ if before.series.cluster() != after.series.cluster() => "another cluster follows".to_owned(),
         Some(2..) => format!("revisions {} to {} are missing", end + 1, start - 1),

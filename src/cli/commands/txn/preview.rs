@@ -2,6 +2,8 @@
 //!
 //! The node gets no write, so it checks neither permissions nor leases, and may still refuse the transaction.
 
+use std::collections::BTreeMap;
+
 use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Txn, WriteOptions};
 use bellwether_http::validate_txn;
 use serde::Deserialize;
@@ -39,7 +41,7 @@ pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Fail
     let mut holds = true;
     if !request.r#if.is_empty() {
         let only_conditions =
-            format!("{{\"if\":{}}}", serde_json::to_string(&request.r#if).map_err(invalid)?);
+            serde_json::to_string(&BTreeMap::from([("if", &request.r#if)])).map_err(invalid)?;
         let reply =
             client.txn(&Txn::json(&only_conditions).map_err(invalid)?, &WriteOptions::default()).await?;
         holds = reply.succeeded;

@@ -14,12 +14,12 @@ async fn a_wrong_file_is_refused_with_its_line_and_changes_nothing() {
         (import, "a.yaml", b"a: 1\nb: !include other.yaml\n", "!include"),
         (import, "a.yaml", b"a/b: 1\na: {b: 2}\n", "twice"),
         (import, "a.json", b"{\"db\":{\"host\":1},\r\n\"db\":{\"user\":1}}", "twice, first in line 1"),
-        (import, "a.json", b"{\n// the port\n\"a\":1}", "no comments"),
-        (import, "a.jsonl", b"{\"key\":\"a\",\"value\":1}\n# more\n", "no comments"),
+        (import, "a.json", b"{\n// the port\n\"a\":1}", "column 1"),
+        (import, "a.jsonl", b"{\"key\":\"a\",\"value\":1}\n# more\n", "column 1"),
         (import, "a.env", b"A=1\nA=2\n", "twice"),
         (import, "a.env", b"A=1\nB=caf\xe9\n", "UTF-8"),
-        ("bellwether txn", "txn.json", b"{\n/* all */\"then\":[{\"deletePrefix\":\"a\"}]}", "no comments"),
-        ("bellwether put app/db/host - <", "value.json", b"{\"a\":1,\n}", "no comma"),
+        ("bellwether txn", "txn.json", b"{\n/* all */\"then\":[{\"deletePrefix\":\"a\"}]}", "column 1"),
+        ("bellwether put app/db/host - <", "value.json", b"{\"a\":1,\n}", "column 1"),
         ("bellwether template", "a.tmpl", b"a\ncaf\xe9\n", "UTF-8"),
     ];
     for (command, name, content, cause) in files {

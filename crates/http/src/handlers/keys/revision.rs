@@ -1,6 +1,6 @@
 //! `GET /v1/revision`: the revision that the store had at a time, and the time of a revision.
 
-use chrono::{DateTime, Utc};
+use bellwether_base::at::timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -30,9 +30,9 @@ pub struct RevisionReply {
 pub async fn get(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     let timeline = session.timeline(request.timeout()).await?;
-    let now = DateTime::from_timestamp_millis(timeline.now_ms.cast_signed()).unwrap_or_default();
+    let now = timestamp(timeline.now_ms);
     let text = request.query.text(AT).unwrap_or("now");
-    let at = panics::catch_in_parser(|| At::parse(text, now, None::<&Utc>))?.map_err(ApiError::invalid)?;
+    let at = panics::catch_in_parser(|| At::parse(text, now, None))?.map_err(ApiError::invalid)?;
 
     let (earliest_revision, revision) = match at {
         At::Revision(revision) => readable(&timeline, revision).map(|()| (revision, revision))?,
@@ -42,7 +42,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
             &timeline,
             timeline.now_ms.saturating_sub(ago.as_millis().try_into().unwrap_or(u64::MAX)),
         )?,
-        At::Time(time) => at_time(&timeline, time.timestamp_millis().try_into().unwrap_or(0))?,
+        At::Time(time) => at_time(&timeline, time.as_millisecond().try_into().unwrap_or(0))?,
     };
     Ok(request.reply(&RevisionReply {
         revision,
