@@ -4,6 +4,8 @@
 //! clients. Each test has its own cluster, directory and ports, so tests can run in parallel.
 //! `docs/internals/testing.md` explains how to run and reproduce them.
 
+#![allow(unreachable_pub, reason = "no other crate can use a test binary")]
+
 mod api;
 mod backups;
 mod cli;

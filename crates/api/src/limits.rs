@@ -38,10 +38,10 @@ pub const RESERVED_CONNECTIONS: usize = 128;
 /// Connections to one address of `LISTEN_METRICS_URLS`. A supervisor and a few scrapers need one or two each.
 pub const PROBE_CONNECTIONS: usize = 64;
 /// The time until the first byte. A starved client that opens hundreds of connections at once needs this long.
-pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for the TLS handshake, if any, and a whole request head, from the first byte. It outlasts a client that
 /// stalls for half a minute, and still cuts off a trickled head within a minute.
-pub const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(45);
+pub(crate) const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(45);
 /// Each of these two while the connection limit is reached. Ten seconds cover lost packets.
 const OPENING_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(10);
 /// The idle time between two requests on one connection. It is longer than the 60 s after which proxies commonly close
@@ -49,18 +49,18 @@ const OPENING_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(10);
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// The idle timeout while the connection limit is reached. It is enough for busy clients, while idle clients make room
 /// for others.
-pub const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
+pub(crate) const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
 /// The time from a request's head to the last byte of its reply. It exceeds the longest wait that a client
 /// may ask for plus the time for a body, so only a client that does not read its reply reaches it. Transfers
 /// and endless replies have [`UNREAD_TIMEOUT`] instead.
 pub const MAX_REQUEST_DURATION: Duration = Duration::from_secs(120);
 /// The time for which a transfer or an endless reply may stay unread. A client that reads at all, however
 /// slowly, reads something in this time. A client that was stopped can connect again later.
-pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of a request head. A key of 4 KiB takes 12 KiB percent-encoded, and the rest is for headers.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Limit of header fields in one head.
-pub const MAX_HEADERS: usize = 100;
+pub(crate) const MAX_HEADERS: usize = 100;
 /// The time that a stopping server gives its current requests. It is below the 10 s after which container
 /// engines kill a process.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,13 +81,13 @@ pub const H2_FRAME_BYTES: u32 = 256 << 10;
 /// Limit of concurrent requests, watches and waiting calls on one HTTP/2 connection. Clients put everything
 /// on one connection, and a request beyond the announced limit waits in the client without any error. So the
 /// limit is far higher than what clients open.
-pub const H2_MAX_STREAMS: u32 = 10_000;
+pub(crate) const H2_MAX_STREAMS: u32 = 10_000;
 /// This many requests beyond the limit are accepted, and get an error that there are too many.
 pub const H2_REFUSED_STREAMS: u32 = 1_000;
 /// An idle HTTP/2 connection gets a ping this often ...
-pub const H2_PING_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const H2_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// ... and is closed if the acknowledgement takes longer than this, if it is a member's or connections are scarce.
-pub const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The limits of one server. The defaults are the constants above.
 #[derive(Clone, Debug)]

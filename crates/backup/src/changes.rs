@@ -40,7 +40,7 @@ pub struct RecordHeader {
 
 impl RecordHeader {
     /// The time up to which the changes are complete once this record has been read.
-    pub fn known_until_ms(&self) -> u64 {
+    pub(crate) fn known_until_ms(&self) -> u64 {
         self.last_time_ms.max(self.complete_at_ms)
     }
 }

@@ -32,7 +32,12 @@ struct Latest<'a> {
     content: String,
 }
 
-pub fn select(dir: &Path, point: RestorePoint, history: History, note: Note) -> Result<Backup, Problem> {
+pub(crate) fn select(
+    dir: &Path,
+    point: RestorePoint,
+    history: History,
+    note: Note,
+) -> Result<Backup, Problem> {
     let quick = Coverage::read(dir, Check::Headers)?;
     match from_scheduled(&quick, point, note) {
         Ok(Some(backup)) => return Ok(backup),

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use bellwether_base::env::disk::{sync_data, sync_directory};
 use bellwether_base::env::{Disk, File};
 
-pub struct Folder(pub PathBuf);
+pub(crate) struct Folder(pub PathBuf);
 
 #[derive(Debug)]
 struct PlainFile(fs::File);
 
-pub fn names_in(dir: &Path) -> io::Result<Vec<String>> {
+pub(crate) fn names_in(dir: &Path) -> io::Result<Vec<String>> {
     let names = fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name().into_string().ok()));
     names.filter_map(Result::transpose).collect()
 }

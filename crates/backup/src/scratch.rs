@@ -13,16 +13,16 @@ const RESERVE_DIVISOR: u64 = 8;
 const MAX_RESERVE_BYTES: u64 = 256 << 20;
 
 /// The kind of every error of a temporary file. It says nothing about the backup.
-pub const NO_ROOM: ErrorKind = ErrorKind::StorageFull;
+pub(crate) const NO_ROOM: ErrorKind = ErrorKind::StorageFull;
 
-pub struct Scratch {
+pub(crate) struct Scratch {
     file: File,
     dir: PathBuf,
     room_bytes: u64,
 }
 
 impl Scratch {
-    pub fn new(beside: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn new(beside: Option<&Path>) -> io::Result<Self> {
         let temporary = Self::in_dir(&std::env::temp_dir());
         let is_larger =
             |beside: &Self| !temporary.as_ref().is_ok_and(|it| it.room_bytes >= beside.room_bytes);
@@ -41,7 +41,7 @@ impl Scratch {
         })
     }
 
-    pub fn into_file(mut self) -> io::Result<File> {
+    pub(crate) fn into_file(mut self) -> io::Result<File> {
         self.file.rewind()?;
         Ok(self.file)
     }

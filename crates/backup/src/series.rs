@@ -83,7 +83,7 @@ pub fn label(text: &str) -> Vec<u8> {
     [&SKIPPABLE_FRAME.to_le_bytes(), &(text.len() as u32).to_le_bytes(), text.as_bytes()].concat()
 }
 
-pub fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
+pub(crate) fn has_label(file: &Path, label: &[u8]) -> io::Result<bool> {
     let (file, mut end) = (fs::File::open(file)?, vec![0; label.len()]);
     let Some(start) = file.metadata()?.len().checked_sub(label.len() as u64) else { return Ok(false) };
     std::os::unix::fs::FileExt::read_exact_at(&file, &mut end, start).map(|()| end == label)

@@ -172,7 +172,7 @@ impl Metrics {
     }
 }
 
-pub fn request_histogram() -> Histogram {
+pub(crate) fn request_histogram() -> Histogram {
     // From 50 microseconds (a read from memory) to 52 seconds (the longest wait that a client may ask for).
     Histogram::new(exponential_buckets(0.000_05, 4.0, 11))
 }

@@ -11,17 +11,17 @@ use crate::error::invalid;
 
 /// The module tree that the generated code expects: one module for each part of a package's name.
 mod bellwether {
-    pub mod log {
+    pub(crate) mod log {
         pub mod v1 {
             include!("../../../proto/generated/bellwether.log.v1.rs");
         }
     }
-    pub mod peer {
+    pub(crate) mod peer {
         pub mod v1 {
             include!("../../../proto/generated/bellwether.peer.v1.rs");
         }
     }
-    pub mod data {
+    pub(crate) mod data {
         pub mod v1 {
             include!("../../../proto/generated/bellwether.data.v1.rs");
         }

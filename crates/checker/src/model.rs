@@ -31,7 +31,7 @@ pub(crate) struct ModelOp {
 impl KeyState {
     /// The state after `op`, or `None` if the outcome of `op` is impossible here. For an unknown write, this
     /// is the state in which it took effect. The search itself covers the case in which it never does.
-    pub fn after(&self, op: &ModelOp) -> Option<KeyState> {
+    pub(crate) fn after(&self, op: &ModelOp) -> Option<KeyState> {
         match (op.action, op.outcome) {
             (Action::Get, Outcome::Read(seen)) => self.read(seen),
             (Action::Put { value, when }, Outcome::Done { .. } | Outcome::Unknown) => {

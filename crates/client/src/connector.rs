@@ -38,12 +38,12 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    pub fn connect_time(&self) -> Duration {
+    pub(crate) fn connect_time(&self) -> Duration {
         *lock(&self.connect_time)
     }
 
     /// Whether this URL has an address, which has never accepted a connection.
-    pub fn is_unreachable(&self, url: &str) -> bool {
+    pub(crate) fn is_unreachable(&self, url: &str) -> bool {
         url.parse()
             .is_ok_and(|uri| self.resolver.knows(&uri) && !lock(&self.reached).contains(&host_and_port(&uri)))
     }

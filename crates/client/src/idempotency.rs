@@ -11,7 +11,7 @@ pub(crate) struct IdempotencyKeys {
 }
 
 impl IdempotencyKeys {
-    pub fn new() -> Result<Self, Error> {
+    pub(crate) fn new() -> Result<Self, Error> {
         let mut random = [0; 16];
         // Uses the system's generator, because initializing that of the TLS library takes ten times as long as a
         // command.
@@ -20,7 +20,7 @@ impl IdempotencyKeys {
         Ok(Self { client, next: AtomicU64::new(0) })
     }
 
-    pub fn next(&self) -> String {
+    pub(crate) fn next(&self) -> String {
         format!("{}-{}", self.client, self.next.fetch_add(1, Ordering::Relaxed))
     }
 }

@@ -161,7 +161,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Reports a loss, unless an earlier one was reported.
-    pub fn lose(&self, why: impl Into<String>) -> Error {
+    pub(crate) fn lose(&self, why: impl Into<String>) -> Error {
         let error = lost_because(why);
         self.loss.send_if_modified(|known| {
             let is_first = known.is_none();

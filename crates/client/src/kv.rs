@@ -157,7 +157,7 @@ pub(crate) struct VersionRow<'a> {
 }
 
 impl VersionRow<'_> {
-    pub fn read(self) -> Result<KeyVersion, String> {
+    pub(crate) fn read(self) -> Result<KeyVersion, String> {
         let time = self.time.map(|time| time.parse::<jiff::Timestamp>()?.try_into()).transpose();
         Ok(KeyVersion {
             revision: self.revision,

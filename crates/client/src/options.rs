@@ -6,7 +6,7 @@ use crate::target::Target;
 use crate::{Error, LeaseId};
 
 /// The default time limit of a call, which is also the server's default.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When a write is acknowledged. `None` in the options leaves the choice to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

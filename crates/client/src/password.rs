@@ -51,7 +51,7 @@ pub fn should_retry_login(client: &Client, cause: Option<Cause>) -> bool {
 }
 
 impl Password {
-    pub fn new(name: &str, password: &str) -> Self {
+    pub(crate) fn new(name: &str, password: &str) -> Self {
         Self {
             name: name.to_owned(),
             current: Mutex::new(password.to_owned()),
@@ -60,7 +60,7 @@ impl Password {
         }
     }
 
-    pub fn record_response(&self, path: &str, status: StatusCode) {
+    pub(crate) fn record_response(&self, path: &str, status: StatusCode) {
         // Other routes, such as `/status`, also answer a wrong password.
         let checks_login = path.starts_with("/v1/") || path.starts_with("/key/");
         if checks_login && (status.is_success() || status == StatusCode::NOT_FOUND) {
@@ -82,7 +82,7 @@ impl Password {
         lock(&self.file).clone().filter(|file| file.is_file() || !file.exists())
     }
 
-    pub fn header(&self) -> HeaderValue {
+    pub(crate) fn header(&self) -> HeaderValue {
         // A file that is being written may be missing or empty.
         let file = self.rereadable_file();
         let text = file.and_then(|file| std::fs::read_to_string(file).ok()).filter(|text| !text.is_empty());

@@ -53,11 +53,11 @@ impl Queue {
     }
 
     /// The key prefix of all contenders.
-    pub fn prefix(self, name: &str) -> String {
+    pub(crate) fn prefix(self, name: &str) -> String {
         format!("{}/{name}/", self.name())
     }
 
-    pub fn target(self, name: &str) -> Result<Target, Error> {
+    pub(crate) fn target(self, name: &str) -> Result<Target, Error> {
         Target::of(&format!("/v1/{}", self.name()), name)
     }
 }

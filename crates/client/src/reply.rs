@@ -350,17 +350,17 @@ pub(crate) const CLUSTER: &str = "x-bellwether-cluster";
 pub(crate) struct Cluster(Option<String>);
 
 impl Cluster {
-    pub fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
         Self(headers.get(CLUSTER).and_then(|id| id.to_str().ok()).map(str::to_owned))
     }
 
     /// Takes the cluster of a reply, unless one is known already.
-    pub fn learn(&mut self, headers: &HeaderMap) {
+    pub(crate) fn learn(&mut self, headers: &HeaderMap) {
         self.0 = self.0.take().or(Self::of(headers).0);
     }
 
     /// The headers of a request that is only for this cluster.
-    pub fn headers(&self) -> Vec<(&'static str, String)> {
+    pub(crate) fn headers(&self) -> Vec<(&'static str, String)> {
         self.0.iter().map(|id| (CLUSTER, id.clone())).collect()
     }
 }

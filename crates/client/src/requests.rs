@@ -73,7 +73,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    pub fn new(method: Method, target: Target, timeout: Duration) -> Self {
+    pub(crate) fn new(method: Method, target: Target, timeout: Duration) -> Self {
         Self {
             method,
             target,
@@ -87,7 +87,7 @@ impl Write {
         }
     }
 
-    pub fn set_value(&mut self, value: Value) {
+    pub(crate) fn set_value(&mut self, value: Value) {
         self.headers.push(("content-type", value.content_type().to_owned()));
         self.body = value.into_body();
     }
@@ -115,7 +115,7 @@ pub(crate) struct Read {
 }
 
 impl Read {
-    pub fn new(target: Target, timeout: Duration) -> Self {
+    pub(crate) fn new(target: Target, timeout: Duration) -> Self {
         Self { target, headers: Vec::new(), timeout, wait_until: None, queue: None }
     }
 }
@@ -134,7 +134,7 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    pub fn after(timeout: Duration) -> Self {
+    pub(crate) fn after(timeout: Duration) -> Self {
         Self::at(Instant::now() + timeout)
     }
 
@@ -142,12 +142,12 @@ impl Deadline {
         Self { at, pause: INITIAL_BACKOFF }
     }
 
-    pub fn remaining(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.at.saturating_duration_since(Instant::now())
     }
 
     /// Pauses at least as long as the server asked for. Returns false if the deadline comes first.
-    pub async fn pause(&mut self, asked: Option<Duration>) -> bool {
+    pub(crate) async fn pause(&mut self, asked: Option<Duration>) -> bool {
         let pause = jittered(self.pause).max(asked.unwrap_or_default());
         self.pause = (self.pause * 2).min(MAX_BACKOFF);
         if pause >= self.remaining() {

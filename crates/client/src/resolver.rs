@@ -26,16 +26,16 @@ struct Lookup {
 }
 
 impl Resolver {
-    pub fn has_resolved(&self) -> bool {
+    pub(crate) fn has_resolved(&self) -> bool {
         !self.0.borrow().is_empty()
     }
 
-    pub fn knows(&self, uri: &Uri) -> bool {
+    pub(crate) fn knows(&self, uri: &Uri) -> bool {
         self.0.borrow().contains_key(&host_and_port(uri))
     }
 
     /// Returns when one of these URLs has an address, or none can have one.
-    pub async fn resolve_any(&self, urls: &[String]) {
+    pub(crate) async fn resolve_any(&self, urls: &[String]) {
         let mut lookups = JoinSet::new();
         for uri in urls.iter().filter_map(|url| url.parse().ok()) {
             let resolver = self.clone();
@@ -44,7 +44,7 @@ impl Resolver {
         while !self.has_resolved() && lookups.join_next().await.is_some() {}
     }
 
-    pub async fn resolve(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&self, uri: &Uri) -> io::Result<Vec<SocketAddr>> {
         let name = host_and_port(uri);
         if let Some(known) = self.0.borrow().get(&name).filter(|it| it.ended_at.elapsed() < LOOKUP_GRACE) {
             return Ok(known.addresses.clone());

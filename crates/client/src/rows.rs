@@ -115,7 +115,7 @@ pub(crate) fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de 
 }
 
 impl Row<'_> {
-    pub fn entry(self) -> Result<KeyValue, String> {
+    pub(crate) fn entry(self) -> Result<KeyValue, String> {
         let value = match self.value {
             Some(value) => Value::from_fields(value, self.encoding)?,
             None => Value::bytes(""),
@@ -130,7 +130,7 @@ impl Row<'_> {
         })
     }
 
-    pub fn change(self) -> Result<Change, String> {
+    pub(crate) fn change(self) -> Result<Change, String> {
         match self.r#type {
             Some(ChangeKind::Delete) => {
                 Ok(Change::Delete { key: key(self.key, self.key_encoding)?, revision: self.revision })

@@ -23,13 +23,13 @@ pub(crate) struct Parser {
 
 impl Parser {
     /// Adds bytes. Returns false if the event is too long.
-    pub fn add(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn add(&mut self, bytes: &[u8]) -> bool {
         self.bytes.extend_from_slice(bytes);
         self.bytes.len() + self.event.data.len() <= MAX_EVENT_BYTES
     }
 
     /// The next complete event.
-    pub fn next(&mut self) -> Option<Event> {
+    pub(crate) fn next(&mut self) -> Option<Event> {
         let mut read = 0;
         let mut found = None;
         while found.is_none() {

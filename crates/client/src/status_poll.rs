@@ -38,7 +38,7 @@ pub(crate) struct StatusPoll<'a> {
 }
 
 impl<'a> StatusPoll<'a> {
-    pub fn new(client: &'a Client, timeout: Duration) -> Self {
+    pub(crate) fn new(client: &'a Client, timeout: Duration) -> Self {
         let now = Instant::now();
         Self {
             client,
@@ -52,7 +52,7 @@ impl<'a> StatusPoll<'a> {
         }
     }
 
-    pub fn begin_round(&mut self) {
+    pub(crate) fn begin_round(&mut self) {
         self.round_began = Instant::now();
         self.round_ends = None;
         // A round that the deadline cuts short would blame nodes that had no time to respond.
@@ -74,7 +74,7 @@ impl<'a> StatusPoll<'a> {
     }
 
     /// The next result, or `None` at the end of the round. An endpoint that has failed may come again.
-    pub async fn next(&mut self, grace: Duration) -> Option<(String, Status)> {
+    pub(crate) async fn next(&mut self, grace: Duration) -> Option<(String, Status)> {
         loop {
             let until = self.round_ends.unwrap_or_else(|| Instant::now() + OVERDUE).min(self.deadline);
             let Ok(joined) = timeout_at(until, self.requests.join_next()).await else {
@@ -99,7 +99,7 @@ impl<'a> StatusPoll<'a> {
     }
 
     /// Adds an error for each endpoint that has not responded yet. An earlier error says more than a silent retry.
-    pub fn add_silent<T>(&self, statuses: &mut BTreeMap<String, Result<T, Error>>) {
+    pub(crate) fn add_silent<T>(&self, statuses: &mut BTreeMap<String, Result<T, Error>>) {
         let transport = &self.client.inner.transport;
         for endpoint in &self.pending {
             statuses
@@ -108,7 +108,7 @@ impl<'a> StatusPoll<'a> {
         }
     }
 
-    pub async fn finish_round(&mut self, grace: Duration, statuses: &mut BTreeMap<String, Status>) {
+    pub(crate) async fn finish_round(&mut self, grace: Duration, statuses: &mut BTreeMap<String, Status>) {
         while let Some((endpoint, status)) = self.next(grace).await {
             statuses.insert(endpoint, status);
         }

@@ -10,24 +10,24 @@ use crate::{Error, KeyRange};
 pub(crate) struct Target(String);
 
 impl Target {
-    pub fn new(path: &str) -> Self {
+    pub(crate) fn new(path: &str) -> Self {
         Self(path.to_owned())
     }
 
     /// A path that ends with a key or a name: `/key/users/7`.
-    pub fn of(path: &str, name: &str) -> Result<Self, Error> {
+    pub(crate) fn of(path: &str, name: &str) -> Result<Self, Error> {
         let name = encode_key(name).map_err(|error| Error::invalid(error.to_string()))?;
         Ok(Self(format!("{path}/{name}")))
     }
 
-    pub fn with(mut self, name: &str, value: impl Display) -> Self {
+    pub(crate) fn with(mut self, name: &str, value: impl Display) -> Self {
         let first = if self.0.contains('?') { '&' } else { '?' };
         // Writing to a string cannot fail.
         let _ = write!(self.0, "{first}{name}={}", encode(&value.to_string()));
         self
     }
 
-    pub fn with_some(self, name: &str, value: Option<impl Display>) -> Self {
+    pub(crate) fn with_some(self, name: &str, value: Option<impl Display>) -> Self {
         match value {
             Some(value) => self.with(name, value),
             None => self,
@@ -36,12 +36,12 @@ impl Target {
 
     /// Adds a duration with the unit that the server expects. It is never `0ms`, which could be read as "no
     /// limit".
-    pub fn with_time(self, name: &str, time: Duration) -> Self {
+    pub(crate) fn with_time(self, name: &str, time: Duration) -> Self {
         self.with(name, format_args!("{}ms", time.as_millis().max(1)))
     }
 
     /// Adds the range as the routes for several keys read it.
-    pub fn with_range(self, range: &KeyRange) -> Self {
+    pub(crate) fn with_range(self, range: &KeyRange) -> Self {
         match range {
             KeyRange::All => self,
             KeyRange::Prefix(prefix) => self.with("prefix", prefix),
@@ -51,7 +51,7 @@ impl Target {
         }
     }
 
-    pub fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }

@@ -40,7 +40,7 @@ struct Renewed {
 }
 
 impl Token {
-    pub fn new(token: &str) -> Result<Self, Error> {
+    pub(crate) fn new(token: &str) -> Result<Self, Error> {
         bearer(token).ok_or_else(|| Error::invalid("the token has a character that no header can have"))?;
         Ok(Self {
             current: Mutex::new(token.to_owned()),
@@ -49,12 +49,12 @@ impl Token {
         })
     }
 
-    pub fn header(&self) -> Option<HeaderValue> {
+    pub(crate) fn header(&self) -> Option<HeaderValue> {
         bearer(&lock(&self.current))
     }
 
     /// Renews the token now and from now on, unless that already happens. `anonymous` has no login of its own.
-    pub async fn keep_fresh(self: &Arc<Self>, anonymous: Transport, endpoints: &[String]) {
+    pub(crate) async fn keep_fresh(self: &Arc<Self>, anonymous: Transport, endpoints: &[String]) {
         let mut renewer = self.renewer.lock().await;
         if renewer.as_ref().is_none_or(JoinHandle::is_finished) {
             let pause = self.renew(&anonymous, endpoints).await;

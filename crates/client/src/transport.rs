@@ -68,7 +68,7 @@ pub(crate) struct RawRequest {
 }
 
 impl RawRequest {
-    pub fn json(method: Method, target: &str, body: String) -> Self {
+    pub(crate) fn json(method: Method, target: &str, body: String) -> Self {
         let headers = vec![("content-type", "application/json".to_owned())];
         Self { method, target: target.to_owned(), headers, body: body.into() }
     }

@@ -135,7 +135,7 @@ impl Snapshot {
 
 impl Feed {
     /// It is cancel safe.
-    pub async fn next(&mut self) -> Result<Update, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Update, Error> {
         if let Some(watch) = &mut self.watch {
             match watch.next().await {
                 Ok(changes) => return Ok(Update::Changes(changes)),

@@ -34,7 +34,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
 const OTHER_SETTINGS: &str = "Logging and experiments";
 
 /// The position of a setting's section among the others, and its heading.
-pub fn section(setting: &Arg) -> (usize, &'static str) {
+pub(crate) fn section(setting: &Arg) -> (usize, &'static str) {
     let flag = format!("--{}", setting.get_long().unwrap_or_default());
     let position = SECTIONS.iter().position(|(_, parts)| parts.iter().any(|part| flag.contains(part)));
     position.map_or((SECTIONS.len(), OTHER_SETTINGS), |position| (position, SECTIONS[position].0))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 
-pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     // A bare `G` is 1000^3 in Kubernetes, but 1024^3 in Docker and systemd.
     if text.trim().to_lowercase().ends_with(['k', 'm', 'g', 't']) && text.parse::<ByteSize>().is_ok() {
         let size = text.trim().to_uppercase();
@@ -18,11 +18,11 @@ pub fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
         .ok_or_else(|| "write a number of bytes, or a size such as 64MiB or 8GB".to_owned())
 }
 
-pub fn milliseconds(text: &str) -> Result<u64, String> {
+pub(crate) fn milliseconds(text: &str) -> Result<u64, String> {
     time(text, Duration::from_millis(1), "milliseconds")
 }
 
-pub fn seconds(text: &str) -> Result<u64, String> {
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     time(text, Duration::from_secs(1), "seconds")
 }
 

@@ -70,7 +70,7 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    pub fn new(setting: &str, why: impl ToString) -> Self {
+    pub(crate) fn new(setting: &str, why: impl ToString) -> Self {
         Self { setting: setting.to_owned(), why: why.to_string() }
     }
 }
@@ -100,11 +100,11 @@ impl std::error::Error for Problems {}
 pub(super) struct SettingsCheck(Vec<Problem>);
 
 impl SettingsCheck {
-    pub fn problem(&mut self, setting: &str, why: impl ToString) {
+    pub(crate) fn problem(&mut self, setting: &str, why: impl ToString) {
         self.0.push(Problem::new(setting, why));
     }
 
-    pub fn value<T>(&mut self, setting: &str, result: Result<T, String>) -> Option<T> {
+    pub(crate) fn value<T>(&mut self, setting: &str, result: Result<T, String>) -> Option<T> {
         result.map_err(|why| self.0.push(Problem::new(setting, why))).ok()
     }
 
@@ -341,7 +341,7 @@ fn listen_address(text: &str) -> Result<String, String> {
 }
 
 /// The parts of a list that is separated by commas.
-pub fn parts(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn parts(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }
 

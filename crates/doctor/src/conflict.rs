@@ -96,7 +96,7 @@ impl Conflict {
     }
 
     /// Whether two sides belong to the same cluster.
-    pub fn is_fork(&self) -> bool {
+    pub(crate) fn is_fork(&self) -> bool {
         let shares_cluster_id =
             |side: &Side| self.sides.iter().filter(|it| it.cluster_id == side.cluster_id).count() > 1;
         self.sides.iter().any(shares_cluster_id)

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-pub use bellwether_base::size::size;
+pub(crate) use bellwether_base::size::size;
 
 /// `a`, `a and b`, `a, b and c`.
-pub fn list(names: &[String]) -> String {
+pub(crate) fn list(names: &[String]) -> String {
     match names {
         [] => String::new(),
         [one] => one.clone(),
@@ -13,16 +13,16 @@ pub fn list(names: &[String]) -> String {
     }
 }
 
-pub fn sentences(parts: impl IntoIterator<Item = Option<String>>) -> String {
+pub(crate) fn sentences(parts: impl IntoIterator<Item = Option<String>>) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// `1 day`, `2 days`.
-pub fn count(number: u64, noun: &str) -> String {
+pub(crate) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-pub fn time(ms: f64) -> String {
+pub(crate) fn time(ms: f64) -> String {
     match ms {
         ..9.95 => format!("{ms:.1} ms"),
         9.95..999.5 => format!("{ms:.0} ms"),
@@ -31,13 +31,13 @@ pub fn time(ms: f64) -> String {
 }
 
 /// A long duration in its largest unit.
-pub fn span(seconds: u64) -> String {
+pub(crate) fn span(seconds: u64) -> String {
     let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
     let (length, unit) = units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1, "second"));
     count(seconds / length, unit)
 }
 
 /// Quotes the string as one shell word. Only a NUL cannot be quoted, and no path or URL has one.
-pub fn shell_quote(text: &str) -> Cow<'_, str> {
+pub(crate) fn shell_quote(text: &str) -> Cow<'_, str> {
     shlex::try_quote(text).unwrap_or("''".into())
 }

@@ -10,7 +10,7 @@ use bellwether_etcd_api::etcdserverpb::*;
 use bellwether_node::session::Written;
 use bellwether_node::session::ops::{Done, Permission, PermissionKind, Unauthorized, UserChange};
 
-pub struct Auth(pub Api);
+pub(crate) struct Auth(pub Api);
 
 impl Api {
     async fn change_users(&self, change: UserChange) -> Result<Option<ResponseHeader>> {

@@ -9,8 +9,8 @@ use bellwether_api::policy::{
 };
 
 /// The prefix of every path in the JSON gateway, and the prefix that older clients use instead.
-pub const JSON_PREFIX: &str = "/v3/";
-pub const OLD_JSON_PREFIX: &str = "/v3beta/";
+pub(crate) const JSON_PREFIX: &str = "/v3/";
+pub(crate) const OLD_JSON_PREFIX: &str = "/v3beta/";
 
 /// The type of a call, in etcd's metrics, whose client sends several requests while it reads the replies.
 const BIDI_STREAM: &str = "bidi_stream";
@@ -201,7 +201,7 @@ pub fn find_call(path: &str) -> Option<&'static Call> {
 
 /// A layer for the gRPC services. It refuses calls that are not in the table, and tells the handler which
 /// call it serves ([`call_of`]).
-pub async fn name_call(mut request: Request<Body>) -> Result<Request<Body>, Response<Body>> {
+pub(crate) async fn name_call(mut request: Request<Body>) -> Result<Request<Body>, Response<Body>> {
     let Some(call) = find_call(request.uri().path()) else {
         return Err(unknown_call(CALLS, request.uri().path()).into_http());
     };
@@ -210,7 +210,7 @@ pub async fn name_call(mut request: Request<Body>) -> Result<Request<Body>, Resp
 }
 
 /// The call that [`name_call`] found for the request with these extensions.
-pub fn call_of(request: &Extensions) -> &'static Call {
+pub(crate) fn call_of(request: &Extensions) -> &'static Call {
     request.get::<&Call>().expect("no service is without the layer")
 }
 

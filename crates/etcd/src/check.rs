@@ -20,14 +20,14 @@ fn has_key(key: &Bytes) -> Result<()> {
     if key.is_empty() { Err(Refused::EmptyKey) } else { Ok(()) }
 }
 
-pub fn range(request: &RangeRequest) -> Result<()> {
+pub(crate) fn range(request: &RangeRequest) -> Result<()> {
     has_key(&request.key)?;
     let known =
         SortOrder::try_from(request.sort_order).is_ok() && SortTarget::try_from(request.sort_target).is_ok();
     if known { Ok(()) } else { Err(Refused::InvalidSort) }
 }
 
-pub fn put(request: &PutRequest) -> Result<()> {
+pub(crate) fn put(request: &PutRequest) -> Result<()> {
     has_key(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(Refused::ValueProvided);
@@ -38,12 +38,12 @@ pub fn put(request: &PutRequest) -> Result<()> {
     Ok(())
 }
 
-pub fn delete_range(request: &DeleteRangeRequest) -> Result<()> {
+pub(crate) fn delete_range(request: &DeleteRangeRequest) -> Result<()> {
     has_key(&request.key)
 }
 
 /// `most` limits both the operations and the comparisons.
-pub fn txn(request: &TxnRequest, most: usize) -> Result<()> {
+pub(crate) fn txn(request: &TxnRequest, most: usize) -> Result<()> {
     shape(request, most, MAX_TXN_DEPTH)?;
     Changes::of(&request.success)?;
     Changes::of(&request.failure)?;

@@ -13,7 +13,7 @@ use bellwether_node::MemberStatus;
 use bellwether_node::config::parse_node_url;
 use bellwether_node::session::ops::{MemberAddress, MemberChange, NewMember};
 
-pub struct Cluster(pub Api);
+pub(crate) struct Cluster(pub Api);
 
 /// Converts a member to etcd's form. A member that has not started yet has neither a name nor client URLs, and
 /// counts as a voter unless it was added as a learner.

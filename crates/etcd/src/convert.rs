@@ -17,7 +17,7 @@ use bellwether_node::session::ops::{
     SortBy, Txn, TxnDone, TxnOp, TxnReply, With,
 };
 
-pub fn range(request: RangeRequest) -> RangeQuery {
+pub(crate) fn range(request: RangeRequest) -> RangeQuery {
     // Every key has a higher revision, so a range with this upper bound is empty.
     const BELOW_ALL_KEYS: Revision = 1;
     let at_least = |bound: i64| u64::try_from(bound).unwrap_or(0);
@@ -63,18 +63,18 @@ fn sort(order: SortOrder, target: SortTarget) -> Option<Sort> {
     (!is_key_order).then_some(Sort { by, descending, after_limit })
 }
 
-pub fn put(request: PutRequest) -> Put {
+pub(crate) fn put(request: PutRequest) -> Put {
     let PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } = request;
     Put { key, value, lease, prev_kv, ignore_value, ignore_lease }
 }
 
-pub fn delete_range(request: DeleteRangeRequest) -> Delete {
+pub(crate) fn delete_range(request: DeleteRangeRequest) -> Delete {
     let DeleteRangeRequest { key, range_end, prev_kv } = request;
     Delete { range: KeyRange::of_request(&key, &range_end), prev_kv }
 }
 
 /// Expects a request that has passed the checks.
-pub fn txn(request: TxnRequest) -> Txn {
+pub(crate) fn txn(request: TxnRequest) -> Txn {
     Txn {
         compares: request.compare.into_iter().map(compare).collect(),
         success: request.success.into_iter().filter_map(op).collect(),
@@ -135,7 +135,7 @@ fn known_comparison(compare: &pb::Compare) -> (Comparison, With) {
     (comparison, with)
 }
 
-pub fn range_response(header: Option<ResponseHeader>, found: RangeResult) -> RangeResponse {
+pub(crate) fn range_response(header: Option<ResponseHeader>, found: RangeResult) -> RangeResponse {
     RangeResponse {
         header,
         kvs: found.kvs.into_iter().map(mvccpb::KeyValue::from).collect(),
@@ -144,11 +144,11 @@ pub fn range_response(header: Option<ResponseHeader>, found: RangeResult) -> Ran
     }
 }
 
-pub fn put_response(header: Option<ResponseHeader>, previous: Option<KeyValue>) -> PutResponse {
+pub(crate) fn put_response(header: Option<ResponseHeader>, previous: Option<KeyValue>) -> PutResponse {
     PutResponse { header, prev_kv: previous.map(mvccpb::KeyValue::from) }
 }
 
-pub fn delete_response(
+pub(crate) fn delete_response(
     header: Option<ResponseHeader>,
     deleted: u64,
     previous: Vec<KeyValue>,
@@ -157,7 +157,7 @@ pub fn delete_response(
     DeleteRangeResponse { header, deleted: deleted.cast_signed(), prev_kvs }
 }
 
-pub fn txn_response(header: Option<ResponseHeader>, done: TxnDone) -> TxnResponse {
+pub(crate) fn txn_response(header: Option<ResponseHeader>, done: TxnDone) -> TxnResponse {
     let responses = done.replies.into_iter().map(response_op).collect();
     TxnResponse { header, succeeded: done.succeeded, responses }
 }

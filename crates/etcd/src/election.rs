@@ -15,7 +15,7 @@ use bellwether_etcd_api::v3electionpb::{
 use bellwether_node::session::QueueEntry;
 use bellwether_node::session::ops::TxnDone;
 
-pub struct Election(pub Api);
+pub(crate) struct Election(pub Api);
 
 impl Service for Election {
     async fn campaign(&self, request: Request<CampaignRequest>) -> RpcResult<CampaignResponse> {

@@ -6,8 +6,8 @@ use bellwether_base::error::{Error, Refusal};
 use bellwether_node::session::ops::{AlarmKind, ReadError, Unauthorized, Unfit};
 
 /// After any other message, etcd's Go client either gives up a write or a login, or ends its watches.
-pub const TRY_ANOTHER_NODE: &str = "there is no connection available";
-pub const NO_LEADER: &str = "etcdserver: no leader";
+pub(crate) const TRY_ANOTHER_NODE: &str = "there is no connection available";
+pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 
 /// The reason for which a call is refused. The messages are etcd's, word for word.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,7 @@ pub enum Refused {
 impl Refused {
     /// The refusal as the lock and election services report it. In etcd, these two services are clients of
     /// the other services, and refusals lose their code on the way. Codes that say "try again" are kept here.
-    pub fn in_service(self) -> Self {
+    pub(crate) fn in_service(self) -> Self {
         match self.code() {
             Code::InvalidArgument | Code::NotFound => Refused::InService(self.to_string()),
             _ => self,
@@ -92,7 +92,7 @@ impl Refused {
 
     /// The refusal as a stream reports it. etcd's clients open a stream again if it ended with a timeout.
     /// If it ended with too many requests, or without a leader, they give up: watches end, and leases expire.
-    pub fn in_stream(self) -> Self {
+    pub(crate) fn in_stream(self) -> Self {
         match self {
             Refused::Other(Error::Overloaded { why, .. } | Error::NoQuorum { why, .. }) => {
                 Refused::Other(Error::ReadTimeout { why })
@@ -273,11 +273,11 @@ impl From<ReadError> for Refused {
     }
 }
 
-pub const LARGER_THAN_MAX: &str = "grpc: received message larger than max";
+pub(crate) const LARGER_THAN_MAX: &str = "grpc: received message larger than max";
 
 /// Gives etcd's code to the refusal of a message that is too large. The transport refuses such a message with
 /// another code, and clients recognize the refusal by its code.
-pub fn map_too_large_status(
+pub(crate) fn map_too_large_status(
     mut response: http::Response<axum::body::Body>,
 ) -> http::Response<axum::body::Body> {
     const TOO_LARGE: &str = "Error, decoded message length too large";
@@ -299,7 +299,7 @@ pub fn map_too_large_status(
 }
 
 /// The name of the code in Go's gRPC, for the metrics.
-pub fn code_name(status: &Status) -> &'static str {
+pub(crate) fn code_name(status: &Status) -> &'static str {
     match status.code() {
         Code::Ok => "OK",
         Code::Cancelled => "Canceled",
@@ -322,7 +322,7 @@ pub fn code_name(status: &Status) -> &'static str {
 }
 
 /// The class of HTTP statuses under which the metrics count this error.
-pub fn status_class(status: &Status) -> &'static str {
+pub(crate) fn status_class(status: &Status) -> &'static str {
     match status.code() {
         Code::Unavailable | Code::Internal | Code::DataLoss | Code::Unknown | Code::DeadlineExceeded => "5xx",
         _ => "4xx",
@@ -333,7 +333,7 @@ pub fn status_class(status: &Status) -> &'static str {
 const TIMED_OUT: &str = "etcdserver: request timed out";
 
 /// Whether the call has exceeded the node's timeout or the client's deadline.
-pub fn is_timeout(status: &Status) -> bool {
+pub(crate) fn is_timeout(status: &Status) -> bool {
     status.code() == Code::DeadlineExceeded || status.message() == TIMED_OUT
 }
 

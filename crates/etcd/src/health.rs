@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The only service that a client may ask for: the server as a whole, as in etcd.
 const SERVER: &str = "";
 
-pub struct Health(pub Api);
+pub(crate) struct Health(pub Api);
 
 impl Health {
     fn serving(api: &Api) -> ServingStatus {

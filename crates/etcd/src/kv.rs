@@ -12,7 +12,7 @@ use bellwether_etcd_api::etcdserverpb::{
 };
 use bellwether_node::session::ops::{Deleted, PutDone};
 
-pub struct Kv(pub Api);
+pub(crate) struct Kv(pub Api);
 
 impl Service for Kv {
     type RangeStreamStream = ResponseStream<RangeStreamResponse>;
@@ -43,7 +43,7 @@ impl Service for Kv {
 }
 
 impl Api {
-    pub async fn put(&self, request: PutRequest) -> Result<PutResponse> {
+    pub(crate) async fn put(&self, request: PutRequest) -> Result<PutResponse> {
         check::put(&request)?;
         self.check_size(&request)?;
         let written = self.session.put(convert::put(request), None, self.write_options()).await?;
@@ -51,7 +51,7 @@ impl Api {
         Ok(convert::put_response(self.header_in_term(revision, at.term), previous))
     }
 
-    pub async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
+    pub(crate) async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         check::delete_range(&request)?;
         self.check_size(&request)?;
         let written = self.session.delete(convert::delete_range(request), None, self.write_options()).await?;
@@ -59,7 +59,7 @@ impl Api {
         Ok(convert::delete_response(self.header_in_term(revision, at.term), deleted, previous))
     }
 
-    pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
+    pub(crate) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
         check::txn(&request, self.session.config().max_txn_ops)?;
         if only_reads(&request) {
             // Nothing needs replication. This member's store answers the transaction, like a range.
@@ -74,7 +74,7 @@ impl Api {
         Ok(convert::txn_response(self.header_in_term(done.revision, at.term), done))
     }
 
-    pub async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse> {
+    pub(crate) async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse> {
         let Ok(revision) = u64::try_from(request.revision) else { return Err(Refused::Compacted) };
         let (done, at) = self.session.compact(revision, self.write_options()).await?.applied()?;
         if request.physical {

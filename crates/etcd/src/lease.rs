@@ -20,7 +20,7 @@ use bellwether_etcd_api::etcdserverpb::{
 use bellwether_node::session::LeaseState;
 use bellwether_node::session::ops::Granted;
 
-pub struct Lease(pub Api);
+pub(crate) struct Lease(pub Api);
 
 impl Service for Lease {
     async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> RpcResult<LeaseGrantResponse> {

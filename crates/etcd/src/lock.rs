@@ -10,7 +10,7 @@ use bellwether_etcd_api::v3lockpb::lock_server::Lock as Service;
 use bellwether_etcd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use bellwether_node::session::QueueEntry;
 
-pub struct Lock(pub Api);
+pub(crate) struct Lock(pub Api);
 
 impl Service for Lock {
     async fn lock(&self, request: Request<LockRequest>) -> RpcResult<LockResponse> {
@@ -29,7 +29,7 @@ impl Service for Lock {
 impl Api {
     /// Puts the caller into the queue, and calls `served` when the caller is first. The waiter gets the
     /// result of `served`. A caller that is not served, or that has disconnected by then, leaves the queue.
-    pub async fn contend<T, F>(
+    pub(crate) async fn contend<T, F>(
         self,
         name: Bytes,
         lease: i64,

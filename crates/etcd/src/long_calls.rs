@@ -21,19 +21,19 @@ use bellwether_base::error::Error;
 const WATCH: &str = "Watch/Watch";
 
 /// A stream of replies as the generated services want it.
-pub type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(crate) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The client that waits for a call's result.
-pub struct Waiter<T>(oneshot::Sender<Result<T>>);
+pub(crate) struct Waiter<T>(oneshot::Sender<Result<T>>);
 
 impl<T> Waiter<T> {
     /// Returns when the client has given up.
-    pub async fn closed(&mut self) {
+    pub(crate) async fn closed(&mut self) {
         self.0.closed().await;
     }
 
     /// Sends the result. Returns false if the client has given up and will never see the result.
-    pub fn send(self, result: Result<T>) -> bool {
+    pub(crate) fn send(self, result: Result<T>) -> bool {
         self.0.send(result).is_ok()
     }
 }
@@ -41,7 +41,7 @@ impl<T> Waiter<T> {
 impl Api {
     /// Answers a call with one reply that may take as long as the client waits. `work` runs to its end even
     /// if the client disconnects, because it may have to clean up.
-    pub async fn blocking_unary<Q, T: Send + 'static, F>(
+    pub(crate) async fn blocking_unary<Q, T: Send + 'static, F>(
         &self,
         request: Request<Q>,
         work: impl FnOnce(Api, Q, Waiter<T>) -> F,
@@ -58,7 +58,7 @@ impl Api {
 
     /// Answers a call with one reply whose work may take longer than any timeout. The work goes on if the
     /// client disconnects.
-    pub async fn long_unary<Q, T: Send + 'static, F>(
+    pub(crate) async fn long_unary<Q, T: Send + 'static, F>(
         &self,
         request: Request<Q>,
         work: impl FnOnce(Api, Q) -> F,
@@ -100,7 +100,7 @@ impl Api {
 
     /// Answers with a stream of replies. If the client requires a leader, the stream ends when this member
     /// has lost its leader.
-    pub async fn stream<Q, T, S>(
+    pub(crate) async fn stream<Q, T, S>(
         &self,
         request: Request<Q>,
         replies: impl FnOnce(Api, Q) -> S,

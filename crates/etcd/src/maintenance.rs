@@ -21,7 +21,7 @@ use bellwether_node::session::ops::{AlarmKind, BACKUP_VERSION, RaisedAlarm};
 /// An empty database still uses a page. etcd never reports 0, for which its JSON would have no field.
 const MIN_BYTES_IN_USE: u64 = 4096;
 
-pub struct Maintenance(pub Api);
+pub(crate) struct Maintenance(pub Api);
 
 impl Api {
     async fn status(&self, _: StatusRequest) -> Result<StatusResponse> {

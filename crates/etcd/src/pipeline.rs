@@ -12,30 +12,30 @@ const OWN_SLOTS: usize = 64;
 /// They bound the memory of all streams together.
 const SPARE_SLOTS: usize = 8192;
 /// The most that one stream may have. A stream whose responses are not read keeps its slots, so it must leave some.
-pub const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS / 2;
+pub(crate) const MAX_SLOTS: usize = OWN_SLOTS + SPARE_SLOTS / 2;
 
 /// The slots that all streams of a node share.
 #[derive(Clone)]
-pub struct SpareSlots(Arc<Semaphore>);
+pub(crate) struct SpareSlots(Arc<Semaphore>);
 
 impl SpareSlots {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Arc::new(Semaphore::new(SPARE_SLOTS)))
     }
 }
 
 #[derive(Clone)]
-pub struct Pipeline {
+pub(crate) struct Pipeline {
     own: Arc<Semaphore>,
     spare: SpareSlots,
 }
 
 impl Pipeline {
-    pub fn new(spare: SpareSlots) -> Self {
+    pub(crate) fn new(spare: SpareSlots) -> Self {
         Self { own: Arc::new(Semaphore::new(OWN_SLOTS)), spare }
     }
 
-    pub async fn slot(&self) -> OwnedSemaphorePermit {
+    pub(crate) async fn slot(&self) -> OwnedSemaphorePermit {
         let slot = tokio::select! { biased;
             slot = self.own.clone().acquire_owned() => slot,
             slot = self.spare.0.clone().acquire_owned() => slot,

@@ -50,7 +50,7 @@ const KVS_FIELD: u32 = 2;
 const VALUE_FIELD: u32 = 5;
 
 /// A reply to a range.
-pub enum RangeReply {
+pub(crate) enum RangeReply {
     Whole(RangeResponse),
     Streamed(Box<StreamedRange>),
 }
@@ -85,7 +85,7 @@ impl PartialRange {
 
 impl Api {
     /// Reads the whole reply, unless it is too long for the memory of this node.
-    pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+    pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let mut partial = PartialRange::new(self, self.begin_range(request).await?);
         while partial.step()? {
             self.require_room_for(&partial)?;
@@ -95,7 +95,7 @@ impl Api {
     }
 
     /// Returns the whole reply if it is short, and otherwise a reply that is sent while it is read.
-    pub async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
+    pub(crate) async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
         let mut partial = PartialRange::new(self, self.begin_range(request).await?);
         if partial.step()? {
             // On the heap: most calls have been answered before this line, and all of them would carry this
@@ -142,7 +142,7 @@ impl Api {
     }
 
     /// The reply as several messages, each with some of the rows.
-    pub fn range_stream(
+    pub(crate) fn range_stream(
         self,
         request: RangeRequest,
     ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + 'static {
@@ -217,7 +217,7 @@ fn row_length(kv: KeyValue, value_len: usize) -> usize {
 type Frames = Pin<Box<dyn Stream<Item = std::result::Result<Frame<Bytes>, axum::Error>> + Send>>;
 
 /// A reply that is sent while it is read.
-pub struct StreamedRange {
+pub(crate) struct StreamedRange {
     /// The message's prefix, and the rows that have been read already.
     first: Bytes,
     rest: RangeRead,
@@ -252,7 +252,7 @@ impl StreamedRange {
 
     /// The body, followed by `trailers`. The body fails if a row cannot be read; the client then sees a
     /// message that breaks off.
-    pub fn into_body(self, trailers: HeaderMap) -> Body {
+    pub(crate) fn into_body(self, trailers: HeaderMap) -> Body {
         let Self { first, mut rest, rest_bytes, last, long_reads, permit } = self;
         let frames: Frames = Box::pin(async_stream::try_stream! {
             let _permit = permit;

@@ -22,7 +22,7 @@ static SERVICES: LazyLock<axum::Router> = LazyLock::new(|| {
         .route_service(V1_ALPHA, builder().build_v1alpha().expect(READABLE))
 });
 
-pub fn router() -> axum::Router {
+pub(crate) fn router() -> axum::Router {
     let forward = any(async |request: Request| SERVICES.clone().oneshot(request).await);
     axum::Router::new().route(V1, forward.clone()).route(V1_ALPHA, forward)
 }

@@ -40,7 +40,7 @@ const NO_WATCH: i64 = -1;
 
 /// `etcdserverpb.WatchResponse`, with events that are already encoded.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Response {
+pub(crate) struct Response {
     #[prost(message, optional, tag = "1")]
     header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
@@ -60,7 +60,7 @@ pub struct Response {
 }
 
 /// The service for the router. The generated service would encode the events again for each watcher.
-pub fn service(
+pub(crate) fn service(
     api: Api,
 ) -> impl Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible, Future: Send + 'static>
 + Clone

@@ -10,7 +10,7 @@ use super::{Entry, Problem, typed};
 /// Docker refuses a file with a longer line.
 const MAX_LINE_BYTES: usize = 64 * 1024 - 1;
 
-pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Problem> {
+pub(crate) fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Problem> {
     let text = String::from_utf8_lossy(&value.plain()).into_owned();
     // JSON has line ends only between its parts, where a space means the same.
     let text = if is_string(value) { text } else { text.replace(['\n', '\r'], " ") };
@@ -25,7 +25,7 @@ pub fn line(names: &mut Names, key: &str, value: &Value) -> Result<String, Probl
     Err(failure.hint("use --output env and a shell, or export fewer keys"))
 }
 
-pub fn read(text: &str) -> Result<Vec<Entry>, String> {
+pub(crate) fn read(text: &str) -> Result<Vec<Entry>, String> {
     let lines = (1..).zip(text.lines().map(str::trim_start));
     let statements = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
     let entry = |(line, text): (usize, &str)| match text.split_once('=') {

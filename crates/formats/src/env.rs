@@ -60,7 +60,7 @@ fn quoted(text: &str, is_string: bool) -> String {
     format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }
 
-pub fn read(text: &str) -> Result<Vec<Entry>, String> {
+pub(crate) fn read(text: &str) -> Result<Vec<Entry>, String> {
     let (mut entries, mut rest, mut line) = (Vec::new(), text, 1);
     while !rest.is_empty() {
         let (statement, mut after) = next_line(rest);

@@ -1,7 +1,8 @@
 //! Arbitrary files in each format of `import`.
 
-use super::*;
 use serde_json::value::RawValue;
+
+use super::*;
 
 /// What people write, but no export does.
 const BY_HAND: &[(FileFormat, &str)] = &[

@@ -122,11 +122,11 @@ fn indent(depth: usize) -> String {
 
 /// Maps offsets in the JSON to lines of the source file: each offset with the line that applies from there on.
 #[derive(Default)]
-pub struct Lines(pub Vec<(usize, usize)>);
+pub(crate) struct Lines(pub Vec<(usize, usize)>);
 
 impl Lines {
     /// The lines of a file that is JSON itself.
-    pub fn of(json: &str) -> Self {
+    pub(crate) fn of(json: &str) -> Self {
         Self(json.match_indices('\n').map(|(offset, _)| offset).zip(2..).collect())
     }
 
@@ -156,13 +156,13 @@ impl<'a> Visitor<'a> for Fields<'a> {
 }
 
 /// `None` if the text is no object.
-pub fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
+pub(crate) fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
     let Fields(fields) = serde_json::Deserializer::from_str(json).deserialize_map(Fields(Vec::new())).ok()?;
     Some(fields)
 }
 
 /// The reason for refusing a name that an object has already. Most readers would silently drop the first value.
-pub fn duplicate_name(name: &str, first_line: usize) -> String {
+pub(crate) fn duplicate_name(name: &str, first_line: usize) -> String {
     format!(
         "the name {:?} appears twice, first in line {first_line}; merge the two, or remove one",
         text::truncated(name)
@@ -171,7 +171,7 @@ pub fn duplicate_name(name: &str, first_line: usize) -> String {
 
 /// Reads the keys of an object. An empty object is a value. `inner` says which other objects are, and `is_value` is
 /// asked about the name of each remaining one.
-pub fn read(
+pub(crate) fn read(
     json: &str,
     lines: &Lines,
     inner: Objects,

@@ -9,7 +9,7 @@ use super::nested::Lines;
 use super::unquoted;
 
 /// The JSON, and the line of the file for each name in it. An error names the line.
-pub fn to_json(text: &str) -> Result<(String, Lines), String> {
+pub(crate) fn to_json(text: &str) -> Result<(String, Lines), String> {
     let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let mut json = Json { line_ends, text: String::new(), lines: Lines::default() };
     let table = DeTable::parse(text).map_err(|error| {

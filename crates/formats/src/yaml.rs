@@ -12,7 +12,7 @@ use bellwether_base::text;
 const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
 
 /// The name of a field, with quotes if it needs them.
-pub fn name(name: &str) -> String {
+pub(crate) fn name(name: &str) -> String {
     let is_plain = name.starts_with(|first: char| first.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-./".contains(c))
         && !WORDS.contains(&name.to_ascii_lowercase().as_str());
@@ -20,12 +20,12 @@ pub fn name(name: &str) -> String {
 }
 
 /// Whether a name needs a `?` before it. Without one, a parser looks only 1024 characters ahead for the colon.
-pub fn is_long(written: &str) -> bool {
+pub(crate) fn is_long(written: &str) -> bool {
     written.len() > 1000
 }
 
 /// The value of a field in one line, after the name.
-pub fn value(json: &str) -> Result<String, serde_json::Error> {
+pub(crate) fn value(json: &str) -> Result<String, serde_json::Error> {
     let (mut yaml, mut parts) = (" ".to_owned(), json::parts(json)?.into_iter().peekable());
     while let Some(part) = parts.next() {
         let text = match part {
@@ -64,14 +64,14 @@ fn unknown(tag: &str) -> String {
     format!("the tag {tag} is not supported here; remove it, or put it in quotes with the value")
 }
 
-pub fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result<String, String> {
+pub(crate) fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result<String, String> {
     match tag.map(spelled) {
         Some(tag) if tag != "!" && tag.strip_prefix("!!") != Some(kind) => Err(unknown(&tag)),
         _ => Ok(bracket.to_owned()),
     }
 }
 
-pub fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+pub(crate) fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     let Some(tag) = tag.map(spelled) else {
         return Ok(if style == ScalarStyle::Plain { plain(text) } else { Value::string(text) });
     };
@@ -116,7 +116,7 @@ fn decimal(text: &str) -> Option<Value> {
 
 /// The value of an unquoted scalar. Unlike in the core schema, a number that JSON cannot write with the same characters
 /// is a string: `007` and `+49301234` are more often a code than a number.
-pub fn plain(text: &str) -> Value {
+pub(crate) fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "Null" | "NULL" => unquoted("null"),
         "True" | "TRUE" | "False" | "FALSE" => unquoted(&text.to_ascii_lowercase()),
@@ -125,7 +125,7 @@ pub fn plain(text: &str) -> Value {
 }
 
 /// Explains why an unquoted value may not mean what its author thinks, as the rest of a sentence about it.
-pub fn ambiguity(text: &str) -> Option<&'static str> {
+pub(crate) fn ambiguity(text: &str) -> Option<&'static str> {
     let is_octal =
         text.len() > 1 && text.starts_with('0') && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'));
     // `1.0` is no id.

@@ -15,7 +15,7 @@ use bellwether_base::text;
 const MAX_COPIED_BYTES: usize = 32 << 20;
 
 /// `chosen` counts the documents that are not empty, from 1. Without it, the file must have only one.
-pub fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), String> {
+pub(crate) fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), String> {
     let Converter { json, lines, .. } = convert(text, chosen)?;
     Ok((json, lines))
 }

@@ -22,7 +22,7 @@ use bellwether_base::env::net::Remote;
 use bellwether_base::metrics::RequestLabels;
 use bellwether_node::Session;
 
-pub struct Dispatcher {
+pub(crate) struct Dispatcher {
     session: Session,
     admission: Arc<Admission>,
     shared: Shared,
@@ -34,12 +34,12 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub fn new(session: Session, admission: Arc<Admission>, shared: Shared, scrape: Scrape) -> Self {
+    pub(crate) fn new(session: Session, admission: Arc<Admission>, shared: Shared, scrape: Scrape) -> Self {
         let successes = HTTP.iter().map(|_| OnceLock::new()).collect();
         Self { session, admission, shared, scrape, cluster: OnceLock::new(), successes }
     }
 
-    pub async fn dispatch<B: RequestBody>(
+    pub(crate) async fn dispatch<B: RequestBody>(
         &self,
         remote: Option<&Arc<Remote>>,
         request: http::Request<B>,
@@ -77,12 +77,12 @@ impl Dispatcher {
     }
 
     /// The member that the request is addressed to, unless that is this node.
-    pub fn addressee(&self, headers: &http::HeaderMap) -> Option<String> {
+    pub(crate) fn addressee(&self, headers: &http::HeaderMap) -> Option<String> {
         relay::addressee(&self.session, headers)
     }
 
     /// Passes the request on to that member, if its sender has logged in.
-    pub async fn relay<B: RequestBody>(
+    pub(crate) async fn relay<B: RequestBody>(
         &self,
         remote: Option<&Arc<Remote>>,
         member: &str,

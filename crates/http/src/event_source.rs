@@ -11,7 +11,7 @@ use crate::routes::Route;
 use bellwether_api::event_source;
 
 /// A client that reconnects by itself when a stream ends, but gives up after a status other than 200.
-pub struct EventSource {
+pub(crate) struct EventSource {
     /// The `Last-Event-ID` with which it has reconnected.
     id: Option<String>,
     /// Whether it asks for the current keys first.
@@ -19,7 +19,7 @@ pub struct EventSource {
 }
 
 impl EventSource {
-    pub fn of<B>(request: &Request<B>) -> Option<Self> {
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<Self> {
         let is_stream =
             [Route::Watch, Route::Events].iter().any(|route| route.surface().path == request.uri().path());
         if !is_stream || !event_source::is_event_source(request) {
@@ -32,7 +32,7 @@ impl EventSource {
     }
 
     /// The refusal as a stream, unless the same request would be refused again.
-    pub fn refusal(&self, error: &ApiError) -> Option<Response<Body>> {
+    pub(crate) fn refusal(&self, error: &ApiError) -> Option<Response<Body>> {
         let id = match (error.status(), error.oldest_revision()) {
             // The cursor is of no use any more, so the client gets one that works.
             (StatusCode::GONE, _) if self.wants_keys => Some(FROM_CURRENT_STATE.to_owned()),

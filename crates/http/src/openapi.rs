@@ -19,12 +19,12 @@ use bellwether_api::policy::{AccessLevel, Limit};
 
 const PROBLEM: &str = "application/problem+json";
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     Ok(request.reply(&document(request.session.config().lab)))
 }
 
 /// The whole description. The lab's requests are in it if they are served.
-pub fn document(lab: bool) -> Value {
+pub(crate) fn document(lab: bool) -> Value {
     let mut paths = Map::new();
     for spec in HTTP.iter().filter(|spec| lab || !spec.path.starts_with(LAB_PREFIX)) {
         let path = paths.entry(spec.path).or_insert_with(|| json!({}));
@@ -166,7 +166,7 @@ fn values_in_body() -> [Vec<(&'static str, Value)>; 3] {
 }
 
 /// The body of a transaction. `txn.rs` reads it.
-pub fn txn_body() -> Value {
+pub(crate) fn txn_body() -> Value {
     let key = json!({"type": "string", "minLength": 1, "maxLength": MAX_KEY_BYTES});
     let number = json!({"type": "integer", "minimum": 0, "maximum": u64::MAX});
     let is = ("is", json!({"enum": ["=", "!=", "<", ">"]}));

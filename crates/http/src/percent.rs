@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, percent_decode_str, percent_encode};
 
 /// Percent-encodes the name of a lock or an election, for a URL in an error hint.
-pub fn encode_path(name: &[u8]) -> PercentEncode<'_> {
+pub(crate) fn encode_path(name: &[u8]) -> PercentEncode<'_> {
     const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
     percent_encode(name, ENCODED)
 }
 
 /// Decodes `%XX`. With `plus_is_space`, also decodes `+`, which HTML forms write in queries.
-pub fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, str>, &'static str> {
+pub(crate) fn decode(text: &str, plus_is_space: bool) -> Result<Cow<'_, str>, &'static str> {
     let special = |byte: &u8| *byte == b'%' || (plus_is_space && *byte == b'+');
     if !text.as_bytes().iter().any(special) {
         return Ok(Cow::Borrowed(text));

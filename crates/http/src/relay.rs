@@ -17,19 +17,19 @@ const MEMBER: HeaderName = HeaderName::from_static("x-bellwether-member");
 const MAX_GATHERED_BYTES: usize = 1024 * 1024;
 
 /// The member that the request is addressed to, unless that is this node.
-pub fn addressee(session: &Session, headers: &HeaderMap) -> Option<String> {
+pub(crate) fn addressee(session: &Session, headers: &HeaderMap) -> Option<String> {
     let name = String::from_utf8_lossy(headers.get(MEMBER)?.as_bytes());
     (name != session.config().name.as_str()).then(|| name.into_owned())
 }
 
 /// Whether the request names a member. It must not be redirected: a client repeats its headers after a redirect, so
 /// the leader would pass such a request back, forever.
-pub fn names_member(headers: &HeaderMap) -> bool {
+pub(crate) fn names_member(headers: &HeaderMap) -> bool {
     headers.contains_key(MEMBER)
 }
 
 /// Passes on a client's request, and returns the member's response as it comes.
-pub async fn forward<B: RequestBody>(
+pub(crate) async fn forward<B: RequestBody>(
     session: &Session,
     shared: &Shared,
     name: &str,
@@ -50,7 +50,7 @@ pub async fn forward<B: RequestBody>(
 }
 
 /// Begins a `GET` on another member, as the session's caller.
-pub async fn begin(session: &Session, name: &str, target: &str) -> Result<RelayedBody, RelayError> {
+pub(crate) async fn begin(session: &Session, name: &str, target: &str) -> Result<RelayedBody, RelayError> {
     let request = http::Request::get(target).body(Bytes::new()).expect("this crate's own targets are valid");
     let response: Response<RelayedBody> = session.relay(name, request).await?;
     match response.status() {
@@ -60,7 +60,7 @@ pub async fn begin(session: &Session, name: &str, target: &str) -> Result<Relaye
 }
 
 /// Like [`begin`], for a whole response.
-pub async fn get(session: &Session, name: &str, target: &str) -> Result<Bytes, RelayError> {
+pub(crate) async fn get(session: &Session, name: &str, target: &str) -> Result<Bytes, RelayError> {
     let body = Body::from_stream(begin(session, name, target).await?);
     let whole = http_body_util::Limited::new(body, MAX_GATHERED_BYTES).collect().await;
     whole.map(|whole| whole.to_bytes()).map_err(|error| RelayError::Broken(error.to_string()))

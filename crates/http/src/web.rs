@@ -8,7 +8,7 @@ use serde_json::{Map, json};
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../web");
 
-pub const INDEX: &str = "index.html";
+pub(crate) const INDEX: &str = "index.html";
 
 /// The content security policy of a recording: it runs only the scripts that it contains, and connects to
 /// nothing.

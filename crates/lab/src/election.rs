@@ -31,16 +31,16 @@ struct SwitchState {
 }
 
 impl ElectionSwitch {
-    pub fn new(socket: PathBuf, client: Client, own: ElectionPolicy) -> Self {
+    pub(crate) fn new(socket: PathBuf, client: Client, own: ElectionPolicy) -> Self {
         Self { socket, client, own, state: Mutex::default() }
     }
 
-    pub fn flags(&self) -> Vec<String> {
+    pub(crate) fn flags(&self) -> Vec<String> {
         self.state.lock().flags.clone()
     }
 
     /// Changes to the policy for which a lesson is written, or without a lesson back to the cluster's own.
-    pub async fn switch(&self, lesson: Option<&Lesson>) -> Explained {
+    pub(crate) async fn switch(&self, lesson: Option<&Lesson>) -> Explained {
         let own = self.own.as_str();
         let policy = lesson.map_or(own, |lesson| lesson.election().unwrap_or(ElectionPolicy::Raft.as_str()));
         let flags = match lesson {

@@ -44,12 +44,12 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     /// Whether the node refused a write without changing anything, so that a retry is safe.
-    pub fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.response.contains(r#""outcome":"not_applied""#)
     }
 
     /// `waited` is the time for which the request was retried.
-    pub fn event(&self, waited: Duration) -> Event {
+    pub(crate) fn event(&self, waited: Duration) -> Event {
         let text = match waited < NOTICEABLE {
             true => self.meaning(),
             false => format!("After {:.1} s, {}", waited.as_secs_f64(), self.meaning()),

@@ -25,12 +25,12 @@ pub(crate) struct RoleResolver {
 }
 
 impl RoleResolver {
-    pub fn new(socket: &Path, client: Client) -> Self {
+    pub(crate) fn new(socket: &Path, client: Client) -> Self {
         Self { socket: socket.to_owned(), client, old_leader: Arc::default() }
     }
 
     /// Says what the step would do now.
-    pub async fn label(&self, step: &LessonStep) -> String {
+    pub(crate) async fn label(&self, step: &LessonStep) -> String {
         let roles: BTreeSet<&str> = step.roles().filter(|role| *role != "other cluster").collect();
         let mut names = BTreeMap::new();
         for role in roles {
@@ -42,7 +42,7 @@ impl RoleResolver {
     }
 
     /// Returns the name of the node that has this role now. Anything but a role is already a name.
-    pub async fn find(&self, role: &str) -> Result<String, String> {
+    pub(crate) async fn find(&self, role: &str) -> Result<String, String> {
         let (name, otherwise) = match role {
             "leader" => (self.leader().await.map(|leader| leader.node_id), "there is no leader"),
             "old leader" => (self.old_leader(), "there was no earlier leader"),
@@ -55,28 +55,28 @@ impl RoleResolver {
     }
 
     /// Remembers the current leader as the old leader. The player calls this before each fault.
-    pub async fn note_leader(&self) {
+    pub(crate) async fn note_leader(&self) {
         if let Some(leader) = self.leader().await {
             *self.old_leader.lock() = Some(leader.node_id);
         }
     }
 
-    pub fn old_leader(&self) -> Option<String> {
+    pub(crate) fn old_leader(&self) -> Option<String> {
         self.old_leader.lock().clone()
     }
 
     /// The nodes that answer, with their URLs.
-    pub async fn nodes(&self) -> Vec<(String, NodeStatus)> {
+    pub(crate) async fn nodes(&self) -> Vec<(String, NodeStatus)> {
         self.client.status().await.into_iter().filter_map(|(url, status)| Some((url, status.ok()?))).collect()
     }
 
     /// The leader in the newest term. An older leader may not know yet that it has been replaced.
-    pub async fn leader(&self) -> Option<NodeStatus> {
+    pub(crate) async fn leader(&self) -> Option<NodeStatus> {
         let nodes = self.nodes().await.into_iter().map(|(_, status)| status);
         nodes.filter(NodeStatus::leads).max_by_key(|status| status.term)
     }
 
-    pub async fn processes(&self) -> Result<Vec<NodeProcess>, String> {
+    pub(crate) async fn processes(&self) -> Result<Vec<NodeProcess>, String> {
         let request = supervisor::Request::new(NodeAction::List, String::new());
         Ok(supervisor::ask(&self.socket, &request).await.map_err(|error| error.to_string())??.nodes)
     }

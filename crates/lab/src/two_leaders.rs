@@ -26,7 +26,7 @@ use crate::cluster::Cluster;
 const PREFIX: &str = "shared/";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub struct TwoLeaders {
+pub(crate) struct TwoLeaders {
     other: Cluster,
     is_connected: Arc<AtomicBool>,
     exchanging: JoinSet<()>,
@@ -49,7 +49,7 @@ pub(crate) struct Comparison {
 impl TwoLeaders {
     /// Returns when the other cluster accepts writes, or fails after `start_timeout`. `shown` gets the state of
     /// both clusters until the experiment ends.
-    pub async fn start(
+    pub(crate) async fn start(
         here: Client,
         start_timeout: Duration,
         shown: watch::Sender<Option<Comparison>>,
@@ -70,15 +70,15 @@ impl TwoLeaders {
     }
 
     /// The URL of the other cluster's only node.
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         self.other.urls[0].clone()
     }
 
-    pub fn connect(&self, is_connected: bool) {
+    pub(crate) fn connect(&self, is_connected: bool) {
         self.is_connected.store(is_connected, Ordering::Relaxed);
     }
 
-    pub async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         self.exchanging.shutdown().await;
         self.shown.send_replace(None);
         self.other.stop().await;

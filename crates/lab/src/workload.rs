@@ -136,7 +136,7 @@ impl Workload {
     }
 
     /// Sets when writes are acknowledged from now on, and forgets all earlier findings.
-    pub fn set_ack(&self, ack: Ack) {
+    pub(crate) fn set_ack(&self, ack: Ack) {
         *self.0.ack.lock() = Some(ack);
         let mut findings = self.0.findings.lock();
         self.0.settings.fetch_add(1, Ordering::Relaxed);

@@ -18,10 +18,10 @@ use crate::target::{Session, Swap};
 use crate::watch::stamped;
 
 /// The pause of a client after an error, so that it does not flood a dead server with requests.
-pub const ERROR_BACKOFF: Duration = Duration::from_millis(10);
+pub(crate) const ERROR_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The state that all clients of a load share.
-pub struct RunningLoad {
+pub(crate) struct RunningLoad {
     pub load: Load,
     pub tally: Rc<Tally>,
     pub values: Values,
@@ -36,7 +36,7 @@ pub struct RunningLoad {
 }
 
 impl RunningLoad {
-    pub fn new(load: &Load, seen: Rc<[Cell<u64>]>) -> Result<Rc<Self>> {
+    pub(crate) fn new(load: &Load, seen: Rc<[Cell<u64>]>) -> Result<Rc<Self>> {
         Ok(Rc::new(Self {
             load: load.clone(),
             tally: Tally::new(load.extent)?,
@@ -49,7 +49,7 @@ impl RunningLoad {
     }
 }
 
-pub struct Client<S> {
+pub(crate) struct Client<S> {
     session: S,
     shared: Rc<RunningLoad>,
     keys: Keys,
@@ -60,7 +60,7 @@ pub struct Client<S> {
 }
 
 impl<S: Session> Client<S> {
-    pub fn new(session: S, shared: Rc<RunningLoad>, number: usize) -> Result<Self> {
+    pub(crate) fn new(session: S, shared: Rc<RunningLoad>, number: usize) -> Result<Self> {
         let load = &shared.load;
         Ok(Self {
             session,
@@ -73,7 +73,7 @@ impl<S: Session> Client<S> {
     }
 
     /// Sends requests until the tally needs no more.
-    pub async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         // One timer serves all requests, because moving it to a later time costs next to nothing.
         let mut deadline = pin!(sleep_until(self.shared.start));
         let mut responded_at = None;

@@ -30,7 +30,7 @@ pub enum Distribution {
 }
 
 /// Chooses the keys of one client.
-pub struct Keys {
+pub(crate) struct Keys {
     count: u64,
     sampler: Sampler,
 }
@@ -44,7 +44,7 @@ enum Sampler {
 
 impl Keys {
     /// `next` is shared by all clients of a load.
-    pub fn new(distribution: Distribution, count: u64, next: &Rc<Cell<u64>>) -> Result<Self> {
+    pub(crate) fn new(distribution: Distribution, count: u64, next: &Rc<Cell<u64>>) -> Result<Self> {
         let sampler = match distribution {
             Distribution::Uniform => Sampler::Uniform,
             Distribution::Zipf => Sampler::Zipf(Zipf::new(count as f64, ZIPF_EXPONENT).context("no keys")?),
@@ -54,7 +54,7 @@ impl Keys {
     }
 
     /// Draws the number of a key.
-    pub fn draw(&self, rng: &mut SmallRng) -> u64 {
+    pub(crate) fn draw(&self, rng: &mut SmallRng) -> u64 {
         match &self.sampler {
             Sampler::Uniform => rng.random_range(0..self.count),
             // The ranks of the distribution begin with 1.
@@ -65,13 +65,13 @@ impl Keys {
 }
 
 /// The prefix of all keys.
-pub const KEY_PREFIX: &str = "k";
+pub(crate) const KEY_PREFIX: &str = "k";
 /// The digits of a key's number, with leading zeros.
 const DIGITS: usize = 9;
 pub const KEY_BYTES: usize = KEY_PREFIX.len() + DIGITS;
 
 /// Writes the key with this number; all have the same length.
-pub fn write_key(into: &mut String, number: u64) {
+pub(crate) fn write_key(into: &mut String, number: u64) {
     into.clear();
     // Writing into a string can't fail.
     let _ = write!(into, "{KEY_PREFIX}{number:0DIGITS$}");

@@ -16,14 +16,14 @@ use crate::load::Pace;
 const TIMER_SLACK: Duration = Duration::from_millis(2);
 
 /// Permission to send a request.
-pub struct SendSlot {
+pub(crate) struct SendSlot {
     /// The time from which the request's latency counts.
     pub since: Instant,
     pub now: Instant,
 }
 
 /// The schedule of one client.
-pub struct Schedule {
+pub(crate) struct Schedule {
     next: Instant,
     /// `None` in a closed loop.
     interval: Option<Duration>,
@@ -31,14 +31,14 @@ pub struct Schedule {
 
 impl Schedule {
     /// The schedule of client `number` out of `clients`, which take turns from `start` on.
-    pub fn new(pace: Pace, start: Instant, number: usize, clients: usize) -> Self {
+    pub(crate) fn new(pace: Pace, start: Instant, number: usize, clients: usize) -> Self {
         let Pace::Open(rate) = pace else { return Self { next: start, interval: None } };
         let interval = Duration::from_secs_f64(clients as f64 / rate);
         Self { next: start + interval.mul_f64(number as f64 / clients as f64), interval: Some(interval) }
     }
 
     /// Waits for the next slot. `responded_at` is the time of the previous response, if it has just arrived.
-    pub async fn next_slot(&mut self, responded_at: Option<Instant>) -> SendSlot {
+    pub(crate) async fn next_slot(&mut self, responded_at: Option<Instant>) -> SendSlot {
         let now = responded_at.unwrap_or_else(Instant::now);
         let Some(interval) = self.interval else { return SendSlot { since: now, now } };
         let intended = self.next;

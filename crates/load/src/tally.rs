@@ -21,7 +21,7 @@ enum Phase {
 
 /// The result of a request that got a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestResult {
+pub(crate) enum RequestResult {
     Done,
     /// A read that found nothing.
     Missing,
@@ -31,11 +31,11 @@ pub enum RequestResult {
 
 /// Permission to send one request.
 #[derive(Clone, Copy)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     in_window: bool,
 }
 
-pub struct Tally {
+pub(crate) struct Tally {
     phase: Cell<Phase>,
     /// The number of requests that may still begin in the window.
     left: Cell<u64>,
@@ -57,7 +57,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(extent: Extent) -> Result<Rc<Self>> {
+    pub(crate) fn new(extent: Extent) -> Result<Rc<Self>> {
         let (left, outstanding) = match extent {
             Extent::Time(_) => (u64::MAX, None),
             Extent::Requests(count) => (count, Some(count)),
@@ -79,18 +79,18 @@ impl Tally {
         }))
     }
 
-    pub fn open_window(&self) {
+    pub(crate) fn open_window(&self) {
         self.responded_at.set(Some(Instant::now()));
         self.phase.set(Phase::Window);
     }
 
-    pub fn close_window(&self) {
+    pub(crate) fn close_window(&self) {
         self.note_response(Instant::now());
         self.phase.set(Phase::Over);
     }
 
     /// The longest time in the window without a successful response.
-    pub fn longest_gap(&self) -> Duration {
+    pub(crate) fn longest_gap(&self) -> Duration {
         self.longest_gap.get()
     }
 
@@ -99,22 +99,22 @@ impl Tally {
         self.longest_gap.set(self.longest_gap.get().max(gap.unwrap_or_default()));
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.phase.get() == Phase::Window
     }
 
     /// Returns when all requests of the window have ended. Never returns if the window ends by time.
-    pub async fn all_ended(&self) {
+    pub(crate) async fn all_ended(&self) {
         self.over.notified().await;
     }
 
     /// The number of the window's requests that have not ended yet.
-    pub fn outstanding(&self) -> Option<u64> {
+    pub(crate) fn outstanding(&self) -> Option<u64> {
         self.outstanding.get()
     }
 
     /// Returns `None` when no more requests are needed.
-    pub fn begin(&self) -> Option<Ticket> {
+    pub(crate) fn begin(&self) -> Option<Ticket> {
         let in_window = match self.phase.get() {
             Phase::Warmup => false,
             Phase::Window if self.left.get() > 0 => {
@@ -129,7 +129,7 @@ impl Tally {
 
     /// Counts a request that ended at `now`, inside the window. If the window ends by requests, counts only
     /// those that also began in the window.
-    pub fn end(&self, ticket: Ticket, since: Instant, now: Instant, response: &Result<RequestResult>) {
+    pub(crate) fn end(&self, ticket: Ticket, since: Instant, now: Instant, response: &Result<RequestResult>) {
         self.in_flight.set(self.in_flight.get() - 1);
         if !self.is_open() || (self.outstanding.get().is_some() && !ticket.in_window) {
             return;
@@ -151,7 +151,7 @@ impl Tally {
         }
     }
 
-    pub fn record(&self, since: Instant, now: Instant) {
+    pub(crate) fn record(&self, since: Instant, now: Instant) {
         self.note_response(now);
         let took = now.saturating_duration_since(since).as_micros();
         let took = u64::try_from(took).unwrap_or(u64::MAX);
@@ -159,18 +159,18 @@ impl Tally {
     }
 
     /// Adds the errors of another tally.
-    pub fn take_failures(&self, other: &Self) {
+    pub(crate) fn take_failures(&self, other: &Self) {
         bump(&self.errors, other.errors.get());
         let mut first = self.first_error.borrow_mut();
         *first = first.take().or_else(|| other.first_error.borrow().clone());
     }
 
-    pub fn fail(&self, error: &anyhow::Error) {
+    pub(crate) fn fail(&self, error: &anyhow::Error) {
         bump(&self.errors, 1);
         self.first_error.borrow_mut().get_or_insert_with(|| format!("{error:#}"));
     }
 }
 
-pub fn bump(counter: &Cell<u64>, by: u64) {
+pub(crate) fn bump(counter: &Cell<u64>, by: u64) {
     counter.set(counter.get() + by);
 }

@@ -15,7 +15,7 @@ use crate::tally::Tally;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The duration and the cost of a window.
-pub struct Measured {
+pub(crate) struct Measured {
     pub took: Duration,
     /// The CPU time of this process.
     pub own_cpu: Duration,
@@ -24,7 +24,7 @@ pub struct Measured {
 }
 
 /// The sums over all servers.
-pub struct Servers {
+pub(crate) struct Servers {
     pub cpu: Duration,
     pub resident_before: u64,
     pub resident_after: u64,
@@ -32,7 +32,7 @@ pub struct Servers {
 
 /// Waits for the end of the warm-up and of the window, and measures the window. `servers` are the ids of the
 /// processes whose time and memory count.
-pub async fn measure(load: &Load, servers: &[u32], title: &str, tally: &Tally) -> Result<Measured> {
+pub(crate) async fn measure(load: &Load, servers: &[u32], title: &str, tally: &Tally) -> Result<Measured> {
     let bar = bar(load, title);
     sleep_with_progress(load.warmup, &bar).await;
     let (own_before, before) = (CpuTime::own()?, CpuTime::of(servers)?);

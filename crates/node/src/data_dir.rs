@@ -10,7 +10,7 @@
 //! So a crash leaves either the old file or the new one. `node` decides what the messages mean.
 //! [`clean_shutdown`] is a file without contents.
 
-pub mod clean_shutdown;
+pub(crate) mod clean_shutdown;
 
 use std::io;
 use std::path::Path;
@@ -23,7 +23,7 @@ use bellwether_base::proto::data::{Addresses, Identity, Peers};
 use bellwether_store::repair::CORRUPT_FILE;
 
 /// The newest format that this version can read, and the format that it writes.
-pub const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 /// The format of an identity that records a refusal. Older versions would overlook the refusal and start, but they
 /// refuse this format.
@@ -64,7 +64,7 @@ fn is_segment(name: &str) -> bool {
 }
 
 /// The files that a node writes only after its identity. Without an identity, they are leftovers of an earlier node.
-pub fn leftover_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
+pub(crate) fn leftover_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let names = [DATABASE, CORRUPT_FILE, "state.index", "AT_REST", PEERS.path, ADDRESSES.path];
     let mut found = disk.list("")?;
     found.retain(|name| names.contains(&name.as_str()));
@@ -76,7 +76,7 @@ pub fn leftover_files(disk: &dyn Disk) -> io::Result<Vec<String>> {
 }
 
 /// Returns `None` if this directory never held a node.
-pub fn load_identity(disk: &dyn Disk) -> io::Result<Option<Identity>> {
+pub(crate) fn load_identity(disk: &dyn Disk) -> io::Result<Option<Identity>> {
     load(disk, &IDENTITY, effective_format)
 }
 
@@ -88,7 +88,7 @@ fn effective_format(identity: &Identity) -> u32 {
 }
 
 /// The identity is durable when this function returns.
-pub fn store_identity(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
+pub(crate) fn store_identity(disk: &dyn Disk, identity: &Identity) -> io::Result<()> {
     store(disk, &IDENTITY, &with_format(identity))
 }
 
@@ -98,28 +98,28 @@ fn with_format(identity: &Identity) -> Identity {
 }
 
 /// Returns `None` if no peer was ever recorded.
-pub fn load_peers(disk: &dyn Disk) -> io::Result<Option<Peers>> {
+pub(crate) fn load_peers(disk: &dyn Disk) -> io::Result<Option<Peers>> {
     load(disk, &PEERS, |peers: &Peers| peers.format)
 }
 
 /// The peers are durable when this function returns.
-pub fn store_peers(disk: &dyn Disk, peers: &Peers) -> io::Result<()> {
+pub(crate) fn store_peers(disk: &dyn Disk, peers: &Peers) -> io::Result<()> {
     store(disk, &PEERS, &Peers { format: FORMAT, ..peers.clone() })
 }
 
 /// Returns `None` if no member was ever found at another address than the membership says.
-pub fn load_addresses(disk: &dyn Disk) -> io::Result<Option<Addresses>> {
+pub(crate) fn load_addresses(disk: &dyn Disk) -> io::Result<Option<Addresses>> {
     load(disk, &ADDRESSES, |addresses: &Addresses| addresses.format)
 }
 
 /// The addresses are durable when this function returns.
-pub fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()> {
+pub(crate) fn store_addresses(disk: &dyn Disk, addresses: &Addresses) -> io::Result<()> {
     store(disk, &ADDRESSES, &Addresses { format: FORMAT, ..addresses.clone() })
 }
 
 /// Removes the log and the database. The caller must have proof that they hold no data (`membership/directory`).
 /// Unrelated files stay.
-pub fn delete_log_and_database(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn delete_log_and_database(disk: &dyn Disk) -> io::Result<()> {
     let in_log = disk.list(LOG)?.into_iter().filter(|name| bellwether_wal::is_own_file(name));
     let (segments, others): (Vec<_>, Vec<_>) = in_log.partition(|name| name.ends_with(".seg"));
     // A crash must leave a log that lacks no segment. So the mark of the newest one goes first, and then the last.
@@ -148,7 +148,7 @@ fn is_state_file(name: &str) -> bool {
 }
 
 /// Deletes the files of a member, except its identity. The caller must have proof that they hold no data.
-pub fn delete_member_files(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn delete_member_files(disk: &dyn Disk) -> io::Result<()> {
     delete_log_and_database(disk)?;
     for file in member_files(disk)? {
         disk.remove(&file)?;
@@ -158,7 +158,7 @@ pub fn delete_member_files(disk: &dyn Disk) -> io::Result<()> {
 
 /// Moves the files of a member into the subdirectory `subdir`, and stores `identity` there. The identity of the
 /// directory itself stays, so that the next boot can finish a move that a crash has interrupted.
-pub fn move_into(disk: &dyn Disk, subdir: &str, identity: &Identity) -> io::Result<()> {
+pub(crate) fn move_into(disk: &dyn Disk, subdir: &str, identity: &Identity) -> io::Result<()> {
     let files = member_files(disk)?;
 
     // `Disk` creates directories only along with a new file.

@@ -29,19 +29,19 @@ const ALARM_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The initiator of a transfer. An operator's choice of leader stands, whereas the cluster may later revise its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum TransferInitiator {
+pub(crate) enum TransferInitiator {
     Operator,
     Cluster,
 }
 
-pub struct LeaderTransfer {
+pub(crate) struct LeaderTransfer {
     pub consensus: Consensus,
     pub writes: Arc<Writes>,
 }
 
 impl LeaderTransfer {
     /// Transfers leadership away from a node in alarm, as soon as another member can take over.
-    pub async fn step_down_on_alarm(self: Arc<Self>, health: Arc<Health>) {
+    pub(crate) async fn step_down_on_alarm(self: Arc<Self>, health: Arc<Health>) {
         let mut ticks = self.consensus.ticks(ALARM_POLL_INTERVAL);
         loop {
             ticks.tick().await;
@@ -52,7 +52,10 @@ impl LeaderTransfer {
     }
 
     /// Carries out the leader transfers that the election module plans.
-    pub async fn run_planned_transfers(self: Arc<Self>, mut moves: mpsc::Receiver<(MemberId, Advantage)>) {
+    pub(crate) async fn run_planned_transfers(
+        self: Arc<Self>,
+        mut moves: mpsc::Receiver<(MemberId, Advantage)>,
+    ) {
         while let Some((to, advantage)) = moves.recv().await {
             if let Err(error) =
                 self.catch_up_and_transfer(to, &advantage.to_string(), TransferInitiator::Cluster).await
@@ -66,7 +69,7 @@ impl LeaderTransfer {
     /// Waits for in-flight writes, then transfers leadership if this node is the leader. `why` completes
     /// the log message "Handing over to node-2 ...". Returns when this node is no longer the leader,
     /// or when no other member can take over.
-    pub async fn step_down(&self, why: &str) {
+    pub(crate) async fn step_down(&self, why: &str) {
         let timing = self.consensus.timing();
         wait_until(Instant::now() + timing.plus_rtts(DRAIN_TIMEOUT, 2), || {
             self.writes.queue.unanswered() == 0
@@ -90,7 +93,7 @@ impl LeaderTransfer {
     }
 
     /// Transfers leadership to `to`, or to the best other voter. Returns the new leader.
-    pub async fn move_leader(
+    pub(crate) async fn move_leader(
         &self,
         to: Option<MemberId>,
         initiator: TransferInitiator,
@@ -134,7 +137,7 @@ impl LeaderTransfer {
 
     /// Like [`Self::step_down`], for a node that closes its connections next. The followers forward their writes to it
     /// until they hear of the new leader, and a write whose connection closes has an unknown outcome.
-    pub async fn step_down_for_shutdown(&self, why: &str) {
+    pub(crate) async fn step_down_for_shutdown(&self, why: &str) {
         let (me, timing) = (self.consensus.me(), self.consensus.timing());
         let has_led = self.consensus.view().leader == Some(me);
         self.step_down(why).await;
@@ -230,7 +233,7 @@ fn transferee_unavailable(who: &str) -> Error {
 }
 
 /// Waits until `holds` returns true. Returns false if that does not happen before `deadline`.
-pub async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) -> bool {
+pub(crate) async fn wait_until(deadline: Instant, holds: impl Fn() -> bool) -> bool {
     while !holds() {
         if Instant::now() >= deadline {
             return false;

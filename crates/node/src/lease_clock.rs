@@ -58,26 +58,26 @@ impl LeaseClockState {
 
 /// A handle to the clock of one running node. Clones share the clock.
 #[derive(Clone)]
-pub struct LeaseClock {
+pub(crate) struct LeaseClock {
     state: Arc<Mutex<LeaseClockState>>,
     consensus: Consensus,
     store: Store,
 }
 
 impl LeaseClock {
-    pub fn new(consensus: Consensus, store: Store) -> Self {
+    pub(crate) fn new(consensus: Consensus, store: Store) -> Self {
         let state = Arc::new(Mutex::new(LeaseClockState::new(Instant::now(), MAX_STEP)));
         Self { state, consensus, store }
     }
 
     /// The clock's time: on the leader the present time, on other nodes the time of the last
     /// applied entry.
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.advance().1
     }
 
     /// Returns whether this node is the leader, and the clock's time.
-    pub fn advance(&self) -> (bool, u64) {
+    pub(crate) fn advance(&self) -> (bool, u64) {
         let leads = self.consensus.role() == Role::Leader;
         let mut state = self.state.lock();
         let applied = Duration::from_millis(self.store.lease_clock_ms());

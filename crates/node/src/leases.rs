@@ -86,7 +86,7 @@ impl LeaseAction {
 }
 
 /// The leader's work for leases.
-pub struct Leases {
+pub(crate) struct Leases {
     pub clock: LeaseClock,
     pub store: Store,
     pub writes: Arc<Writes>,
@@ -96,7 +96,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub async fn run(self) {
+    pub(crate) async fn run(self) {
         let (mut ticks, mut swept_at) = (self.consensus.ticks(POLL_INTERVAL), Instant::now());
         let mut postponed_upto = None;
         loop {

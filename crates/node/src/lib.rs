@@ -48,6 +48,7 @@ mod writes;
 
 // For benches and tests outside this crate alone: everybody else goes through a session.
 #[cfg(not(feature = "testing"))]
+#[allow(unreachable_pub, reason = "the benchmarks use it")]
 mod watch;
 #[cfg(feature = "testing")]
 pub mod watch;
@@ -84,7 +85,7 @@ use bellwether_wal::Log;
 
 pub use self::data_dir::{has_node, name_in};
 pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
-pub use self::health::{Alarm, Exit};
+pub use self::health::Exit;
 pub use self::lifecycle::scaling::VoterState;
 pub use self::membership::changes::MemberStatus;
 pub use self::membership::directory::restore::{REVISIONS_AHEAD, bootstrap_from};

@@ -42,7 +42,7 @@ use bellwether_raft::view::MemberView;
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The refusal of a node that has started on an empty directory.
-pub const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
+pub(crate) const NO_CLUSTER_YET: &str = "this node is not a member of a cluster yet";
 /// A part of the refusal of a certificate that is for another member.
 pub(crate) const CERTIFICATE_MUST_NAME: &str = "must name it";
 /// A part of the refusal of a message for another member.
@@ -57,7 +57,7 @@ pub fn still_opening() -> Status {
 }
 
 /// The services that need a cluster.
-pub struct Running {
+pub(crate) struct Running {
     pub consensus: Consensus,
     pub writes: Arc<Writes>,
     pub reads: Arc<ClusterReads>,
@@ -67,7 +67,7 @@ pub struct Running {
     pub comparer: Arc<StateComparer>,
 }
 
-pub struct PeerService {
+pub(crate) struct PeerService {
     pub local: Arc<LocalNode>,
     pub guard: Arc<Guard>,
     /// Empty until this node is a member of a cluster.
@@ -149,7 +149,7 @@ fn host_of(url: &str) -> &str {
 
 impl PeerService {
     /// The gRPC service with the limits of our messages.
-    pub fn server(self) -> PeerServer<Self> {
+    pub(crate) fn server(self) -> PeerServer<Self> {
         PeerServer::new(self)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
@@ -239,7 +239,7 @@ async fn first_message<T>(messages: &mut Streaming<T>) -> Result<Option<T>, Stat
 }
 
 /// Passes on or logs what peers refuse.
-pub async fn watch_refusals(
+pub(crate) async fn watch_refusals(
     registration: Arc<Registration>,
     mut refusals: mpsc::UnboundedReceiver<PeerRefusal>,
 ) {

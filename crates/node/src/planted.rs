@@ -11,7 +11,7 @@ use bellwether_base::proto::log::precondition::Is;
 use bellwether_store::Store;
 
 /// Checks a command's condition or permissions now, and spares it the check at its place in the log.
-pub fn check_only_on_arrival(command: &mut Command, writes: &Writes) {
+pub(crate) fn check_only_on_arrival(command: &mut Command, writes: &Writes) {
     if is_planted(Bug::ConditionJudgedEarly) && holds_now(command, &writes.store) {
         command.precondition = None;
     }
@@ -31,7 +31,7 @@ fn holds_now(command: &Command, store: &Store) -> bool {
 }
 
 /// Sends a forwarded write and abandons it early, so that the caller sends it again.
-pub async fn attempt_with_short_timeout<F: Future>(
+pub(crate) async fn attempt_with_short_timeout<F: Future>(
     timeout: Duration,
     send: impl FnOnce() -> F,
 ) -> Option<F::Output> {
@@ -42,6 +42,6 @@ pub async fn attempt_with_short_timeout<F: Future>(
 }
 
 /// Holds back a round of reads until it is confirmed, so that the reads that arrive meanwhile get its result.
-pub async fn confirm_in_advance<F: Future>(confirm: impl FnOnce() -> F) -> Option<F::Output> {
+pub(crate) async fn confirm_in_advance<F: Future>(confirm: impl FnOnce() -> F) -> Option<F::Output> {
     if is_planted(Bug::ReadJoinsEarlierRound) { Some(confirm().await) } else { None }
 }

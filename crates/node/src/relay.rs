@@ -58,10 +58,10 @@ pub enum RelayError {
 
 /// The connections by address. Each replaces itself when it breaks.
 #[derive(Default)]
-pub struct Relay(Mutex<BTreeMap<String, Client>>);
+pub(crate) struct Relay(Mutex<BTreeMap<String, Client>>);
 
 impl Relay {
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         local: &LocalNode,
         peer: &Peer,
@@ -159,7 +159,7 @@ fn headers_from_pb(headers: Vec<pb::HttpHeader>) -> HeaderMap {
 }
 
 /// The receiver's side. The request runs on a serving thread, and ends when the result is dropped.
-pub fn answer(
+pub(crate) fn answer(
     (handler, threads): &(RelayHandler, Threads),
     store: &Store,
     is_outsider: &dyn Fn(IpAddr) -> bool,

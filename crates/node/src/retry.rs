@@ -16,7 +16,7 @@ fn is_no_leader_error(error: &Error) -> bool {
 }
 
 /// Repeats `attempt` until it has a result other than a missing leader, or until the timeout.
-pub async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
+pub(crate) async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
     timeout: Duration,
     attempt: impl Fn(Duration) -> F,
 ) -> Result<T> {
@@ -24,7 +24,7 @@ pub async fn retry_until_leader<T, F: Future<Output = Result<T>>>(
 }
 
 /// Like [`retry_until_leader`], but only as long as a leader `is_expected`.
-pub async fn retry_while<T, F: Future<Output = Result<T>>>(
+pub(crate) async fn retry_while<T, F: Future<Output = Result<T>>>(
     is_expected: impl Fn() -> bool,
     timeout: Duration,
     attempt: impl Fn(Duration) -> F,

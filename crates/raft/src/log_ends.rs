@@ -16,17 +16,17 @@ const RETENTION: Duration = Duration::from_secs(2);
 
 /// The last index of the log at each recent tick, the oldest first.
 #[derive(Default)]
-pub struct LogEnds(VecDeque<(Instant, Option<LogIndex>)>);
+pub(crate) struct LogEnds(VecDeque<(Instant, Option<LogIndex>)>);
 
 impl LogEnds {
-    pub fn note(&mut self, last: Option<LogIndex>) {
+    pub(crate) fn note(&mut self, last: Option<LogIndex>) {
         let now = Instant::now();
         self.0.push_back((now, last));
         while self.0.pop_front_if(|(at, _)| now - *at > RETENTION).is_some() {}
     }
 
     /// The last entry that a follower at this round trip should have acknowledged, if the log ends at `last`.
-    pub fn due(&self, last: Option<LogIndex>, round_trip: Duration) -> Option<LogIndex> {
+    pub(crate) fn due(&self, last: Option<LogIndex>, round_trip: Duration) -> Option<LogIndex> {
         let now = Instant::now();
         let recent = self.0.iter().rev().take_while(|(at, _)| now - *at < round_trip * 2);
         recent.last().map_or(last, |(_, then)| last.min(*then))

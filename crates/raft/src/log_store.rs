@@ -26,7 +26,7 @@ use super::types::{
 const MAX_REPLICATION_BYTES: usize = 1024 * 1024;
 
 #[derive(Clone)]
-pub struct LogStore {
+pub(crate) struct LogStore {
     log: Log,
     appended: mpsc::UnboundedSender<Appended>,
     vote_ms: Arc<AtomicU64>,
@@ -34,7 +34,7 @@ pub struct LogStore {
 
 impl LogStore {
     /// Starts a task that tells the engine what is on disk. Call this function on the core's runtime.
-    pub fn new(log: Log) -> Self {
+    pub(crate) fn new(log: Log) -> Self {
         let (appended, mut done) = mpsc::unbounded_channel::<Appended>();
         tokio::spawn(async move {
             while let Some(append) = done.recv().await {
@@ -45,7 +45,7 @@ impl LogStore {
     }
 
     /// The time that the disk took for the last vote, in milliseconds.
-    pub fn vote_ms(&self) -> Arc<AtomicU64> {
+    pub(crate) fn vote_ms(&self) -> Arc<AtomicU64> {
         self.vote_ms.clone()
     }
 }

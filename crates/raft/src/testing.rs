@@ -24,15 +24,15 @@ use bellwether_store::Store;
 use bellwether_wal::{Log, LogOptions};
 
 /// The member whose engine is started.
-pub const ME: u64 = 1;
+pub(crate) const ME: u64 = 1;
 /// Longer than any test, so that no lease runs out.
-pub const LONG: Duration = Duration::from_secs(3600);
+pub(crate) const LONG: Duration = Duration::from_secs(3600);
 
 /// The workers of a disk that takes no time.
-pub const PROMPT: Workers = Workers::Tasks { delay: || Duration::ZERO };
+pub(crate) const PROMPT: Workers = Workers::Tasks { delay: || Duration::ZERO };
 
 /// Opens the log and the store of a node on this disk.
-pub fn storage_on(disk: &FakeDisk, workers: &Workers) -> (Log, Store) {
+pub(crate) fn storage_on(disk: &FakeDisk, workers: &Workers) -> (Log, Store) {
     let disk: Arc<dyn Disk> = Arc::new(disk.boot());
     let options = LogOptions { segment_bytes: 64 * 1024, cache_bytes: 1024, reserve_bytes: 0 };
     let log = Log::open(disk.clone(), workers, options, Arc::default()).expect("a log");
@@ -41,7 +41,7 @@ pub fn storage_on(disk: &FakeDisk, workers: &Workers) -> (Log, Store) {
 }
 
 /// The settings of [`ME`].
-pub fn options() -> Options {
+pub(crate) fn options() -> Options {
     Options {
         url: String::new(),
         client_urls: Vec::new(),
@@ -70,11 +70,16 @@ pub fn options() -> Options {
 }
 
 /// Starts the engine of [`ME`] in a cluster with these initial members, which all have the same URL.
-pub async fn start(initial_members: &[u64], url: &str, early_election: bool, workers: Workers) -> Consensus {
+pub(crate) async fn start(
+    initial_members: &[u64],
+    url: &str,
+    early_election: bool,
+    workers: Workers,
+) -> Consensus {
     start_on(&FakeDisk::new(), initial_members, url, early_election, workers).await
 }
 
-pub async fn start_on(
+pub(crate) async fn start_on(
     disk: &FakeDisk,
     initial_members: &[u64],
     url: &str,
@@ -100,18 +105,18 @@ pub async fn start_on(
 }
 
 /// The payload of an entry with one command.
-pub fn batch_of(op: Op) -> Bytes {
+pub(crate) fn batch_of(op: Op) -> Bytes {
     CommandBatch { format: BATCH_FORMAT, commands: vec![op.into()], ..Default::default() }
         .encode_to_vec()
         .into()
 }
 
-pub fn put(value_bytes: usize) -> Bytes {
+pub(crate) fn put(value_bytes: usize) -> Bytes {
     batch_of(Op::Put(Put { key: "k".into(), value: vec![7; value_bytes].into(), ..Default::default() }))
 }
 
 /// A cluster of one member, which has applied a put.
-pub async fn leader_with_a_key() -> Consensus {
+pub(crate) async fn leader_with_a_key() -> Consensus {
     let leader = start(&[ME], "", true, PROMPT).await;
     leader.campaign().await;
     leader.watch_applied().wait_for(|last| last.is_some_and(|last| last.term == 1)).await.expect("it leads");

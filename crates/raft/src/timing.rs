@@ -40,7 +40,7 @@ const MIN_RTT_SAMPLES: usize = 10;
 pub(super) const QUIET_LINK_BYTES: u64 = 16 * 1024;
 
 /// The measured round trips to the other members.
-pub struct PeerRtts {
+pub(crate) struct PeerRtts {
     settings: Timing,
     members: Mutex<BTreeMap<MemberId, PeerRtt>>,
 }
@@ -64,19 +64,19 @@ impl PeerRtt {
 }
 
 impl PeerRtts {
-    pub fn new(settings: Timing) -> Self {
+    pub(crate) fn new(settings: Timing) -> Self {
         Self { settings, members: Mutex::default() }
     }
 
     /// Sets the members that are measured, each with whether it votes.
-    pub fn set_members(&self, members: impl Iterator<Item = (MemberId, bool)>) {
+    pub(crate) fn set_members(&self, members: impl Iterator<Item = (MemberId, bool)>) {
         let mut known = self.members.lock();
         let keep = |(id, votes)| (id, PeerRtt { votes, ..known.remove(&id).unwrap_or_default() });
         *known = members.map(keep).collect();
     }
 
     /// Notes the time that a ping took. `None` forgets the round trip of a member that does not answer.
-    pub fn note(&self, member: MemberId, sample: Option<Duration>) {
+    pub(crate) fn note(&self, member: MemberId, sample: Option<Duration>) {
         let mut members = self.members.lock();
         let Some(PeerRtt { samples, round_trip, .. }) = members.get_mut(&member) else { return };
         match sample {
@@ -114,22 +114,22 @@ impl PeerRtts {
         answering.filter_map(|(id, it)| Some((*id, it.shortest()?))).collect()
     }
 
-    pub fn round_trip(&self, member: MemberId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, member: MemberId) -> Option<Duration> {
         self.members.lock().get(&member)?.round_trip
     }
 
     /// The longest round trip to a voter that answers.
-    pub fn farthest(&self) -> Option<Duration> {
+    pub(crate) fn farthest(&self) -> Option<Duration> {
         self.members.lock().values().filter(|it| it.votes).filter_map(|it| it.round_trip).max()
     }
 
     /// The times for messages to one member.
-    pub fn timing_of(&self, member: MemberId) -> Timing {
+    pub(crate) fn timing_of(&self, member: MemberId) -> Timing {
         self.settings.at(self.round_trip(member))
     }
 
     /// The times for everything that involves all voters.
-    pub fn timing(&self) -> Timing {
+    pub(crate) fn timing(&self) -> Timing {
         self.settings.at(Some(self.farthest().unwrap_or_default()))
     }
 }
@@ -270,7 +270,7 @@ pub(super) mod tests {
         Duration::from_millis(ms)
     }
 
-    pub const DEFAULTS: Timing =
+    pub(crate) const DEFAULTS: Timing =
         Timing { heartbeat: ms(50), election_timeout: ms(350), is_fixed: false, round_trip: Duration::ZERO };
 
     #[test]

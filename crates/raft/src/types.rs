@@ -94,7 +94,7 @@ impl PersistedSlot {
         (Self(Arc::new(Mutex::new(Some(sender)))), receiver)
     }
 
-    pub fn fire(&self, at: LogId) {
+    pub(crate) fn fire(&self, at: LogId) {
         if let Some(sender) = self.0.lock().take() {
             // The waiter may have given up.
             let _ = sender.send(at);
@@ -113,32 +113,32 @@ openraft::declare_raft_types!(
         AsyncRuntime = super::runtime::NodeRuntime,
 );
 
-pub type RaftLogId = openraft::alias::LogIdOf<TypeConfig>;
+pub(crate) type RaftLogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type RaftVote = openraft::alias::VoteOf<TypeConfig>;
-pub type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
+pub(crate) type RaftEntry = openraft::alias::EntryOf<TypeConfig>;
 pub type RaftMembership = openraft::Membership<u64, Member>;
-pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, super::state_machine::SnapshotData>;
+pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, super::state_machine::SnapshotData>;
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
-pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
+pub(crate) type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 
-pub fn to_raft_id(id: LogId) -> RaftLogId {
+pub(crate) fn to_raft_id(id: LogId) -> RaftLogId {
     RaftLogId::new_term_index(id.term, id.index)
 }
 
-pub fn from_raft_id(id: RaftLogId) -> LogId {
+pub(crate) fn from_raft_id(id: RaftLogId) -> LogId {
     LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub fn to_raft_vote(vote: storage_log::Vote) -> RaftVote {
+pub(crate) fn to_raft_vote(vote: storage_log::Vote) -> RaftVote {
     match vote.committed {
         true => RaftVote::new_committed(vote.term, vote.voted_for),
         false => RaftVote::new(vote.term, vote.voted_for),
     }
 }
 
-pub fn from_raft_vote(vote: &RaftVote) -> storage_log::Vote {
+pub(crate) fn from_raft_vote(vote: &RaftVote) -> storage_log::Vote {
     storage_log::Vote {
         term: vote.leader_id.term,
         voted_for: vote.leader_id.voted_for,
@@ -211,7 +211,7 @@ pub fn decode_membership_bytes(bytes: &[u8]) -> io::Result<RaftMembership> {
 
 // ---- entries: openraft <-> log
 
-pub fn to_log_entry(entry: &RaftEntry) -> storage_log::Entry {
+pub(crate) fn to_log_entry(entry: &RaftEntry) -> storage_log::Entry {
     let (kind, payload) = match &entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Normal(batch) => (EntryKind::Batch, batch.encoded.clone()),
@@ -222,7 +222,7 @@ pub fn to_log_entry(entry: &RaftEntry) -> storage_log::Entry {
     storage_log::Entry { id: from_raft_id(entry.log_id), kind, payload }
 }
 
-pub fn from_log_entry(entry: storage_log::Entry) -> io::Result<RaftEntry> {
+pub(crate) fn from_log_entry(entry: storage_log::Entry) -> io::Result<RaftEntry> {
     let payload = match entry.kind {
         EntryKind::Blank => EntryPayload::Blank,
         EntryKind::Batch => EntryPayload::Normal(entry.payload.into()),
@@ -233,15 +233,15 @@ pub fn from_log_entry(entry: storage_log::Entry) -> io::Result<RaftEntry> {
 
 // ---- openraft <-> peer protocol
 
-pub fn log_id_to_pb(id: RaftLogId) -> pb::LogId {
+pub(crate) fn log_id_to_pb(id: RaftLogId) -> pb::LogId {
     pb::LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub fn log_id_from_pb(id: pb::LogId) -> RaftLogId {
+pub(crate) fn log_id_from_pb(id: pb::LogId) -> RaftLogId {
     RaftLogId::new_term_index(id.term, id.index)
 }
 
-pub fn vote_to_pb(vote: &RaftVote) -> pb::Vote {
+pub(crate) fn vote_to_pb(vote: &RaftVote) -> pb::Vote {
     let storage_log::Vote { term, voted_for, committed } = from_raft_vote(vote);
     pb::Vote { term, voted_for, committed }
 }
@@ -251,7 +251,7 @@ pub fn vote_from_pb(vote: Option<pb::Vote>) -> io::Result<RaftVote> {
     Ok(to_raft_vote(storage_log::Vote { term, voted_for, committed }))
 }
 
-pub fn entry_to_pb(entry: RaftEntry) -> pb::Entry {
+pub(crate) fn entry_to_pb(entry: RaftEntry) -> pb::Entry {
     let payload = match entry.payload {
         EntryPayload::Blank => pb::entry::Payload::Blank(pb::Blank {}),
         EntryPayload::Normal(batch) => pb::entry::Payload::Batch(batch.encoded),
@@ -262,7 +262,7 @@ pub fn entry_to_pb(entry: RaftEntry) -> pb::Entry {
     pb::Entry { id: Some(log_id_to_pb(entry.log_id)), payload: Some(payload) }
 }
 
-pub fn entry_from_pb(entry: pb::Entry) -> io::Result<RaftEntry> {
+pub(crate) fn entry_from_pb(entry: pb::Entry) -> io::Result<RaftEntry> {
     let log_id = log_id_from_pb(entry.id.ok_or_else(|| invalid("an entry without an id"))?);
     let payload =
         match entry.payload.ok_or_else(|| invalid("the kind of an entry is unknown to this version"))? {

@@ -148,7 +148,7 @@ impl View {
     }
 
     /// The last entry that every voter is known to have.
-    pub fn matched_by_all(&self) -> Option<LogIndex> {
+    pub(crate) fn matched_by_all(&self) -> Option<LogIndex> {
         self.voters().map(|member| member.matched).min().flatten()
     }
 }

@@ -28,13 +28,13 @@ use bellwether_node::{ACCEPTS_NO_MEMBERS, Node, RelayHandler, Session, still_ope
 const PEER_ROUTE: &str = "/bellwether.peer.v1.Peer/{*rpc}";
 
 /// The protocols of the node.
-pub struct Services {
+pub(crate) struct Services {
     clients: Protocols,
     members: axum::Router,
 }
 
 impl Services {
-    pub fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &Node) -> Self {
         let clients = Protocols::new(node);
         let peers = node.peer_service(answer_relayed(clients.router.clone()));
         let peers = peers.map_request(|request: Request<Body>| request.map(tonic::body::Body::new));
@@ -83,7 +83,7 @@ async fn refuse_unknown(request: Request<Body>) -> Result<Request<Body>, Respons
 }
 
 /// The application of all addresses for clients or members.
-pub struct MainApplication {
+pub(crate) struct MainApplication {
     /// Empty until the node has read its data.
     pub services: Arc<OnceLock<Services>>,
     /// Cancelling it closes the connections of clients.
@@ -219,7 +219,7 @@ impl Application for MainApplication {
 }
 
 /// The application of `LISTEN_METRICS_URLS`: only health checks and metrics.
-pub struct Probes(pub Arc<OnceLock<Services>>);
+pub(crate) struct Probes(pub Arc<OnceLock<Services>>);
 
 impl Application for Probes {
     fn handle<B: RequestBody>(

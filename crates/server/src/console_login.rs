@@ -10,7 +10,7 @@ const LOGIN: HeaderName = HeaderName::from_static("x-bellwether-authorization");
 
 /// Replaces the browser's login with the console's, unless the console asks for the one that a proxy may have added.
 /// Returns whether the request is the console's.
-pub fn adopt(headers: &mut HeaderMap) -> bool {
+pub(crate) fn adopt(headers: &mut HeaderMap) -> bool {
     let Some(login) = headers.remove(LOGIN) else { return false };
     if login == "none" {
         headers.remove(header::AUTHORIZATION);
@@ -20,7 +20,7 @@ pub fn adopt(headers: &mut HeaderMap) -> bool {
     true
 }
 
-pub fn hide_challenge<B>(response: &mut Response<B>) {
+pub(crate) fn hide_challenge<B>(response: &mut Response<B>) {
     if response.status() == StatusCode::UNAUTHORIZED {
         *response.status_mut() = StatusCode::FORBIDDEN;
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

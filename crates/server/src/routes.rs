@@ -89,7 +89,7 @@ pub fn unknown_call(path: &str) -> Status {
 
 /// How long a request to this path may last. The server calls this function for every request, without the HTTP method,
 /// so all methods of a path get the longest class among them. Those that do not wait end by themselves.
-pub fn deadline_class(path: &str) -> DeadlineClass {
+pub(crate) fn deadline_class(path: &str) -> DeadlineClass {
     if path.starts_with(KEY_PREFIX) {
         return DeadlineClass::Bounded;
     }

@@ -59,13 +59,13 @@ impl DerefMut for Applier<'_> {
 }
 
 impl<'a> Applier<'a> {
-    pub fn new(state: RwLockWriteGuard<'a, StoreState>) -> Self {
+    pub(crate) fn new(state: RwLockWriteGuard<'a, StoreState>) -> Self {
         Self { state, rows: 0 }
     }
 
     /// Counts `rows` that were read or changed. After enough rows, waiting readers get the lock for
     /// a moment.
-    pub fn count_and_yield(&mut self, rows: usize) {
+    pub(crate) fn count_and_yield(&mut self, rows: usize) {
         self.rows += rows;
         if self.rows >= ROWS_PER_LOCK {
             self.rows = 0;
@@ -73,7 +73,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    pub fn apply_batch(&mut self, batch: &CommandBatch) -> io::Result<Vec<Reply>> {
+    pub(crate) fn apply_batch(&mut self, batch: &CommandBatch) -> io::Result<Vec<Reply>> {
         self.applied.format = self.applied.format.max(batch.format);
         self.leases.advance_clock(batch.lease_clock_ms);
         self.tail.begin_entry(batch.commands.len());
@@ -131,7 +131,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Executes a command that has passed the checks for permissions and alarms.
-    pub fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
+    pub(crate) fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
         let builder = &mut RevisionBuilder::after(self.revision, self.author_of_command(command));
         match &command.op {
@@ -181,7 +181,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    pub fn put(
+    pub(crate) fn put(
         &mut self,
         put: &Put,
         condition: Option<&Precondition>,
@@ -287,7 +287,11 @@ impl<'a> Applier<'a> {
         }))
     }
 
-    pub fn delete_range(&mut self, delete: &Delete, builder: &mut RevisionBuilder) -> io::Result<Reply> {
+    pub(crate) fn delete_range(
+        &mut self,
+        delete: &Delete,
+        builder: &mut RevisionBuilder,
+    ) -> io::Result<Reply> {
         let range = KeyRange::of_request(&delete.key, &delete.range_end);
         let rows = self.index.live_in(&range);
         self.tail.reserve(rows);
@@ -445,7 +449,7 @@ impl StoreState {
     /// Whether the batch is slow to apply, estimated from the number of rows that its commands read or change. A
     /// command on a single key counts as 0, because the number of commands in a batch has its own
     /// limit.
-    pub fn is_long(&self, batch: &CommandBatch) -> bool {
+    pub(crate) fn is_long(&self, batch: &CommandBatch) -> bool {
         let written = BatchWrites::by(batch);
         batch.commands.iter().map(|command| self.rows_of(command, &written)).sum::<usize>() > LONG_ROWS
     }
@@ -486,13 +490,13 @@ impl StoreState {
         compares.chain(operations).sum()
     }
 
-    pub fn lacks_lease(&self, put: &Put) -> Option<Refusal> {
+    pub(crate) fn lacks_lease(&self, put: &Put) -> Option<Refusal> {
         let lacks = put.lease != 0 && self.leases.get(put.lease).is_none();
         lacks.then_some(Refusal::LeaseNotFound)
     }
 
     /// Refuses a put that keeps the value or the lease of a key that does not exist.
-    pub fn lacks_kept_key(&self, put: &Put) -> Option<Refusal> {
+    pub(crate) fn lacks_kept_key(&self, put: &Put) -> Option<Refusal> {
         let keeps = put.ignore_value || put.ignore_lease;
         (keeps && self.index.latest(&put.key).is_none()).then_some(Refusal::KeyNotFound)
     }

@@ -62,7 +62,7 @@ pub(super) fn is_recorded(entry_format: u32) -> bool {
 
 impl StoreState {
     /// The author of the rows that this command makes.
-    pub fn author_of_command(&self, command: &Command) -> SharedAuthor {
+    pub(crate) fn author_of_command(&self, command: &Command) -> SharedAuthor {
         if !is_recorded(self.applied.format) {
             return None;
         }
@@ -76,7 +76,7 @@ impl StoreState {
     }
 
     /// The most that an author can add to a row, whichever user writes next.
-    pub fn max_author_bytes(&self) -> u64 {
+    pub(crate) fn max_author_bytes(&self) -> u64 {
         let name_bytes = self.applied.users.longest_name_bytes().min(MAX_NAME_BYTES);
         if is_recorded(self.applied.format) { (OVERHEAD_BYTES + name_bytes) as u64 } else { 0 }
     }

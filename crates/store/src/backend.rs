@@ -19,17 +19,17 @@ pub(super) struct CorruptionFlag(watch::Sender<Option<String>>);
 
 impl CorruptionFlag {
     /// Records the failure, and returns the error for the caller whose read has failed.
-    pub fn record(&self, error: io::Error) -> io::Error {
+    pub(crate) fn record(&self, error: io::Error) -> io::Error {
         let why = format!("DATA_DIR/{STATE_FILE} is corrupt: {error}");
         self.0.send_modify(|first| _ = first.get_or_insert_with(|| why.clone()));
         io::Error::new(error.kind(), why)
     }
 
-    pub fn get(&self) -> Option<String> {
+    pub(crate) fn get(&self) -> Option<String> {
         self.0.borrow().clone()
     }
 
-    pub async fn wait(&self) -> String {
+    pub(crate) async fn wait(&self) -> String {
         let mut corruption = self.0.subscribe();
         let found = corruption.wait_for(Option::is_some).await.expect("`self` is a sender");
         found.clone().unwrap_or_default()

@@ -71,7 +71,7 @@ pub(super) struct StoredRow<'a> {
 }
 
 impl<'a> StoredRow<'a> {
-    pub fn decode(stored: &'a [u8]) -> io::Result<Self> {
+    pub(crate) fn decode(stored: &'a [u8]) -> io::Result<Self> {
         let Some(mut body) = stored.strip_prefix(&MARK) else {
             return Ok(Self { stored, body: stored, row: RowRef::decode(stored)?, expanded_len: None });
         };
@@ -81,21 +81,21 @@ impl<'a> StoredRow<'a> {
     }
 
     /// The row with an empty value. Decompresses nothing.
-    pub fn without_value(&self) -> RowRef<'a> {
+    pub(crate) fn without_value(&self) -> RowRef<'a> {
         RowRef { value: &[], ..self.row }
     }
 
-    pub fn value_len(&self) -> usize {
+    pub(crate) fn value_len(&self) -> usize {
         self.expanded_len.unwrap_or(self.row.value.len())
     }
 
-    pub fn bytes(&self) -> RowBytes {
+    pub(crate) fn bytes(&self) -> RowBytes {
         let canonical = (self.head().len() + self.value_len()) as u64;
         RowBytes { canonical, saved: canonical.saturating_sub(self.stored.len() as u64) }
     }
 
     /// The canonical encoding.
-    pub fn expand(&self) -> io::Result<Cow<'a, [u8]>> {
+    pub(crate) fn expand(&self) -> io::Result<Cow<'a, [u8]>> {
         let Some(len) = self.expanded_len else { return Ok(Cow::Borrowed(self.stored)) };
         let head = self.head();
         let mut encoded = vec![0; head.len() + len];
@@ -108,7 +108,7 @@ impl<'a> StoredRow<'a> {
     }
 
     /// Passes the whole row to `read`.
-    pub fn read<T>(&self, read: impl FnOnce(RowRef<'_>) -> T) -> io::Result<T> {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(RowRef<'_>) -> T) -> io::Result<T> {
         match self.expanded_len {
             None => Ok(read(self.row)),
             Some(_) => Ok(read(RowRef::decode(&self.expand()?)?)),
@@ -132,7 +132,7 @@ pub(super) struct RowCompressor {
 
 impl RowCompressor {
     /// The form in which the database keeps `row`. That is `row` itself, unless compression saves enough space.
-    pub fn compress<'a>(&'a mut self, row: &'a [u8]) -> io::Result<&'a [u8]> {
+    pub(crate) fn compress<'a>(&'a mut self, row: &'a [u8]) -> io::Result<&'a [u8]> {
         if row.len() < MIN_VALUE_BYTES {
             return Ok(row);
         }

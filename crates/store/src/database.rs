@@ -69,7 +69,7 @@ pub(super) struct Appender<'a> {
 
 impl Appender<'_> {
     /// Takes a canonical encoding, or a row as another database has it.
-    pub fn add(&mut self, id: RowId, row: &[u8]) -> io::Result<()> {
+    pub(crate) fn add(&mut self, id: RowId, row: &[u8]) -> io::Result<()> {
         let stored = match &mut self.compressor {
             Some(compressor) => compressor.compress(row)?,
             None => row,
@@ -97,7 +97,7 @@ fn append(
 
 impl Writer<'_> {
     /// See [`append`].
-    pub fn append(
+    pub(crate) fn append(
         &mut self,
         compresses: bool,
         add: impl FnOnce(&mut Appender<'_>) -> io::Result<()>,
@@ -106,7 +106,7 @@ impl Writer<'_> {
     }
 
     /// Adds or replaces a lease, or removes it if `lease` is `None`.
-    pub fn put_lease(&mut self, id: i64, lease: Option<Lease>) -> io::Result<()> {
+    pub(crate) fn put_lease(&mut self, id: i64, lease: Option<Lease>) -> io::Result<()> {
         match lease {
             Some(lease) => self.leases.insert(id, lease.encode().as_slice()).map_err(redb_error)?,
             None => self.leases.remove(id).map_err(redb_error)?,
@@ -114,12 +114,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    pub fn put_response(&mut self, number: u64, stored: &[u8]) -> io::Result<()> {
+    pub(crate) fn put_response(&mut self, number: u64, stored: &[u8]) -> io::Result<()> {
         self.responses.insert(number, stored).map(drop).map_err(redb_error)
     }
 
     /// Removes the responses with numbers below `first`.
-    pub fn evict_responses(&mut self, first: u64) -> io::Result<()> {
+    pub(crate) fn evict_responses(&mut self, first: u64) -> io::Result<()> {
         let oldest = self.responses.first().map_err(redb_error)?.map(|(number, _)| number.value());
         if oldest.is_some_and(|oldest| oldest < first) {
             self.responses.retain_in(..first, |_, _| false).map_err(redb_error)?;
@@ -128,7 +128,11 @@ impl Writer<'_> {
     }
 
     /// Adds a time sample, or removes it if `sample` is `None`.
-    pub fn put_time_sample(&mut self, revision: Revision, sample: Option<TimeSample>) -> io::Result<()> {
+    pub(crate) fn put_time_sample(
+        &mut self,
+        revision: Revision,
+        sample: Option<TimeSample>,
+    ) -> io::Result<()> {
         match sample {
             Some(TimeSample { time_ms, clock_ms, written_bytes, .. }) => {
                 self.times.insert(revision, (time_ms, clock_ms, written_bytes)).map_err(redb_error)?
@@ -175,7 +179,7 @@ pub(super) fn builder(cache_bytes: usize) -> redb::Builder {
 impl Database {
     /// Opens `state.redb`, which `check` has read through `checked`, or makes it if it does not exist. Removes the
     /// leftovers of a crash. `recent_bytes` is the memory for rows that were read recently.
-    pub fn open(
+    pub(crate) fn open(
         disk: &Arc<dyn Disk>,
         checked: Option<Arc<VerifiedFile>>,
         recent_bytes: u64,
@@ -196,7 +200,7 @@ impl Database {
     }
 
     /// Makes the first database of a directory. The database is invisible until [`Database::publish`].
-    pub fn create_first(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
+    pub(crate) fn create_first(disk: &Arc<dyn Disk>, recent_bytes: u64) -> io::Result<Self> {
         match disk.list("")?.iter().any(|name| name == STATE_FILE) {
             true => Err(io::Error::new(io::ErrorKind::AlreadyExists, "the directory already contains data")),
             false => Self::create_new(disk, recent_bytes, CorruptionFlag::default()),
@@ -233,7 +237,7 @@ impl Database {
 
     /// Makes an empty database beside the current one. The new one is invisible until
     /// [`Database::publish`].
-    pub fn create_new(
+    pub(crate) fn create_new(
         disk: &Arc<dyn Disk>,
         recent_bytes: u64,
         corruption: CorruptionFlag,
@@ -243,7 +247,7 @@ impl Database {
     }
 
     /// Makes an empty database in a file that does not exist yet.
-    pub fn create_named(
+    pub(crate) fn create_named(
         disk: &Arc<dyn Disk>,
         name: &str,
         recent_bytes: u64,
@@ -253,12 +257,12 @@ impl Database {
     }
 
     /// Makes an empty database that will replace this one.
-    pub fn create_replacement(&self) -> io::Result<Self> {
+    pub(crate) fn create_replacement(&self) -> io::Result<Self> {
         Self::create_new(&self.disk, self.recent.capacity(), self.corruption.clone())
     }
 
     /// Replaces the old database with this new one, which must be committed.
-    pub fn publish(&self) -> io::Result<()> {
+    pub(crate) fn publish(&self) -> io::Result<()> {
         self.disk.rename(NEW_STATE_FILE, STATE_FILE)?;
         self.disk.sync_dir("")
     }
@@ -281,13 +285,16 @@ impl Database {
     }
 
     /// Removes a row from the cache, so that the next read takes it from the database.
-    pub fn evict_cached_row(&self, id: RowId) {
+    pub(crate) fn evict_cached_row(&self, id: RowId) {
         self.recent.remove(id);
     }
 
     /// Runs one transaction: the changes that `work` makes, and the meta record that it returns.
     /// Everything is on disk when this function returns. If it fails, nothing has changed.
-    pub fn write<T>(&self, work: impl FnOnce(&mut Writer<'_>) -> io::Result<(Meta, T)>) -> io::Result<T> {
+    pub(crate) fn write<T>(
+        &self,
+        work: impl FnOnce(&mut Writer<'_>) -> io::Result<(Meta, T)>,
+    ) -> io::Result<T> {
         self.is_bulk_loading.store(false, Ordering::Release);
         let mut txn = self.db.begin_write().map_err(redb_error)?;
         txn.set_durability(Durability::Immediate).map_err(redb_error)?;
@@ -315,7 +322,7 @@ impl Database {
     /// Each part has its own transaction. A single transaction for all parts would write each page
     /// twice and read it in between. For the checksum, redb reads a page again that has left the
     /// cache before the commit.
-    pub fn bulk_load(&self, part: &Part, compresses: bool) -> io::Result<RowBytes> {
+    pub(crate) fn bulk_load(&self, part: &Part, compresses: bool) -> io::Result<RowBytes> {
         self.bulk_transaction(|txn| {
             let mut rows = txn.open_table(ROWS).map_err(redb_error)?;
             append(&mut rows, compresses, |end| part.rows().try_for_each(|(id, row)| end.add(id, row)))
@@ -323,7 +330,7 @@ impl Database {
     }
 
     /// Adds responses, with their numbers, to a database that no reader sees yet.
-    pub fn bulk_load_responses(&self, some: &[(u64, Vec<u8>)]) -> io::Result<()> {
+    pub(crate) fn bulk_load_responses(&self, some: &[(u64, Vec<u8>)]) -> io::Result<()> {
         self.bulk_transaction(|txn| {
             let mut responses = txn.open_table(RESPONSES).map_err(redb_error)?;
             some.iter().try_for_each(|(number, stored)| {
@@ -345,27 +352,27 @@ impl Database {
     }
 
     /// Writes the pages that a bulk load has left in the cache, so that the disk's free space shows them.
-    pub fn write_cached_pages(&self) -> io::Result<()> {
+    pub(crate) fn write_cached_pages(&self) -> io::Result<()> {
         self.db.begin_write().map_err(redb_error)?.commit().map_err(redb_error)
     }
 
     /// Syncs the rows that [`Database::bulk_load`] has written, so that the last commit takes less time.
-    pub fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.file.sync()
     }
 
     /// The number of open views. Each one keeps the pages that were freed after it began.
-    pub fn view_count(&self) -> usize {
+    pub(crate) fn view_count(&self) -> usize {
         Arc::strong_count(&self.db) - 1
     }
 
     /// Returns the free pages to the file system. Returns false if that must wait for another commit.
-    pub fn release_free_pages(&self) -> io::Result<bool> {
+    pub(crate) fn release_free_pages(&self) -> io::Result<bool> {
         self.file.verify_header()?;
         self.file.release(&free_pages::find(&*self.file)?)
     }
 
-    pub fn view(&self) -> io::Result<View> {
+    pub(crate) fn view(&self) -> io::Result<View> {
         let txn = self.db.begin_read().map_err(redb_error)?;
         let meta = read_meta(&txn)?;
         let rows = txn.open_table(ROWS).map_err(redb_error)?;
@@ -413,12 +420,16 @@ pub(super) struct View {
 
 impl View {
     /// Reads a row with an empty value.
-    pub fn row_without_value<T>(&self, id: RowId, read: impl FnOnce(RowRef<'_>) -> T) -> io::Result<T> {
+    pub(crate) fn row_without_value<T>(
+        &self,
+        id: RowId,
+        read: impl FnOnce(RowRef<'_>) -> T,
+    ) -> io::Result<T> {
         self.stored_row(id, |row| Ok(read(row.without_value())))
     }
 
     /// The row must exist, because the index and the view always match.
-    pub fn stored_row<T>(
+    pub(crate) fn stored_row<T>(
         &self,
         id: RowId,
         read: impl FnOnce(StoredRow<'_>) -> io::Result<T>,
@@ -431,7 +442,7 @@ impl View {
     }
 
     /// Reads a row as a client sees it.
-    pub fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
+    pub(crate) fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
         if let Some(encoded) = self.recent.get(id) {
             return share_row(encoded, id);
         }
@@ -441,17 +452,17 @@ impl View {
     }
 
     /// The [`StoredRow`]s from `start` to `end`, both included, in order. `rev` reverses the order.
-    pub fn rows_between(&self, start: RowId, end: RowId) -> io::Result<RowsRange> {
+    pub(crate) fn rows_between(&self, start: RowId, end: RowId) -> io::Result<RowsRange> {
         self.rows.range_owned(start.to_key()..=end.to_key()).map_err(redb_error)
     }
 
-    pub fn all_rows(&self) -> io::Result<RowsRange> {
+    pub(crate) fn all_rows(&self) -> io::Result<RowsRange> {
         self.rows_between(RowId::default(), RowId::last_of(Revision::MAX))
     }
 
     /// Visits the rows after this revision in the order of the file, which takes few requests to the disk. This
     /// bypasses redb, so the view must show the last commit until it returns.
-    pub fn scan_rows_after(
+    pub(crate) fn scan_rows_after(
         &self,
         revision: Revision,
         each: &mut dyn FnMut(RowId, &[u8]) -> io::Result<()>,
@@ -463,7 +474,7 @@ impl View {
     }
 
     /// All leases, in order of their ids.
-    pub fn all_leases(&self) -> io::Result<Vec<(i64, Lease)>> {
+    pub(crate) fn all_leases(&self) -> io::Result<Vec<(i64, Lease)>> {
         let leases = self.leases.iter().map_err(redb_error)?;
         let read = leases.map(|entry| {
             let (id, encoded) = entry.map_err(redb_error)?;
@@ -473,18 +484,22 @@ impl View {
     }
 
     /// Reads the stored response with this number, which must exist.
-    pub fn response<T>(&self, number: u64, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn response<T>(
+        &self,
+        number: u64,
+        read: impl FnOnce(&[u8]) -> io::Result<T>,
+    ) -> io::Result<T> {
         let stored = self.responses.get(number).map_err(redb_error)?;
         read(stored.ok_or_else(|| invalid(format!("{STATE_FILE} lacks stored response {number}")))?.value())
     }
 
     /// The stored responses from this number on, in order.
-    pub fn responses_from(&self, number: u64) -> io::Result<ResponsesRange> {
+    pub(crate) fn responses_from(&self, number: u64) -> io::Result<ResponsesRange> {
         self.responses.range_owned(number..).map_err(redb_error)
     }
 
     /// The headers of all stored responses, with their numbers.
-    pub fn response_headers(
+    pub(crate) fn response_headers(
         &self,
     ) -> io::Result<impl Iterator<Item = io::Result<(u64, ResponseHeader)>> + use<>> {
         Ok(self.responses_from(0)?.map(|entry| {
@@ -494,7 +509,7 @@ impl View {
     }
 
     /// The times of the revisions, oldest first.
-    pub fn times(&self) -> io::Result<Vec<TimeSample>> {
+    pub(crate) fn times(&self) -> io::Result<Vec<TimeSample>> {
         let times = self.times.iter().map_err(redb_error)?;
         let read = times.map(|entry| {
             let (revision, fields) = entry.map_err(redb_error)?;
@@ -505,23 +520,23 @@ impl View {
     }
 
     /// The number of rows. redb knows this number without counting.
-    pub fn row_count(&self) -> io::Result<u64> {
+    pub(crate) fn row_count(&self) -> io::Result<u64> {
         self.rows.len().map_err(redb_error)
     }
 
     /// The CRC32C of a row's encoding, or `None` if the row does not exist.
-    pub fn row_crc(&self, id: RowId) -> io::Result<Option<u32>> {
+    pub(crate) fn row_crc(&self, id: RowId) -> io::Result<Option<u32>> {
         let encoded = self.rows.get(id.to_key()).map_err(redb_error)?;
         Ok(encoded.map(|encoded| crc32c::crc32c(encoded.value())))
     }
 
     /// The last row, and the CRC32C of its encoding.
-    pub fn last_row(&self) -> io::Result<Option<(RowId, u32)>> {
+    pub(crate) fn last_row(&self) -> io::Result<Option<(RowId, u32)>> {
         let last = self.rows.last().map_err(redb_error)?;
         Ok(last.map(|(id, encoded)| (RowId::from_key(id.value()), crc32c::crc32c(encoded.value()))))
     }
 
-    pub fn disk_bytes(&self) -> io::Result<u64> {
+    pub(crate) fn disk_bytes(&self) -> io::Result<u64> {
         self.file.len()
     }
 }

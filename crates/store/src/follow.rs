@@ -68,13 +68,13 @@ impl HistoryReader {
 
 impl SharedStore {
     /// Follows the changes from now on.
-    pub fn follow(self: &Arc<Self>) -> HistoryReader {
+    pub(crate) fn follow(self: &Arc<Self>) -> HistoryReader {
         let state = self.state.read();
         HistoryReader::new(self, state.visible, self.installs.load(Ordering::Acquire))
     }
 
     /// Follows the changes after this revision. Fails if some of them may be compacted.
-    pub fn follow_after(self: &Arc<Self>, after: Revision) -> Result<HistoryReader, ReadError> {
+    pub(crate) fn follow_after(self: &Arc<Self>, after: Revision) -> Result<HistoryReader, ReadError> {
         let state = self.state.read();
         if after < state.compacted {
             return Err(ReadError::Compacted { oldest: state.compacted });

@@ -119,7 +119,7 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(stream: Stream, file: &'a Arc<dyn File>) -> io::Result<Self> {
+    pub(crate) fn new(stream: Stream, file: &'a Arc<dyn File>) -> io::Result<Self> {
         let mut reader = Self { stream, file, offset: 0, len: file.len()?, released: 0 };
         if reader.take(stream.magic.len())? != stream.magic {
             return Err(invalid(format!("this is not a {}", stream.name)));
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the space of what was read to the file system, in whole steps.
-    pub fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         const STEP_BYTES: u64 = 1 << 20;
         let end = self.offset - self.offset % STEP_BYTES;
         if end > self.released {
@@ -148,12 +148,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn at_end(&self) -> bool {
+    pub(crate) fn at_end(&self) -> bool {
         self.offset == self.len
     }
 
     /// The kind and the raw bytes of the next frame.
-    pub fn next(&mut self) -> io::Result<(Kind, Vec<u8>)> {
+    pub(crate) fn next(&mut self) -> io::Result<(Kind, Vec<u8>)> {
         let at = self.offset;
         let head = self.take(HEADER_BYTES)?;
         let word = |place: usize| {

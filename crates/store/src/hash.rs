@@ -43,7 +43,7 @@ const STEP_BYTES: usize = 1024 * 1024;
 const WAITING_MARKS: usize = 1;
 
 impl SharedStore {
-    pub fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
+    pub(crate) fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
         let (mut pass, clock_ms, first_response, tail, view, applied) = {
             let state = self.state.read();
             let (compacted, swept) = (state.compacted, state.view.meta.sweep().reached);
@@ -94,7 +94,7 @@ pub struct KeysHash {
 
 impl SharedStore {
     /// The hash of the keys at revision `at`, or of the newest keys. Reads every row.
-    pub fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash, ReadError> {
+    pub(crate) fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash, ReadError> {
         let (mut pass, tail, view, upto, compacted) = {
             let state = self.state.read();
             let upto = state.readable(at)?;
@@ -184,13 +184,13 @@ pub(super) struct Marks(Mutex<Option<mpsc::Sender<MarkedState>>>);
 
 impl Marks {
     /// Returns a receiver for all later marked states. Earlier receivers get none.
-    pub fn follow(&self) -> mpsc::Receiver<MarkedState> {
+    pub(crate) fn follow(&self) -> mpsc::Receiver<MarkedState> {
         let (sender, receiver) = mpsc::channel(WAITING_MARKS);
         *self.0.lock() = Some(sender);
         receiver
     }
 
-    pub fn publish(&self, marked: MarkedState) {
+    pub(crate) fn publish(&self, marked: MarkedState) {
         let sender = self.0.lock().clone();
         // If no task compares states, or it is still busy, the state is dropped. The next mark will
         // be enough.

@@ -30,7 +30,7 @@ pub(super) struct SlottedKey {
 }
 
 impl SlottedKey {
-    pub fn as_slice(&self) -> &[u8] {
+    pub(crate) fn as_slice(&self) -> &[u8] {
         &self.key
     }
 }
@@ -100,17 +100,17 @@ impl Histories {
         (hash, (hash >> 32) as usize % TABLES)
     }
 
-    pub fn slot_of(&self, key: &[u8]) -> Option<Slot> {
+    pub(crate) fn slot_of(&self, key: &[u8]) -> Option<Slot> {
         let (hash, table) = self.place(key);
         self.tables[table].find(hash, |slot| self.slots.get(*slot).0 == key).copied()
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<&History> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&History> {
         Some(&self[self.slot_of(key)?])
     }
 
     /// Adds a key that is not in the index.
-    pub fn insert_new(&mut self, key: Key, history: History) -> SlottedKey {
+    pub(crate) fn insert_new(&mut self, key: Key, history: History) -> SlottedKey {
         let (hash, table) = self.place(&key);
         let slot = self.slots.add((key.clone(), history));
         let rehash = |slot: &Slot| self.hasher.hash_one(self.slots.get(*slot).0.as_slice());
@@ -119,7 +119,7 @@ impl Histories {
     }
 
     /// Forgets the key in this slot. Returns the key that has moved into the slot, unless it was the last one.
-    pub fn swap_remove(&mut self, slot: Slot) -> Option<&Key> {
+    pub(crate) fn swap_remove(&mut self, slot: Slot) -> Option<&Key> {
         let (hash, table) = self.place(&self.slots.get(slot).0);
         let table = &mut self.tables[table];
         table.find_entry(hash, |known| *known == slot).expect("a slot is in its table").remove();
@@ -139,14 +139,14 @@ impl Histories {
     }
 
     /// All keys in the order of their slots. Each page is freed once its keys are taken.
-    pub fn into_entries(self) -> impl Iterator<Item = (Key, History)> {
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (Key, History)> {
         self.slots.pages.into_iter().flatten()
     }
 
     /// Loads the histories of some keys into the CPU's cache. The reads do not depend on each
     /// other, so the CPU waits for all of them together. Work on one key after the other
     /// would wait for each. For a million keys, this saves half of the time.
-    pub fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
         let touch = |key: &[u8]| {
             let (hash, table) = self.place(key);
             let found = self.tables[table].find(hash, |_| true).map(|slot| self.slots.get(*slot));
@@ -159,11 +159,11 @@ impl Histories {
 #[cfg(any(test, feature = "testing"))]
 impl Histories {
     /// The number of slots, and of entries in the hash tables.
-    pub fn counts(&self) -> (usize, usize) {
+    pub(crate) fn counts(&self) -> (usize, usize) {
         (self.slots.pages.iter().map(Vec::len).sum(), self.tables.iter().map(HashTable::len).sum())
     }
 
-    pub fn allocated_bytes(&self) -> usize {
+    pub(crate) fn allocated_bytes(&self) -> usize {
         let slots = self.slots.pages.iter().map(Vec::capacity).sum::<usize>();
         slots * size_of::<(Key, History)>()
             + self.tables.iter().map(HashTable::allocation_size).sum::<usize>()
@@ -189,14 +189,14 @@ impl Default for HistoriesBuilder {
 
 impl HistoriesBuilder {
     /// Adds a key that was not added before.
-    pub fn push(&mut self, key: Key, history: History) -> SlottedKey {
+    pub(crate) fn push(&mut self, key: Key, history: History) -> SlottedKey {
         let (hash, table) = self.histories.place(&key);
         let slot = self.histories.slots.add((key.clone(), history));
         self.pending[table].push((hash, slot));
         SlottedKey { key, slot }
     }
 
-    pub fn build(mut self) -> Histories {
+    pub(crate) fn build(mut self) -> Histories {
         for (table, pending) in self.histories.tables.iter_mut().zip(self.pending) {
             *table = HashTable::with_capacity(pending.len());
             for (hash, slot) in pending {

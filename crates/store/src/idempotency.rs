@@ -65,7 +65,7 @@ pub(super) struct ResponseHeader {
 pub(super) const HEAD_BYTES: usize = 2 * DIGEST_BYTES + 16;
 
 impl ResponseHeader {
-    pub fn decode(stored: &[u8]) -> io::Result<Self> {
+    pub(crate) fn decode(stored: &[u8]) -> io::Result<Self> {
         let corrupt = || invalid("a stored response cannot be decoded");
         let mut head = stored.get(..HEAD_BYTES).ok_or_else(corrupt)?;
         let (mut key, mut command) = (Digest::default(), Digest::default());
@@ -122,7 +122,9 @@ pub(super) struct ResponseCache {
 
 impl ResponseCache {
     /// Loads the responses of the database, which are in order.
-    pub fn load(stored: impl IntoIterator<Item = io::Result<(u64, ResponseHeader)>>) -> io::Result<Self> {
+    pub(crate) fn load(
+        stored: impl IntoIterator<Item = io::Result<(u64, ResponseHeader)>>,
+    ) -> io::Result<Self> {
         let mut loaded = Self::default();
         for response in stored {
             let (number, head) = response?;
@@ -171,7 +173,7 @@ impl ResponseCache {
     }
 
     /// Evicts a bounded number of expired responses.
-    pub fn evict_expired(&mut self, clock_ms: u64) {
+    pub(crate) fn evict_expired(&mut self, clock_ms: u64) {
         for _ in 0..MAX_EVICTIONS_PER_ENTRY {
             match self.order.front() {
                 Some((_, at_ms)) if clock_ms.saturating_sub(*at_ms) >= RESPONSE_TTL_MS => self.evict_oldest(),
@@ -181,12 +183,12 @@ impl ResponseCache {
     }
 
     /// The number of the oldest response.
-    pub fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
     /// The changes of the current log entry.
-    pub fn take_changes(&mut self) -> ResponseChanges {
+    pub(crate) fn take_changes(&mut self) -> ResponseChanges {
         let added = std::mem::take(&mut self.added);
         ResponseChanges { first: self.first, next: self.next(), added }
     }
@@ -194,7 +196,7 @@ impl ResponseCache {
 
 impl Applier<'_> {
     /// The response to a command whose key is known, or `None` if the command must be executed.
-    pub fn cached_reply(&self, idempotency: &Idempotency) -> io::Result<Option<Reply>> {
+    pub(crate) fn cached_reply(&self, idempotency: &Idempotency) -> io::Result<Option<Reply>> {
         let Some((key, command)) = digests(idempotency) else {
             return Ok(Some(Reply::Refused {
                 why: Refusal::Invalid("the idempotency key is malformed".into()),
@@ -217,7 +219,7 @@ impl Applier<'_> {
     }
 
     /// Executes a command whose key is not known, and remembers the response.
-    pub fn execute_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
+    pub(crate) fn execute_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
         // Every replica stores the whole response, not only the one that gives it to the client.
         let needs_replies = std::mem::replace(&mut self.needs_replies, true);
         let reply = self.execute_command(command)?;

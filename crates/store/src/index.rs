@@ -47,16 +47,16 @@ pub(super) fn value_len(bytes: usize) -> u32 {
 }
 
 impl Latest {
-    pub fn of(id: RowId, row: &StoredRow<'_>) -> Self {
+    pub(crate) fn of(id: RowId, row: &StoredRow<'_>) -> Self {
         let RowRef { create_revision, version, .. } = row.without_value();
         Self { id, create_revision, version, value_len: value_len(row.value_len()) }
     }
 
-    pub fn tombstone(id: RowId) -> Self {
+    pub(crate) fn tombstone(id: RowId) -> Self {
         Self { id, create_revision: 0, version: 0, value_len: 0 }
     }
 
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.version > 0
     }
 }
@@ -86,16 +86,16 @@ pub(super) struct Older {
 }
 
 impl Older {
-    pub fn new(RowId { revision, sub }: RowId, live: bool) -> Self {
+    pub(crate) fn new(RowId { revision, sub }: RowId, live: bool) -> Self {
         Self { revision, sub, live }
     }
 
-    pub fn id(&self) -> RowId {
+    pub(crate) fn id(&self) -> RowId {
         RowId { revision: self.revision, sub: self.sub }
     }
 
     /// False for a tombstone.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.live
     }
 }
@@ -151,17 +151,17 @@ impl OlderVersions {
 
 impl History {
     /// Makes a history from all older versions, oldest first, and the newest one.
-    pub fn new(older: Vec<Older>, latest: Latest) -> Self {
+    pub(crate) fn new(older: Vec<Older>, latest: Latest) -> Self {
         Self { latest: latest.into(), older: OlderVersions::of(older.into()) }
     }
 
-    pub fn latest(&self) -> Latest {
+    pub(crate) fn latest(&self) -> Latest {
         let PackedLatest { revision, sub, value_len, create_revision, version } = self.latest;
         Latest { id: RowId { revision, sub }, create_revision, version, value_len }
     }
 
     /// All versions except the newest, oldest first.
-    pub fn older(&self) -> impl Iterator<Item = Older> {
+    pub(crate) fn older(&self) -> impl Iterator<Item = Older> {
         self.older.slices().into_iter().flatten().copied()
     }
 
@@ -174,7 +174,7 @@ impl History {
     }
 
     /// The row with the key's value at revision `at` (`None`: the newest), if the key existed then.
-    pub fn find(&self, at: Option<Revision>) -> Option<RowId> {
+    pub(crate) fn find(&self, at: Option<Revision>) -> Option<RowId> {
         let at = at.unwrap_or(Revision::MAX);
         let latest = self.latest();
         if latest.id.revision <= at {
@@ -185,7 +185,7 @@ impl History {
     }
 
     /// The versions before revision `before`, newest first.
-    pub fn newest_before(&self, before: Revision) -> impl Iterator<Item = Older> {
+    pub(crate) fn newest_before(&self, before: Revision) -> impl Iterator<Item = Older> {
         let latest = Older::new(self.latest().id, self.latest().is_live());
         iter::once(latest)
             .filter(move |latest| latest.revision < before)
@@ -276,31 +276,34 @@ pub(super) struct KeyIndex {
 }
 
 impl KeyIndex {
-    pub fn tombstone_bytes(&self) -> u64 {
+    pub(crate) fn tombstone_bytes(&self) -> u64 {
         self.totals.tombstone_bytes
     }
 
-    pub fn memory(&self) -> IndexMemory {
+    pub(crate) fn memory(&self) -> IndexMemory {
         self.totals.memory(self.order.len() as u64, self.peak_live_bytes)
     }
 
     /// The number of keys, including deleted ones, and the number of their versions.
-    pub fn size(&self) -> (usize, u64) {
+    pub(crate) fn size(&self) -> (usize, u64) {
         (self.order.len(), self.totals.versions)
     }
 
     /// All keys after `key`, in order. `None` returns all keys.
-    pub fn after<'a>(&'a self, key: Option<&'a [u8]>) -> impl Iterator<Item = (&'a [u8], &'a History)> {
+    pub(crate) fn after<'a>(
+        &'a self,
+        key: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         self.between((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
     }
 
     /// The number of keys that exist now.
-    pub fn live(&self) -> u64 {
+    pub(crate) fn live(&self) -> u64 {
         self.order.live() as u64
     }
 
     /// The number of keys in `range` that exist now.
-    pub fn live_in(&self, range: &KeyRange) -> usize {
+    pub(crate) fn live_in(&self, range: &KeyRange) -> usize {
         match range {
             KeyRange::One(key) => usize::from(self.latest(key).is_some()),
             range if !range.has_keys() => 0,
@@ -309,27 +312,27 @@ impl KeyIndex {
     }
 
     /// The newest version, if the key exists now.
-    pub fn latest(&self, key: &[u8]) -> Option<Latest> {
+    pub(crate) fn latest(&self, key: &[u8]) -> Option<Latest> {
         self.histories.get(key).map(|history| history.latest()).filter(Latest::is_live)
     }
 
-    pub fn find(&self, key: &[u8], at: Option<Revision>) -> Option<RowId> {
+    pub(crate) fn find(&self, key: &[u8], at: Option<Revision>) -> Option<RowId> {
         self.histories.get(key)?.find(at)
     }
 
     /// All versions of a key, including deleted ones.
-    pub fn history(&self, key: &[u8]) -> Option<&History> {
+    pub(crate) fn history(&self, key: &[u8]) -> Option<&History> {
         self.histories.get(key)
     }
 
     /// Adds a new version of a key.
-    pub fn record(&mut self, key: &[u8], next: Latest) {
+    pub(crate) fn record(&mut self, key: &[u8], next: Latest) {
         let Ok(_) = self.update::<Infallible>(key, |_| Ok(next));
     }
 
     /// Adds a new version of a key. `make` gets the version that the new one replaces, if the key
     /// exists now. Returns both versions. If `make` fails, nothing changes.
-    pub fn update<E>(
+    pub(crate) fn update<E>(
         &mut self,
         key: &[u8],
         make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
@@ -350,7 +353,7 @@ impl KeyIndex {
     /// which is 0 when no key is left. `last` is the last key that earlier calls have deleted.
     /// `make_tombstone` gets each key with its newest version, and returns the id of the tombstone. If `make_tombstone`
     /// fails, the index is only partly changed.
-    pub fn delete_next<E>(
+    pub(crate) fn delete_next<E>(
         &mut self,
         range: &KeyRange,
         last: &mut Option<Key>,
@@ -370,13 +373,13 @@ impl KeyIndex {
     }
 
     /// Prepares for work on many keys. See [`Histories::prefetch`].
-    pub fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
         self.histories.prefetch(keys);
     }
 
     /// Like [`KeyIndex::prefetch`], for the first keys of `range` that exist now. Their bytes and their histories
     /// are far apart in memory if the keys were not written in order.
-    pub fn prefetch_range(&self, range: &KeyRange, keys: usize) {
+    pub(crate) fn prefetch_range(&self, range: &KeyRange, keys: usize) {
         let live = self.order.live_from(range.bounds().0).take(keys);
         let touched =
             live.map(|key| (key.as_slice().last().copied(), self.histories[key.slot].latest.version));
@@ -387,14 +390,17 @@ impl KeyIndex {
 
     /// The keys in `range` with their histories, in order, including deleted keys. A single key is
     /// found by its hash.
-    pub fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a History)> {
+    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         let (one, bounds) = self.one_or_bounds(range);
         one.into_iter().chain(bounds.into_iter().flat_map(|bounds| self.between(bounds)))
     }
 
     /// The keys in `range` that exist now, with their histories, in order. Deleted keys cost no
     /// time.
-    pub fn live_range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a History)> {
+    pub(crate) fn live_range<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = (&'a [u8], &'a History)> {
         let (one, bounds) = self.one_or_bounds(range);
         let one = one.filter(|(_, history)| history.latest().is_live());
         let live = bounds.into_iter().flat_map(|(start, end)| self.before(end, self.order.live_from(start)));
@@ -426,13 +432,13 @@ impl KeyIndex {
     }
 
     /// The keys in `range` that exist now, in order.
-    pub fn live_keys<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a [u8]> {
+    pub(crate) fn live_keys<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a [u8]> {
         self.live_range(range).map(|(key, _)| key)
     }
 
     /// Removes a version that compaction has removed from the database. A key's last tombstone must come after
     /// its other versions, because the key leaves the index with it.
-    pub fn forget(&mut self, key: &[u8], id: RowId) {
+    pub(crate) fn forget(&mut self, key: &[u8], id: RowId) {
         let Some(slot) = self.histories.slot_of(key) else { return };
         let history = &mut self.histories[slot];
         if history.latest().id != id {
@@ -459,12 +465,12 @@ impl KeyIndex {
 #[cfg(any(test, feature = "testing"))]
 impl KeyIndex {
     /// The numbers that must be equal in all indexes with the same versions.
-    pub fn counts(&self) -> impl PartialEq + std::fmt::Debug {
+    pub(crate) fn counts(&self) -> impl PartialEq + std::fmt::Debug {
         (self.totals, self.order.len(), self.order.live(), self.histories.counts())
     }
 
     /// The capacity of all structures, without the bytes of long keys.
-    pub fn allocated_bytes(&self) -> usize {
+    pub(crate) fn allocated_bytes(&self) -> usize {
         let queued = self.after(None).map(|(_, history)| match &history.older {
             // A queue shrinks later than the other structures, so only what it should have freed counts.
             OlderVersions::Many(versions) if is_oversized(versions.len(), versions.capacity()) => {

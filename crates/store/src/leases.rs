@@ -73,7 +73,7 @@ pub(super) struct Leases {
 
 impl Leases {
     /// Loads the leases of the database. The caller attaches the keys afterwards.
-    pub fn load(clock_ms: u64, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
+    pub(crate) fn load(clock_ms: u64, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
         let mut loaded = Self { clock_ms, ..Self::default() };
         for (id, lease) in leases {
             loaded.by_id.insert(id, (lease, BTreeSet::new()));
@@ -83,34 +83,34 @@ impl Leases {
     }
 
     /// Limits the memory of the leases that stay for a revert.
-    pub fn fit_kept(&mut self, bytes: u64) {
+    pub(crate) fn fit_kept(&mut self, bytes: u64) {
         self.affordable = usize::try_from(bytes / KEPT_LEASE_BYTES).ok();
     }
 
-    pub fn clock_ms(&self) -> u64 {
+    pub(crate) fn clock_ms(&self) -> u64 {
         self.clock_ms
     }
 
     /// Moves the clock to the time that an entry carries. The time of a new leader can be behind
     /// for a moment, and is then ignored.
-    pub fn advance_clock(&mut self, to_ms: u64) {
+    pub(crate) fn advance_clock(&mut self, to_ms: u64) {
         self.clock_ms = self.clock_ms.max(to_ms);
     }
 
-    pub fn get(&self, id: i64) -> Option<Lease> {
+    pub(crate) fn get(&self, id: i64) -> Option<Lease> {
         self.by_id.get(&id).map(|(lease, _)| *lease)
     }
 
-    pub fn keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self, id: i64) -> impl Iterator<Item = &Bytes> {
         self.by_id.get(&id).into_iter().flat_map(|(_, keys)| keys)
     }
 
-    pub fn key_count(&self, id: i64) -> usize {
+    pub(crate) fn key_count(&self, id: i64) -> usize {
         self.by_id.get(&id).map_or(0, |(_, keys)| keys.len())
     }
 
     /// The lease's keys after `after`, in order.
-    pub fn keys_after(&self, id: i64, after: Option<&Bytes>) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys_after(&self, id: i64, after: Option<&Bytes>) -> impl Iterator<Item = &Bytes> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_id
             .get(&id)
@@ -119,40 +119,40 @@ impl Leases {
     }
 
     /// The lease's first key that is not below `start`.
-    pub fn first_key_from(&self, id: i64, start: &[u8]) -> Option<&Bytes> {
+    pub(crate) fn first_key_from(&self, id: i64, start: &[u8]) -> Option<&Bytes> {
         self.by_id.get(&id)?.1.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next()
     }
 
     /// The leases after `after`, ordered by deadline.
-    pub fn by_deadline(&self, after: Option<(u64, i64)>) -> impl Iterator<Item = (u64, i64)> {
+    pub(crate) fn by_deadline(&self, after: Option<(u64, i64)>) -> impl Iterator<Item = (u64, i64)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_deadline.range((start, Bound::Unbounded)).copied()
     }
 
     /// The implicit leases without keys that no revert needs.
-    pub fn unused(&self) -> impl Iterator<Item = i64> {
+    pub(crate) fn unused(&self) -> impl Iterator<Item = i64> {
         self.unused.iter().copied()
     }
 
     #[cfg(test)]
-    pub fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
         self.by_id.iter().map(|(id, (lease, _))| (*id, *lease))
     }
 
     /// Everything that must be equal after a restart, and the number of hints about leases that have ended.
     #[cfg(any(test, feature = "testing"))]
-    pub fn contents(&self) -> impl PartialEq + std::fmt::Debug {
+    pub(crate) fn contents(&self) -> impl PartialEq + std::fmt::Debug {
         let ended = self.implicit.union(&self.unused).filter(|id| !self.by_id.contains_key(id)).count();
         (&self.by_id, &self.by_deadline, &self.of_key, &self.queues, ended)
     }
 
     /// The lease of the key, or 0.
-    pub fn of_key(&self, key: &[u8]) -> i64 {
+    pub(crate) fn of_key(&self, key: &[u8]) -> i64 {
         self.of_key.get(key).copied().unwrap_or(0)
     }
 
     /// Grants a lease, or renews an existing one for its full time to live.
-    pub fn put(&mut self, id: i64, ttl_s: i64) {
+    pub(crate) fn put(&mut self, id: i64, ttl_s: i64) {
         let ttl_ms = u64::try_from(ttl_s).unwrap_or(0).saturating_mul(MS_PER_SECOND);
         let lease = Lease { ttl_s, deadline_ms: self.clock_ms.saturating_add(ttl_ms) };
         let (known, _) = self.by_id.entry(id).or_insert((lease, BTreeSet::new()));
@@ -163,7 +163,7 @@ impl Leases {
     }
 
     /// Removes a lease. The caller has already detached its keys.
-    pub fn remove(&mut self, id: i64) {
+    pub(crate) fn remove(&mut self, id: i64) {
         let Some((lease, _)) = self.by_id.remove(&id) else { return };
         self.by_deadline.remove(&(lease.deadline_ms, id));
         self.implicit.remove(&id);
@@ -172,12 +172,12 @@ impl Leases {
     }
 
     /// Detaches a deleted key from its lease.
-    pub fn detach(&mut self, key: &[u8]) {
+    pub(crate) fn detach(&mut self, key: &[u8]) {
         self.attach(key, 0, 0);
     }
 
     /// Attaches a key that was just written to `lease`. `created` is the key's create revision. 0 means no lease.
-    pub fn attach(&mut self, key: &[u8], lease: i64, created: Revision) {
+    pub(crate) fn attach(&mut self, key: &[u8], lease: i64, created: Revision) {
         if lease == 0 && self.of_key.is_empty() {
             return;
         }
@@ -231,7 +231,7 @@ impl Leases {
     }
 
     /// The changes that the current log entry made to the leases.
-    pub fn take_changes(&mut self) -> Vec<LeaseChange> {
+    pub(crate) fn take_changes(&mut self) -> Vec<LeaseChange> {
         std::mem::take(&mut self.changes)
     }
 }

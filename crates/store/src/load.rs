@@ -32,7 +32,7 @@ pub(super) struct LoadedRow {
 }
 
 impl LoadedRow {
-    pub fn decode(id: RowId, encoded: &[u8]) -> io::Result<Self> {
+    pub(crate) fn decode(id: RowId, encoded: &[u8]) -> io::Result<Self> {
         let stored = StoredRow::decode(encoded)?;
         let row = stored.without_value();
         Ok(Self { key: Key::from(row.key), version: Latest::of(id, &stored), lease: row.lease })
@@ -49,7 +49,7 @@ pub(super) struct LoadedKeys {
 
 impl LoadedKeys {
     /// Adds rows, in any order.
-    pub fn add(&mut self, rows: Vec<LoadedRow>) {
+    pub(crate) fn add(&mut self, rows: Vec<LoadedRow>) {
         self.index.prefetch(rows.iter().map(|row| &row.key));
         for LoadedRow { key, version, lease } in rows {
             if self.index.add(&key, version) {
@@ -62,7 +62,7 @@ impl LoadedKeys {
     }
 
     /// Makes the index and the leases, once all rows of the view are added.
-    pub fn finish(self, view: &View) -> io::Result<(KeyIndex, Leases)> {
+    pub(crate) fn finish(self, view: &View) -> io::Result<(KeyIndex, Leases)> {
         let index = self.index.in_order(view.meta.compacted..=view.meta.revision);
 
         // Each version is a row of the database. So nearly any mistake makes the two counts differ.
@@ -82,7 +82,7 @@ impl LoadedKeys {
 
 impl StoreState {
     /// Loads the state with the help of the checkpoint, if possible.
-    pub fn open(
+    pub(crate) fn open(
         view: Arc<View>,
         checkpoint: io::Result<Option<Checkpoint>>,
         workers: &Workers,
@@ -100,13 +100,13 @@ impl StoreState {
     }
 
     /// Loads the state from all rows.
-    pub fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
+    pub(crate) fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
         Self::continued(view, LoadedKeys::default(), 0, workers)
     }
 
     /// Loads the state from `keys`, which has the rows up to revision `upto`, and from the later rows. Nothing may
     /// write to the database meanwhile.
-    pub fn continued(
+    pub(crate) fn continued(
         view: Arc<View>,
         mut keys: LoadedKeys,
         upto: Revision,

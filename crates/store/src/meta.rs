@@ -93,7 +93,7 @@ struct StoredLogId {
 }
 
 impl Meta {
-    pub fn new(
+    pub(crate) fn new(
         applied: &AppliedState,
         revision: Revision,
         compacted: Revision,
@@ -125,16 +125,16 @@ impl Meta {
     }
 
     /// This record for the database with that generation, or for no database if `generation` is 0.
-    pub fn in_database(self, generation: u64) -> Self {
+    pub(crate) fn in_database(self, generation: u64) -> Self {
         Self { generation, ..self }
     }
 
     /// This record for a new database, with a new generation.
-    pub fn in_new_database(self) -> Self {
+    pub(crate) fn in_new_database(self) -> Self {
         self.in_database(rng().next_u64().max(1))
     }
 
-    pub fn applied(&self) -> AppliedState {
+    pub(crate) fn applied(&self) -> AppliedState {
         let log_id = |id: StoredLogId| LogId { term: id.term, index: id.index };
         let membership =
             AppliedMembership { at: self.membership_at.map(log_id), bytes: self.membership.clone() };
@@ -145,7 +145,7 @@ impl Meta {
         AppliedState { last, membership, alarms, users, was_compacted, format }
     }
 
-    pub fn sweep(&self) -> Sweep {
+    pub(crate) fn sweep(&self) -> Sweep {
         Sweep {
             began: RowId { revision: self.sweep_began_revision, sub: self.sweep_began_sub },
             reached: RowId { revision: self.swept_revision, sub: self.swept_sub },
@@ -153,7 +153,7 @@ impl Meta {
         }
     }
 
-    pub fn set_sweep(&mut self, Sweep { began, reached, goal }: Sweep) {
+    pub(crate) fn set_sweep(&mut self, Sweep { began, reached, goal }: Sweep) {
         self.sweep_began_revision = began.revision;
         self.sweep_began_sub = began.sub;
         self.swept_revision = reached.revision;
@@ -162,39 +162,39 @@ impl Meta {
     }
 
     /// Whether the database may have compressed rows.
-    pub fn compresses(&self) -> bool {
+    pub(crate) fn compresses(&self) -> bool {
         self.format >= FORMAT_WITH_COMPRESSION
     }
 
-    pub fn set_rows(&mut self, rows: RowBytes) {
+    pub(crate) fn set_rows(&mut self, rows: RowBytes) {
         self.row_bytes = 0;
         self.saved_bytes = 0;
         self.add_rows(rows);
     }
 
-    pub fn add_rows(&mut self, rows: RowBytes) {
+    pub(crate) fn add_rows(&mut self, rows: RowBytes) {
         assert!(rows.saved == 0 || self.compresses(), "an older version would misread compressed rows");
         self.row_bytes += rows.canonical;
         self.saved_bytes += rows.saved;
     }
 
-    pub fn remove_rows(&mut self, rows: RowBytes) {
+    pub(crate) fn remove_rows(&mut self, rows: RowBytes) {
         self.row_bytes = self.row_bytes.saturating_sub(rows.canonical);
         self.saved_bytes = self.saved_bytes.saturating_sub(rows.saved);
     }
 
     /// The size of the rows as the file has them.
-    pub fn stored_bytes(&self) -> u64 {
+    pub(crate) fn stored_bytes(&self) -> u64 {
         self.row_bytes.saturating_sub(self.saved_bytes)
     }
 
     /// Whether the sweep has rows left to scan.
-    pub fn needs_sweep(&self) -> bool {
+    pub(crate) fn needs_sweep(&self) -> bool {
         self.sweep().is_behind(self.compacted)
     }
 
     /// Decodes the record. Fails if a newer version wrote it.
-    pub fn read(bytes: &[u8]) -> io::Result<Self> {
+    pub(crate) fn read(bytes: &[u8]) -> io::Result<Self> {
         let meta = Self::decode(bytes).map_err(invalid)?;
         if !(FORMAT_WITHOUT_LEASES..=FORMAT_WITH_AUTHORS).contains(&meta.format) {
             let found = meta.format;

@@ -14,12 +14,12 @@ use std::ops::Range;
 use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
-pub use self::verify::{scan, verify_all};
+pub(crate) use self::verify::{scan, verify_all};
 use crate::database::invalid;
 
-pub const PAGE_BYTES: u64 = 4096;
+pub(crate) const PAGE_BYTES: u64 = 4096;
 /// The file header also stores this number and the page size, but no checksum protects them there.
-pub const REGION_PAGES: u64 = 1 << 20;
+pub(crate) const REGION_PAGES: u64 = 1 << 20;
 const HEADER_BYTES: usize = 320;
 const SLOT_BYTES: usize = 128;
 const CHECKSUM_BYTES: usize = 16;
@@ -36,14 +36,14 @@ struct Link {
 }
 
 #[derive(Clone, Copy, Default)]
-pub struct Tree {
+pub(crate) struct Tree {
     root: Option<Link>,
     /// The sizes of the keys and of the values, if all have the same.
     key_bytes: Option<usize>,
     value_bytes: Option<usize>,
 }
 
-pub enum Visit<'a> {
+pub(crate) enum Visit<'a> {
     Item {
         key: &'a [u8],
         value: &'a [u8],
@@ -54,7 +54,7 @@ pub enum Visit<'a> {
     },
 }
 
-pub struct Pages<'a> {
+pub(crate) struct Pages<'a> {
     file: &'a dyn File,
     file_bytes: u64,
     /// The tree that has the roots of the others, by their names.
@@ -67,7 +67,7 @@ pub struct Pages<'a> {
 }
 
 /// A little-endian number, or 0 outside of the bytes.
-pub fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
+pub(crate) fn number(bytes: &[u8], at: usize, width: usize) -> u128 {
     let digits = bytes.get(at..at + width).unwrap_or_default();
     digits.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte))
 }
@@ -116,7 +116,7 @@ impl Tree {
 }
 
 impl<'a> Pages<'a> {
-    pub fn open(file: &'a dyn File) -> io::Result<Self> {
+    pub(crate) fn open(file: &'a dyn File) -> io::Result<Self> {
         let mut header = [0; HEADER_BYTES];
         file.read_at(0, &mut header)?;
 
@@ -138,12 +138,12 @@ impl<'a> Pages<'a> {
     }
 
     /// The tree with this name. A missing tree is empty.
-    pub fn tree(&mut self, name: &str) -> io::Result<Tree> {
+    pub(crate) fn tree(&mut self, name: &str) -> io::Result<Tree> {
         self.tree_in(self.catalog, name)
     }
 
     /// Like [`Pages::tree`], for one of redb's own.
-    pub fn system_tree(&mut self, name: &str) -> io::Result<Tree> {
+    pub(crate) fn system_tree(&mut self, name: &str) -> io::Result<Tree> {
         self.tree_in(self.system_catalog, name)
     }
 
@@ -162,7 +162,11 @@ impl<'a> Pages<'a> {
     }
 
     /// Reports the items and the corrupt pages of a tree, in the order of its keys.
-    pub fn walk(&mut self, tree: Tree, each: &mut dyn FnMut(Visit<'_>) -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn walk(
+        &mut self,
+        tree: Tree,
+        each: &mut dyn FnMut(Visit<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut todo = Vec::from_iter(tree.root);
         while let Some(link) = todo.pop() {
             let mut bytes = self.read(link);

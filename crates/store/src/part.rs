@@ -21,17 +21,17 @@ pub(super) struct Part {
 
 impl Part {
     /// Adds the row that `encode` appends. Returns the part once it is full.
-    pub fn add(&mut self, id: RowId, encode: impl FnOnce(&mut Vec<u8>)) -> Option<Self> {
+    pub(crate) fn add(&mut self, id: RowId, encode: impl FnOnce(&mut Vec<u8>)) -> Option<Self> {
         encode(&mut self.bytes);
         self.ends.push((id, self.bytes.len()));
         (self.bytes.len() >= FULL_BYTES).then(|| std::mem::take(self))
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    pub fn rows(&self) -> impl Iterator<Item = (RowId, &[u8])> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (RowId, &[u8])> {
         let mut start = 0;
         self.ends.iter().map(move |(id, end)| (*id, &self.bytes[std::mem::replace(&mut start, *end)..*end]))
     }
@@ -46,12 +46,12 @@ pub(super) struct BulkLoader<'a> {
 }
 
 impl<'a> BulkLoader<'a> {
-    pub fn of(database: &'a Database, compresses: bool) -> Self {
+    pub(crate) fn of(database: &'a Database, compresses: bool) -> Self {
         Self { database, compresses, added: RowBytes::default(), synced_bytes: 0 }
     }
 
     /// Adds a part. Returns true when a [`Database::sync`] is due.
-    pub fn add(&mut self, part: &Part) -> io::Result<bool> {
+    pub(crate) fn add(&mut self, part: &Part) -> io::Result<bool> {
         self.added += self.database.bulk_load(part, self.compresses)?;
         let is_due = self.added.canonical - self.synced_bytes >= SYNC_BYTES;
         if is_due {
@@ -60,7 +60,7 @@ impl<'a> BulkLoader<'a> {
         Ok(is_due)
     }
 
-    pub fn row_bytes(&self) -> RowBytes {
+    pub(crate) fn row_bytes(&self) -> RowBytes {
         self.added
     }
 }

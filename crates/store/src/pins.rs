@@ -31,7 +31,7 @@ pub(super) struct Pin {
 
 impl Pins {
     /// The revision up to which rows may be removed, if everything up to `compacted` was compacted.
-    pub fn allow(&self, compacted: Revision) -> Revision {
+    pub(crate) fn allow(&self, compacted: Revision) -> Revision {
         let readers = self.readers.lock();
         let lowest = readers.first_key_value().map_or(compacted, |(at, _)| *at);
         if lowest < compacted {
@@ -43,7 +43,7 @@ impl Pins {
 
 impl Pin {
     /// Pins a revision that can be read. The caller holds the state's lock.
-    pub fn new(shared: &Arc<SharedStore>, at: Revision) -> Self {
+    pub(crate) fn new(shared: &Arc<SharedStore>, at: Revision) -> Self {
         *shared.pins.readers.lock().entry(at).or_default() += 1;
         Self { shared: shared.clone(), at }
     }

@@ -44,7 +44,7 @@ pub(super) struct Queues {
 
 impl Queues {
     /// Records that a key was attached to `lease`. `created` is the key's create revision.
-    pub fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
+    pub(crate) fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let key = Bytes::copy_from_slice(key);
         self.by_prefix.entry(key.slice(..prefix.len())).or_default().insert((created, key.clone()));
@@ -53,7 +53,7 @@ impl Queues {
     }
 
     /// Records that a key was detached from `lease`.
-    pub fn remove(&mut self, key: &[u8], lease: i64) {
+    pub(crate) fn remove(&mut self, key: &[u8], lease: i64) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let (key, created) = self.created.remove_entry(key).expect("it was added with this lease");
         let waiters = self.by_prefix.get_mut(prefix).expect("each waiter is in its queue");
@@ -65,7 +65,7 @@ impl Queues {
 
     /// Returns a few keys, sorted, that include the query's results and the first row beyond its limit. `live` is
     /// the number of keys in the query's range. Returns `None` if the whole range must be scanned.
-    pub fn candidates(&self, query: &RangeQuery, live: usize) -> Option<Vec<&Bytes>> {
+    pub(crate) fn candidates(&self, query: &RangeQuery, live: usize) -> Option<Vec<&Bytes>> {
         let sort = query.sort.filter(|sort| sort.by == SortBy::CreateRevision && !sort.after_limit)?;
         let RevisionBounds { min_mod: 0, max_mod: 0, min_create, max_create } = query.bounds else {
             return None;
@@ -111,12 +111,12 @@ pub(super) struct BatchWrites<'a> {
 }
 
 impl<'a> BatchWrites<'a> {
-    pub fn by(batch: &'a CommandBatch) -> Self {
+    pub(crate) fn by(batch: &'a CommandBatch) -> Self {
         Self { batch, names: OnceCell::new() }
     }
 
     /// Whether the batch may write a key that has this prefix but is not a waiter in that queue.
-    pub fn disables_fast_path(&self, prefix: &[u8]) -> bool {
+    pub(crate) fn disables_fast_path(&self, prefix: &[u8]) -> bool {
         let names = self.names.get_or_init(|| {
             let mut names = BTreeSet::new();
             for command in &self.batch.commands {

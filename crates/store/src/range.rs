@@ -26,7 +26,7 @@ pub trait Pace: Sync {
 }
 
 /// Takes one step directly after the other.
-pub struct Unpaced;
+pub(crate) struct Unpaced;
 
 impl Pace for Unpaced {
     async fn next_step(&self) {}
@@ -51,14 +51,14 @@ pub struct RangeRead {
 }
 
 impl SharedStore {
-    pub fn begin_range(self: &Arc<Self>, query: RangeQuery) -> Result<RangeRead, ReadError> {
+    pub(crate) fn begin_range(self: &Arc<Self>, query: RangeQuery) -> Result<RangeRead, ReadError> {
         let state = self.state.read();
         let at = state.readable(query.at)?;
         Ok(self.begin_range_at(&state, query, at))
     }
 
     /// Begins a query at revision `at`, which must be readable.
-    pub fn begin_range_at(
+    pub(crate) fn begin_range_at(
         self: &Arc<Self>,
         state: &StoreState,
         query: RangeQuery,
@@ -177,7 +177,7 @@ impl RangeRead {
     }
 
     /// Takes all steps at once. Only for tests, and for queries that are known to be short.
-    pub fn collect_at_once(self) -> Result<RangeResult, ReadError> {
+    pub(crate) fn collect_at_once(self) -> Result<RangeResult, ReadError> {
         let waited = || Err(ReadError::Failed("an unpaced read did not complete immediately".to_owned()));
         self.collect(&Unpaced).now_or_never().unwrap_or_else(waited)
     }

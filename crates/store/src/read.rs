@@ -14,7 +14,7 @@ use super::types::{HistoryPage, HistoryRow, KeyHistory, KeyValue, KeyVersion, Pa
 use bellwether_base::types::Revision;
 
 impl SharedStore {
-    pub fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<KeyValue>, ReadError> {
+    pub(crate) fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<KeyValue>, ReadError> {
         let (found, view) = {
             let state = self.state.read();
             let at = state.readable(at)?;
@@ -29,7 +29,7 @@ impl SharedStore {
 
     /// Reads the versions of one key before revision `before`, newest first: as many as fit `limit`, but
     /// at least one.
-    pub fn key_history(
+    pub(crate) fn key_history(
         &self,
         key: &[u8],
         before: Option<Revision>,
@@ -77,7 +77,7 @@ impl SharedStore {
 
     /// Reads one page of the history. `oldest` returns the revision since which the reader can have
     /// all changes.
-    pub fn history(
+    pub(crate) fn history(
         &self,
         after: Revision,
         limit: PageLimit,
@@ -112,7 +112,7 @@ impl SharedStore {
 
     /// The value of each key before the revision of its change. `None` if the key did not exist, or
     /// if the old value was replaced at or before the revision that `oldest` returns.
-    pub fn replaced(
+    pub(crate) fn replaced(
         &self,
         rows: &[&HistoryRow],
         oldest: impl FnOnce(&StoreState) -> Revision,

@@ -53,12 +53,12 @@ pub(super) struct Rebuilder {
 }
 
 impl Rebuilder {
-    pub fn begin(old: &Database) -> io::Result<Self> {
+    pub(crate) fn begin(old: &Database) -> io::Result<Self> {
         Ok(Self { database: old.create_replacement()?, next: RowId::default(), copied: RowBytes::default() })
     }
 
     /// Copies some rows. Returns true if no rows are left.
-    pub fn step(&mut self, view: &View) -> io::Result<bool> {
+    pub(crate) fn step(&mut self, view: &View) -> io::Result<bool> {
         let Self { database, next, copied } = self;
         let is_whole = copy_step(view, database, next, copied)?;
         database.sync()?;
@@ -67,7 +67,7 @@ impl Rebuilder {
 
     /// Copies all rows that are left, while another thread syncs those before. Returns false if `may_go_on` has
     /// stopped it.
-    pub fn copy_all(
+    pub(crate) fn copy_all(
         &mut self,
         view: &View,
         workers: &Workers,
@@ -89,7 +89,7 @@ impl Rebuilder {
 
     /// Copies the remaining rows, and replaces the old database. `view` is the newest view of the old
     /// database.
-    pub fn finish(mut self, view: &View) -> io::Result<Database> {
+    pub(crate) fn finish(mut self, view: &View) -> io::Result<Database> {
         while !self.step(view)? {}
         self.database.write(|writer| {
             for (id, lease) in view.all_leases()? {

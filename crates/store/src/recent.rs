@@ -35,7 +35,7 @@ impl Weighter<RowId, Bytes> for Size {
 impl RowCache {
     /// Makes a cache of at most `bytes` bytes. The cache takes no memory until a row is read from
     /// the database.
-    pub fn new(bytes: u64) -> Self {
+    pub(crate) fn new(bytes: u64) -> Self {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes)
             .estimated_items_capacity((bytes / TYPICAL_ROW_BYTES) as usize)
@@ -47,17 +47,17 @@ impl RowCache {
     }
 
     /// The largest size of the cache, in bytes.
-    pub fn capacity(&self) -> u64 {
+    pub(crate) fn capacity(&self) -> u64 {
         self.0.lock().capacity()
     }
 
-    pub fn get(&self, id: RowId) -> Option<Bytes> {
+    pub(crate) fn get(&self, id: RowId) -> Option<Bytes> {
         self.0.lock().get(&id).cloned()
     }
 
     /// Loads these rows into the CPU's cache, as the index does with its histories. [`RowCache::get`]
     /// waits for one row after the other, because its lock and reference counts order all memory accesses.
-    pub fn prefetch(&self, ids: impl Iterator<Item = RowId>) {
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = RowId>) {
         let cache = self.0.lock();
         let rows: Vec<&Bytes> = ids.filter_map(|id| cache.peek(&id)).collect();
         let lines = rows.iter().flat_map(|row| row.iter().step_by(CACHE_LINE_BYTES).take(PREFETCHED_LINES));
@@ -65,12 +65,12 @@ impl RowCache {
     }
 
     /// Adds a row. Other rows may have to leave the cache.
-    pub fn add(&self, id: RowId, row: Bytes) {
+    pub(crate) fn add(&self, id: RowId, row: Bytes) {
         self.0.lock().insert(id, row);
     }
 
     /// Removes a row that was corrupted by fault injection.
-    pub fn remove(&self, id: RowId) {
+    pub(crate) fn remove(&self, id: RowId) {
         self.0.lock().remove(&id);
     }
 }

@@ -28,25 +28,25 @@ pub(super) struct RowId {
 }
 
 impl RowId {
-    pub fn first_of(revision: Revision) -> Self {
+    pub(crate) fn first_of(revision: Revision) -> Self {
         Self { revision, sub: 0 }
     }
 
-    pub fn last_of(revision: Revision) -> Self {
+    pub(crate) fn last_of(revision: Revision) -> Self {
         Self { revision, sub: u32::MAX }
     }
 
-    pub fn from_key((revision, sub): (u64, u32)) -> Self {
+    pub(crate) fn from_key((revision, sub): (u64, u32)) -> Self {
         Self { revision, sub }
     }
 
     /// Decodes the key as redb stores it in a page.
-    pub fn from_stored_key(key: &[u8]) -> Self {
+    pub(crate) fn from_stored_key(key: &[u8]) -> Self {
         let revision = key.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         Self { revision, sub: key.last_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes)) }
     }
 
-    pub fn to_key(self) -> (u64, u32) {
+    pub(crate) fn to_key(self) -> (u64, u32) {
         (self.revision, self.sub)
     }
 }
@@ -68,12 +68,12 @@ pub(super) struct Row {
 }
 
 impl Row {
-    pub fn tombstone(key: Bytes, previous: RowId, author: SharedAuthor) -> Self {
+    pub(crate) fn tombstone(key: Bytes, previous: RowId, author: SharedAuthor) -> Self {
         let (create_revision, version, lease) = (0, 0, 0);
         Self { previous: Some(previous), key, create_revision, version, lease, value: Bytes::new(), author }
     }
 
-    pub fn as_ref(&self) -> RowRef<'_> {
+    pub(crate) fn as_ref(&self) -> RowRef<'_> {
         RowRef {
             previous: self.previous,
             key: &self.key,
@@ -85,7 +85,7 @@ impl Row {
         }
     }
 
-    pub fn to_key_value(&self, id: RowId) -> KeyValue {
+    pub(crate) fn to_key_value(&self, id: RowId) -> KeyValue {
         KeyValue {
             key: self.key.clone(),
             value: self.value.clone(),
@@ -96,7 +96,7 @@ impl Row {
         }
     }
 
-    pub fn to_change(&self, id: RowId) -> Change {
+    pub(crate) fn to_change(&self, id: RowId) -> Change {
         if self.version == 0 {
             Change::Delete { key: self.key.clone(), revision: id.revision }
         } else {
@@ -104,7 +104,7 @@ impl Row {
         }
     }
 
-    pub fn to_history(&self, id: RowId) -> HistoryRow {
+    pub(crate) fn to_history(&self, id: RowId) -> HistoryRow {
         HistoryRow { change: self.to_change(id), replaced: self.previous, author: self.author.clone() }
     }
 }
@@ -117,7 +117,7 @@ pub(super) enum TailRow {
 }
 
 impl TailRow {
-    pub fn as_ref(&self) -> RowRef<'_> {
+    pub(crate) fn as_ref(&self) -> RowRef<'_> {
         match self {
             Self::Value(row) => Row::as_ref(row),
             Self::Tombstone { key, previous, author } => RowRef {
@@ -132,14 +132,14 @@ impl TailRow {
         }
     }
 
-    pub fn to_key_value(&self, id: RowId) -> KeyValue {
+    pub(crate) fn to_key_value(&self, id: RowId) -> KeyValue {
         match self {
             Self::Value(row) => row.to_key_value(id),
             Self::Tombstone { .. } => self.as_ref().to_key_value(id),
         }
     }
 
-    pub fn to_history(&self, id: RowId) -> HistoryRow {
+    pub(crate) fn to_history(&self, id: RowId) -> HistoryRow {
         match self {
             Self::Value(row) => row.to_history(id),
             Self::Tombstone { key, previous, author } => {
@@ -162,12 +162,12 @@ pub(super) struct RowRef<'a> {
 }
 
 impl<'a> RowRef<'a> {
-    pub fn is_tombstone(&self) -> bool {
+    pub(crate) fn is_tombstone(&self) -> bool {
         self.version == 0
     }
 
     /// Appends the encoding to `out`.
-    pub fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         match self.author {
             Some(Author::User(name)) => {
                 out.extend_from_slice(&BY_USER);
@@ -190,7 +190,7 @@ impl<'a> RowRef<'a> {
         out.extend_from_slice(self.value);
     }
 
-    pub fn decode(encoded: &'a [u8]) -> io::Result<Self> {
+    pub(crate) fn decode(encoded: &'a [u8]) -> io::Result<Self> {
         let (author, mut rest) = split_author(encoded)?;
         let mut number = || decode_varint(&mut rest).map_err(|_| corrupt());
         let previous = RowId { revision: number()?, sub: u32::try_from(number()?).map_err(|_| corrupt())? };
@@ -207,7 +207,7 @@ impl<'a> RowRef<'a> {
     }
 
     /// Copies the row. Key and value share one allocation.
-    pub fn to_key_value(self, id: RowId) -> KeyValue {
+    pub(crate) fn to_key_value(self, id: RowId) -> KeyValue {
         let both = Bytes::from([self.key, self.value].concat());
         KeyValue {
             key: both.slice(..self.key.len()),
@@ -219,7 +219,7 @@ impl<'a> RowRef<'a> {
         }
     }
 
-    pub fn to_row(self) -> Row {
+    pub(crate) fn to_row(self) -> Row {
         Row {
             previous: self.previous,
             key: Bytes::copy_from_slice(self.key),

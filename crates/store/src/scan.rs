@@ -45,7 +45,7 @@ pub(super) enum RowLocation {
 }
 
 impl RowLocation {
-    pub fn at(state: &StoreState, id: RowId) -> Self {
+    pub(crate) fn at(state: &StoreState, id: RowId) -> Self {
         match state.tail.get(id) {
             Some(row) => RowLocation::InTail(row.to_key_value(id)),
             None => RowLocation::InDatabase(id),
@@ -64,7 +64,7 @@ impl RowLocation {
         }
     }
 
-    pub fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
+    pub(crate) fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
         match self {
             _ if keys_only => Ok(self.without_value(view)?.0),
             RowLocation::InTail(kv) => Ok(kv),
@@ -75,7 +75,7 @@ impl RowLocation {
     }
 
     /// The row with an empty value, and the length of its value.
-    pub fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
+    pub(crate) fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
         match self {
             RowLocation::InTail(mut kv) => {
                 let value = std::mem::take(&mut kv.value);
@@ -134,7 +134,7 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Begins a query on the state at revision `at`, which must be readable.
-    pub fn new(state: &StoreState, query: RangeQuery, at: Revision) -> Self {
+    pub(crate) fn new(state: &StoreState, query: RangeQuery, at: Revision) -> Self {
         let known_count = state.is_exactly(at).then(|| state.index.live_in(&query.range));
         let mut scan = Self::begin(query, at, known_count);
 
@@ -179,7 +179,7 @@ impl Scan {
     }
 
     /// A second scan that continues from the same place, or `None` if this scan sorts.
-    pub fn fork(&self) -> Option<Self> {
+    pub(crate) fn fork(&self) -> Option<Self> {
         match self.stage {
             Stage::InOrder => Some(Self {
                 query: self.query.clone(),
@@ -192,16 +192,16 @@ impl Scan {
         }
     }
 
-    pub fn at(&self) -> Revision {
+    pub(crate) fn at(&self) -> Revision {
         self.at
     }
 
     /// Whether [`Scan::search_index`] must run before the next [`Scan::read`].
-    pub fn needs_search(&self) -> bool {
+    pub(crate) fn needs_search(&self) -> bool {
         self.left.is_some() && self.found.is_empty()
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         let is_through = self.left.is_none() && self.found.is_empty();
         match &self.stage {
             Stage::InOrder => is_through,
@@ -211,7 +211,7 @@ impl Scan {
     }
 
     /// Searches the next keys.
-    pub fn search_index(&mut self, state: &StoreState) {
+    pub(crate) fn search_index(&mut self, state: &StoreState) {
         let Some(range) = self.left.take() else { return };
         let expected = self.wanted.min(self.known_count.unwrap_or(usize::MAX)).min(KEYS_PER_LOCK);
         if expected > 1 && !matches!(range, KeyRange::One(_)) {
@@ -252,7 +252,7 @@ impl Scan {
     }
 
     /// Reads some of the rows that were found, and gives `take` the rows that are ready.
-    pub fn read(&mut self, view: &View, take: &mut dyn FnMut(KeyValue)) -> io::Result<()> {
+    pub(crate) fn read(&mut self, view: &View, take: &mut dyn FnMut(KeyValue)) -> io::Result<()> {
         if self.found.len() > 1 && !self.query.keys_only {
             view.recent.prefetch(self.found.iter().take(STEP_ROWS).filter_map(RowLocation::id_in_database));
         }
@@ -281,7 +281,7 @@ impl Scan {
     }
 
     /// Like [`Scan::read`] for a scan that does not sort, but `take` gets the length of each value instead of the value.
-    pub fn measure(&mut self, view: &View, take: &mut dyn FnMut(KeyValue, usize)) -> io::Result<()> {
+    pub(crate) fn measure(&mut self, view: &View, take: &mut dyn FnMut(KeyValue, usize)) -> io::Result<()> {
         assert!(matches!(self.stage, Stage::InOrder), "only a fork is measured");
         self.describes = true;
         while let Some(found) = self.found.pop_front() {
@@ -323,7 +323,7 @@ impl Scan {
 
     /// Returns no more rows, even if there are some. The scan only counts the remaining keys, if
     /// necessary.
-    pub fn only_count(&mut self) {
+    pub(crate) fn only_count(&mut self) {
         self.cut = true;
         self.wanted = 0;
         self.found.clear();
@@ -340,12 +340,12 @@ impl Scan {
     }
 
     /// The number of keys in the range. Correct only after the scan has ended.
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.known_count.unwrap_or(self.seen)
     }
 
     /// Whether the limit left out any rows. Correct only after the scan has ended.
-    pub fn more(&self) -> bool {
+    pub(crate) fn more(&self) -> bool {
         let plain = self.query.bounds == RevisionBounds::default();
         let limit = if self.query.limit == 0 { usize::MAX } else { self.query.limit };
         !self.query.count_only && (self.cut || plain && self.count() > limit)

@@ -50,20 +50,20 @@ impl Signal {
 }
 
 impl Schedule {
-    pub fn flush_soon(&self) {
+    pub(crate) fn flush_soon(&self) {
         self.soon.set();
     }
 
-    pub fn flush_later(&self) {
+    pub(crate) fn flush_later(&self) {
         self.later.set();
     }
 
-    pub fn skip_pause(&self) {
+    pub(crate) fn skip_pause(&self) {
         self.behind.notify_one();
     }
 
     /// The worker calls this before it looks at the tail, so that each later change sets a signal again.
-    pub fn begin_flush(&self) {
+    pub(crate) fn begin_flush(&self) {
         self.soon.is_set.store(false, Ordering::Release);
         self.later.is_set.store(false, Ordering::Release);
     }
@@ -72,7 +72,7 @@ impl Schedule {
 impl StoreState {
     /// Whether the tail is long, or has an entry that takes effect with its flush: a comparison, a compaction, or a new
     /// format, on which older versions must not start.
-    pub fn needs_flush_soon(&self) -> bool {
+    pub(crate) fn needs_flush_soon(&self) -> bool {
         let meta = &self.view.meta;
         self.tail.bytes() >= FLUSH_SOON_BYTES
             || self.tail.has_mark()

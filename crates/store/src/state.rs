@@ -56,19 +56,19 @@ pub(super) struct StoreState {
 
 impl StoreState {
     /// Whether the newest versions of all keys are those at this revision.
-    pub fn is_exactly(&self, at: Revision) -> bool {
+    pub(crate) fn is_exactly(&self, at: Revision) -> bool {
         self.revision == at
     }
 
     /// Resolves the revision that a reader asks for. Fails if that revision cannot be
     /// read.
-    pub fn readable(&self, at: Option<Revision>) -> Result<Revision, ReadError> {
+    pub(crate) fn readable(&self, at: Option<Revision>) -> Result<Revision, ReadError> {
         self.check_readable(at, self.visible)?;
         Ok(at.unwrap_or(self.visible))
     }
 
     /// Fails if `at` cannot be read while the newest revision is `current`.
-    pub fn check_readable(&self, at: Option<Revision>, current: Revision) -> Result<(), ReadError> {
+    pub(crate) fn check_readable(&self, at: Option<Revision>, current: Revision) -> Result<(), ReadError> {
         match at {
             Some(at) if at > current => Err(ReadError::Future { current }),
             Some(at) if at < self.compacted => Err(ReadError::Compacted { oldest: self.compacted }),
@@ -77,12 +77,12 @@ impl StoreState {
     }
 
     /// Reads a row that the index names.
-    pub fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
+    pub(crate) fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
         read_row(&self.tail, &self.view, id)
     }
 
     /// Fails if a log entry comes out of order or for the second time.
-    pub fn check_order(&self, at: LogId) -> io::Result<()> {
+    pub(crate) fn check_order(&self, at: LogId) -> io::Result<()> {
         match self.applied.last {
             Some(last) if at.index <= last.index => {
                 Err(io::Error::other(format!("entry {at} is applied out of order, after entry {last}")))
@@ -92,7 +92,7 @@ impl StoreState {
     }
 
     /// Ends a log entry. Readers see its changes from now on.
-    pub fn end_entry(&mut self, at: LogId) {
+    pub(crate) fn end_entry(&mut self, at: LogId) {
         debug_assert!(self.visible <= self.revision, "entry {at} has taken the revision back");
         debug_assert!(self.compacted <= self.revision, "entry {at} has compacted the future");
         self.applied.last = Some(at);
@@ -150,7 +150,7 @@ pub(super) struct SharedStore {
 }
 
 impl SharedStore {
-    pub fn new(
+    pub(crate) fn new(
         state: StoreState,
         disk: Arc<dyn Disk>,
         corruption: CorruptionFlag,
@@ -177,7 +177,7 @@ impl SharedStore {
         }
     }
 
-    pub fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         match self.failed.get() {
             None => Ok(()),
             Some((kind, why)) => Err(io::Error::new(*kind, why.clone())),
@@ -185,7 +185,7 @@ impl SharedStore {
     }
 
     /// Remembers a fatal error and returns it. Only the first error is kept.
-    pub fn fail(&self, error: io::Error) -> io::Error {
+    pub(crate) fn fail(&self, error: io::Error) -> io::Error {
         let is_first = self.failed.set((error.kind(), format!("the store failed: {error}"))).is_ok();
         if is_first && error.kind() != fenced_disk::CLOSED {
             tracing::error!(%error, "the store failed and accepts no more entries");
@@ -193,17 +193,17 @@ impl SharedStore {
         self.check().err().unwrap_or(error)
     }
 
-    pub fn set_log_durable(&self, index: LogIndex) {
+    pub(crate) fn set_log_durable(&self, index: LogIndex) {
         self.log_durable_end.store(index.saturating_add(1), Ordering::Release);
     }
 
     /// The last log entry that the database may hold.
-    pub fn log_durable(&self) -> Option<LogIndex> {
+    pub(crate) fn log_durable(&self) -> Option<LogIndex> {
         self.log_durable_end.load(Ordering::Acquire).checked_sub(1)
     }
 
     /// How far a sweep may go now, or `None` if there is nothing to sweep.
-    pub fn sweep_goal(&self, meta: &Meta) -> Option<Revision> {
+    pub(crate) fn sweep_goal(&self, meta: &Meta) -> Option<Revision> {
         if !meta.needs_sweep() {
             return None;
         }

@@ -70,17 +70,17 @@ pub(super) type Swept = (Bytes, RowId);
 
 impl Sweep {
     /// The progress after a complete pass over a database without replaced rows.
-    pub fn nothing_left(compacted: Revision) -> Self {
+    pub(crate) fn nothing_left(compacted: Revision) -> Self {
         Self { began: RowId::default(), reached: RowId::last_of(compacted), goal: compacted }
     }
 
     /// Whether there are rows left to look at.
-    pub fn is_behind(&self, compacted: Revision) -> bool {
+    pub(crate) fn is_behind(&self, compacted: Revision) -> bool {
         self.reached < RowId::last_of(compacted)
     }
 
     /// Whether the sweep has removed the value in row `version`, which row `next` replaced.
-    pub fn has_removed(&self, version: RowId, next: RowId) -> bool {
+    pub(crate) fn has_removed(&self, version: RowId, next: RowId) -> bool {
         let was_looked_at = (self.began..=self.reached).contains(&version);
         next <= self.reached || was_looked_at && next.revision <= self.goal
     }

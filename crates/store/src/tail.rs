@@ -63,54 +63,54 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    pub fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         self.rows
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub fn note_change(&mut self, index: LogIndex) {
+    pub(crate) fn note_change(&mut self, index: LogIndex) {
         self.last_change = index;
     }
 
     /// Whether it has any entry that is worth a flush.
-    pub fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         self.entries.front().is_some_and(|oldest| oldest.is_upto(self.last_change))
     }
 
     /// The size of the changes alone. Ticks of the lease clock and renewals add nothing, however many gather.
-    pub fn change_bytes(&self) -> u64 {
+    pub(crate) fn change_bytes(&self) -> u64 {
         self.bytes - self.overhead_bytes
     }
 
     /// The size for which writes may have to wait. Tombstones do not count: there is at most one for each
     /// value, and one large delete would hold up all writes until the database has it.
-    pub fn backlog_bytes(&self) -> u64 {
+    pub(crate) fn backlog_bytes(&self) -> u64 {
         self.bytes - self.tombstone_bytes
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub fn has_mark(&self) -> bool {
+    pub(crate) fn has_mark(&self) -> bool {
         self.marks > 0
     }
 
     /// Reserves memory for the rows of an entry with this many commands.
-    pub fn begin_entry(&mut self, commands: usize) {
+    pub(crate) fn begin_entry(&mut self, commands: usize) {
         self.open.reserve_exact(commands);
     }
 
     /// Reserves memory for many rows at once. Otherwise the rows are moved each time the memory
     /// grows.
-    pub fn reserve(&mut self, rows: usize) {
+    pub(crate) fn reserve(&mut self, rows: usize) {
         self.open.reserve(rows);
     }
 
-    pub fn push(&mut self, id: RowId, row: TailRow) {
+    pub(crate) fn push(&mut self, id: RowId, row: TailRow) {
         let RowRef { key, value, .. } = row.as_ref();
         let bytes = ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
         self.open_bytes += bytes;
@@ -121,17 +121,17 @@ impl Tail {
     }
 
     /// Marks the current entry, so that the nodes compare their states right after it.
-    pub fn mark(&mut self, proposer: MemberId) {
+    pub(crate) fn mark(&mut self, proposer: MemberId) {
         self.open_mark = Some(proposer);
     }
 
     /// The size of the rows of the current entry.
-    pub fn open_bytes(&self) -> u64 {
+    pub(crate) fn open_bytes(&self) -> u64 {
         self.open_bytes
     }
 
     /// Ends a log entry. All rows since the previous entry belong to it, and the mark.
-    pub fn end_entry(&mut self, entry: TailEntry) {
+    pub(crate) fn end_entry(&mut self, entry: TailEntry) {
         let rows = std::mem::take(&mut self.open);
         let response_bytes =
             entry.responses.added.iter().map(|(_, response)| response.len() as u64).sum::<u64>();
@@ -146,7 +146,7 @@ impl Tail {
         self.entries.push_back(Arc::new(TailEntry { rows, mark, bytes, tombstone_bytes, ..entry }));
     }
 
-    pub fn get(&self, id: RowId) -> Option<&TailRow> {
+    pub(crate) fn get(&self, id: RowId) -> Option<&TailRow> {
         // The first entry that reached the row's revision is the entry that made the row.
         let place = self.entries.partition_point(|entry| entry.revision < id.revision);
         let rows = self.entries.get(place).map_or(&self.open, |entry| &entry.rows);
@@ -155,7 +155,7 @@ impl Tail {
     }
 
     /// The rows of whole entries before `end`, newest first.
-    pub fn rows_before(&self, end: RowId) -> impl Iterator<Item = &(RowId, TailRow)> {
+    pub(crate) fn rows_before(&self, end: RowId) -> impl Iterator<Item = &(RowId, TailRow)> {
         let entries = self.entries.partition_point(|entry| entry.revision < end.revision) + 1;
         let newest_first = self.entries.range(..entries.min(self.entries.len())).rev();
         newest_first
@@ -163,7 +163,7 @@ impl Tail {
     }
 
     /// The stored response with this number.
-    pub fn response(&self, number: u64) -> Option<&Bytes> {
+    pub(crate) fn response(&self, number: u64) -> Option<&Bytes> {
         let place = self.entries.partition_point(|entry| entry.responses.next <= number);
         let added = &self.entries.get(place)?.responses.added;
         let place = added.binary_search_by_key(&number, |(number, _)| *number).ok()?;
@@ -172,7 +172,7 @@ impl Tail {
 
     /// The oldest entries with rows after revision `after`, and whether more entries follow. The
     /// result ends with the entry that exceeds `limit` rows. 0 means no limit.
-    pub fn entries_after(&self, after: Revision, limit: usize) -> (Vec<Arc<TailEntry>>, bool) {
+    pub(crate) fn entries_after(&self, after: Revision, limit: usize) -> (Vec<Arc<TailEntry>>, bool) {
         let start = self.entries.partition_point(|entry| entry.revision <= after);
         let mut left = self.entries.range(start..);
         let (mut some, mut rows) = (Vec::new(), 0);
@@ -184,13 +184,13 @@ impl Tail {
         (some, left.len() > 0)
     }
 
-    pub fn entries(&self) -> Vec<Arc<TailEntry>> {
+    pub(crate) fn entries(&self) -> Vec<Arc<TailEntry>> {
         self.entries.iter().cloned().collect()
     }
 
     /// The oldest entries, up to and including `index`. The result ends earlier with the first
     /// entry that has a mark, or with the entry that reaches `max_bytes`.
-    pub fn entries_upto(&self, index: LogIndex, max_bytes: u64) -> Vec<Arc<TailEntry>> {
+    pub(crate) fn entries_upto(&self, index: LogIndex, max_bytes: u64) -> Vec<Arc<TailEntry>> {
         let (mut ended, mut bytes) = (false, 0);
         let upto = self.entries.iter().take_while(|entry| {
             let after_end = ended;
@@ -204,7 +204,7 @@ impl Tail {
     /// Removes the first `count` entries. Drop the returned entries without holding a lock, because
     /// it takes time to free many values.
     #[must_use]
-    pub fn drop_first(&mut self, count: usize) -> VecDeque<Arc<TailEntry>> {
+    pub(crate) fn drop_first(&mut self, count: usize) -> VecDeque<Arc<TailEntry>> {
         let kept = self.entries.split_off(count);
         let dropped = std::mem::replace(&mut self.entries, kept);
         self.rows -= dropped.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
@@ -218,7 +218,7 @@ impl Tail {
 
 impl TailEntry {
     /// The entry's rows with a revision above `after`.
-    pub fn rows_after(&self, after: Revision) -> &[(RowId, TailRow)] {
+    pub(crate) fn rows_after(&self, after: Revision) -> &[(RowId, TailRow)] {
         let start = self.rows.partition_point(|(id, _)| id.revision <= after);
         self.rows.get(start..).unwrap_or_default()
     }

@@ -138,7 +138,7 @@ impl StoreState {
 
 impl Applier<'_> {
     /// Chooses the branches on the current state.
-    pub fn plan<'a>(&mut self, txn: &'a Txn) -> io::Result<Result<Plan<'a>, Refusal>> {
+    pub(crate) fn plan<'a>(&mut self, txn: &'a Txn) -> io::Result<Result<Plan<'a>, Refusal>> {
         Plan::new(txn, &mut |compare| self.holds(compare))
     }
 
@@ -158,7 +158,7 @@ impl Applier<'_> {
     }
 
     /// The reason why the plan is impossible, from the first operation that is.
-    pub fn refusal(&self, plan: &Plan<'_>) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, plan: &Plan<'_>) -> Option<Refusal> {
         plan.operations.iter().find_map(|operation| match operation {
             PlannedOperation::Range(query) => {
                 let unreadable = self.check_readable(query.at, self.revision).err();
@@ -171,7 +171,7 @@ impl Applier<'_> {
     }
 
     /// Executes a plan for which [`Applier::refusal`] found no reason.
-    pub fn execute(&mut self, plan: &Plan<'_>, builder: &mut RevisionBuilder) -> io::Result<Reply> {
+    pub(crate) fn execute(&mut self, plan: &Plan<'_>, builder: &mut RevisionBuilder) -> io::Result<Reply> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
             let reply = match operation {
@@ -228,7 +228,7 @@ struct TxnRead<'a, P> {
 
 impl SharedStore {
     /// Executes a transaction that only reads, on one state of the store.
-    pub async fn read_txn(self: &Arc<Self>, txn: &Txn, pace: &impl Pace) -> Result<Reply, ReadError> {
+    pub(crate) async fn read_txn(self: &Arc<Self>, txn: &Txn, pace: &impl Pace) -> Result<Reply, ReadError> {
         let read = {
             let state = self.state.read();
             let (at, compacted) = (state.visible, state.compacted);

@@ -60,7 +60,7 @@ fn checksum_mismatch(page: usize) -> io::Error {
 
 impl VerifiedFile {
     /// Trusts the first read of each page. So the file must be new, or its first reader must be `check`.
-    pub fn new(file: Arc<dyn File>) -> Self {
+    pub(crate) fn new(file: Arc<dyn File>) -> Self {
         Self {
             file,
             checksums: RwLock::default(),
@@ -85,7 +85,7 @@ impl VerifiedFile {
 
     /// Verifies some pages from number `from` on, as the disk has them. Returns the pages that it has read, or
     /// `None` at the end of the file. They may include free pages, because only redb knows which are in use.
-    pub fn scrub(&self, from: usize) -> io::Result<Option<Range<usize>>> {
+    pub(crate) fn scrub(&self, from: usize) -> io::Result<Option<Range<usize>>> {
         if from == 0 {
             self.file.forget_cached(0, PAGE_BYTES as u64);
             return self.verify_header().map(|()| Some(0..1));
@@ -98,7 +98,7 @@ impl VerifiedFile {
     }
 
     /// Fails unless the file has the header that redb last wrote. redb itself never reads it again.
-    pub fn verify_header(&self) -> io::Result<()> {
+    pub(crate) fn verify_header(&self) -> io::Result<()> {
         let header = self.header.lock();
         let mut found = vec![0; header.len()];
         self.file.read_at(0, &mut found)?;
@@ -106,7 +106,7 @@ impl VerifiedFile {
     }
 
     /// Fails unless the file has the first page of redb's last write.
-    pub fn verify_newest_page(&self) -> io::Result<()> {
+    pub(crate) fn verify_newest_page(&self) -> io::Result<()> {
         let _unchanging = self.header.lock();
         let page = self.newest_page.load(Ordering::Relaxed);
         // No page was written yet, its write has failed, or the file has become shorter.
@@ -118,7 +118,7 @@ impl VerifiedFile {
 
     /// Punches holes into pages that were free at the last commit. Returns false, and changes nothing, if redb has
     /// written since then, because it may have used some of them.
-    pub fn release(&self, free: &[Range<u64>]) -> io::Result<bool> {
+    pub(crate) fn release(&self, free: &[Range<u64>]) -> io::Result<bool> {
         let _changing = self.header.lock();
         if self.is_ahead_of_header.load(Ordering::Relaxed) {
             return Ok(false);

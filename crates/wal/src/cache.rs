@@ -21,11 +21,11 @@ fn cost(entry: &Entry) -> usize {
 }
 
 impl Cache {
-    pub fn new(max_bytes: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         Self { entries: VecDeque::new(), bytes: 0, max_bytes }
     }
 
-    pub fn push(&mut self, entry: Entry) {
+    pub(crate) fn push(&mut self, entry: Entry) {
         self.bytes += cost(&entry);
         self.entries.push_back(entry);
     }
@@ -34,25 +34,25 @@ impl Cache {
         self.entries.front().map(|entry| entry.id.index)
     }
 
-    pub fn get(&self, index: LogIndex) -> Option<&Entry> {
+    pub(crate) fn get(&self, index: LogIndex) -> Option<&Entry> {
         self.entries.get(usize::try_from(index.checked_sub(self.first()?)?).ok()?)
     }
 
     /// Removes the entries from index `end` on.
-    pub fn truncate(&mut self, end: LogIndex) {
+    pub(crate) fn truncate(&mut self, end: LogIndex) {
         while let Some(entry) = self.entries.pop_back_if(|entry| entry.id.index >= end) {
             self.bytes -= cost(&entry);
         }
     }
 
-    pub fn purge(&mut self, upto: LogIndex) {
+    pub(crate) fn purge(&mut self, upto: LogIndex) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.id.index <= upto) {
             self.bytes -= cost(&entry);
         }
     }
 
     /// Drops the oldest entries while the cache is too large. Entries that are not on disk yet are kept.
-    pub fn evict(&mut self, on_disk: impl Fn(LogIndex) -> bool) {
+    pub(crate) fn evict(&mut self, on_disk: impl Fn(LogIndex) -> bool) {
         while self.bytes > self.max_bytes {
             let Some(entry) = self.entries.pop_front_if(|entry| on_disk(entry.id.index)) else { break };
             self.bytes -= cost(&entry);

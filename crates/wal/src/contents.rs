@@ -39,48 +39,48 @@ pub(super) struct Contents {
 
 impl Contents {
     /// The contents at the beginning of the oldest segment, which starts with `checkpoint`.
-    pub fn from_checkpoint(checkpoint: &Checkpoint) -> Self {
+    pub(crate) fn from_checkpoint(checkpoint: &Checkpoint) -> Self {
         let Checkpoint { vote, purged, committed, last } = *checkpoint;
         Self { vote, purged, committed, floor: last, ..Self::default() }
     }
 
-    pub fn checkpoint(&self) -> Checkpoint {
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
         Checkpoint { vote: self.vote, purged: self.purged, committed: self.committed, last: self.last_id() }
     }
 
-    pub fn vote(&self) -> Option<Vote> {
+    pub(crate) fn vote(&self) -> Option<Vote> {
         self.vote
     }
 
-    pub fn purged(&self) -> Option<LogId> {
+    pub(crate) fn purged(&self) -> Option<LogId> {
         self.purged
     }
 
-    pub fn committed(&self) -> Option<LogId> {
+    pub(crate) fn committed(&self) -> Option<LogId> {
         self.committed
     }
 
-    pub fn last_id(&self) -> Option<LogId> {
+    pub(crate) fn last_id(&self) -> Option<LogId> {
         let slot = self.slots.back();
         slot.map(|slot| LogId { term: slot.term, index: self.end() - 1 }).or(self.floor)
     }
 
     /// The index of the first entry that the log holds.
-    pub fn first(&self) -> LogIndex {
+    pub(crate) fn first(&self) -> LogIndex {
         self.first
     }
 
     /// The index after the last entry that the log holds.
-    pub fn end(&self) -> LogIndex {
+    pub(crate) fn end(&self) -> LogIndex {
         self.first + self.slots.len() as u64
     }
 
-    pub fn slot(&self, index: LogIndex) -> Option<&Slot> {
+    pub(crate) fn slot(&self, index: LogIndex) -> Option<&Slot> {
         self.slots.get(usize::try_from(index.checked_sub(self.first)?).ok()?)
     }
 
     /// The last entry whose frame comes before `frame`.
-    pub fn last_before_frame(&self, frame: u64) -> Option<LogId> {
+    pub(crate) fn last_before_frame(&self, frame: u64) -> Option<LogId> {
         if self.slots.back().is_some_and(|slot| slot.frame < frame) {
             return self.last_id();
         }
@@ -90,17 +90,17 @@ impl Contents {
     }
 
     /// The oldest frame that still holds an entry.
-    pub fn first_frame(&self) -> Option<u64> {
+    pub(crate) fn first_frame(&self) -> Option<u64> {
         self.slots.front().map(|slot| slot.frame)
     }
 
-    pub fn set_vote(&mut self, vote: Vote) {
+    pub(crate) fn set_vote(&mut self, vote: Vote) {
         self.vote = Some(vote);
     }
 
     /// Returns false and changes nothing if the log does not hold `committed`. An entry of another
     /// term at the same index may never have been committed.
-    pub fn set_committed(&mut self, committed: Option<LogId>) -> bool {
+    pub(crate) fn set_committed(&mut self, committed: Option<LogId>) -> bool {
         let held = committed.is_none_or(|id| match self.slot(id.index) {
             Some(slot) => slot.term == id.term,
             None => self.floor.is_some_and(|floor| id.index <= floor.index),
@@ -113,7 +113,7 @@ impl Contents {
 
     /// Fails unless the ids follow the last entry and one another. In an empty log without purged
     /// entries, the first id may have any index.
-    pub fn check_consecutive(&self, ids: impl Iterator<Item = LogId>) -> io::Result<()> {
+    pub(crate) fn check_consecutive(&self, ids: impl Iterator<Item = LogId>) -> io::Result<()> {
         let mut last = self.last_id();
         for id in ids {
             if let Some(last) = last
@@ -127,7 +127,7 @@ impl Contents {
     }
 
     /// Adds an entry. The caller has checked that the entry follows the last one.
-    pub fn push(&mut self, id: LogId, slot: Slot) {
+    pub(crate) fn push(&mut self, id: LogId, slot: Slot) {
         debug_assert!(self.slots.is_empty() || id.index == self.end(), "entry {id} leaves a gap in the log");
         debug_assert!(
             self.slots.back().is_none_or(|last| last.frame <= slot.frame),
@@ -140,7 +140,7 @@ impl Contents {
     }
 
     /// Removes the entries after `last`. Fails if `last` is before the last purged entry.
-    pub fn truncate(&mut self, last: Option<LogId>) -> io::Result<()> {
+    pub(crate) fn truncate(&mut self, last: Option<LogId>) -> io::Result<()> {
         let last = last.or(self.purged);
         if last.map(|id| id.index) < self.purged.map(|id| id.index) {
             return Err(invalid(format!("cannot truncate to {last:?}: purged up to {:?}", self.purged)));
@@ -155,7 +155,7 @@ impl Contents {
         Ok(())
     }
 
-    pub fn purge(&mut self, upto: LogId) {
+    pub(crate) fn purge(&mut self, upto: LogId) {
         if self.purged.is_some_and(|purged| upto.index <= purged.index) {
             return;
         }
@@ -170,7 +170,7 @@ impl Contents {
     }
 
     /// Applies a record that recovery has read from the given frame.
-    pub fn replay(&mut self, record: Record, frame: u64) -> io::Result<()> {
+    pub(crate) fn replay(&mut self, record: Record, frame: u64) -> io::Result<()> {
         match record {
             Record::Entry { id, kind, at, payload_bytes } => {
                 self.check_consecutive(std::iter::once(id))?;
@@ -196,7 +196,7 @@ impl Contents {
 
     /// The first and the last index of entries that are neither held nor purged. Called after the
     /// whole log was read.
-    pub fn missing(&self) -> Option<(LogIndex, LogIndex)> {
+    pub(crate) fn missing(&self) -> Option<(LogIndex, LogIndex)> {
         let needed = self.purged.map_or(0, |id| id.index + 1);
         let floor = self.floor.filter(|floor| floor.index >= needed)?;
         Some((needed, floor.index))

@@ -44,7 +44,7 @@ pub(super) struct Provisional {
 
 impl Flusher {
     /// Writes until no change is pending.
-    pub fn run(&mut self) {
+    pub(crate) fn run(&mut self) {
         loop {
             let work = self.state.lock().take_work();
             let done = match work {

@@ -145,7 +145,7 @@ pub(super) struct Frame<'a> {
 
 impl Frame<'_> {
     /// The number of bytes that the frame takes in the segment.
-    pub fn padded_len(&self) -> usize {
+    pub(crate) fn padded_len(&self) -> usize {
         self.bytes.len().next_multiple_of(FRAME_ALIGN)
     }
 }

@@ -43,7 +43,7 @@ struct PlannedEntry {
 
 impl ReadPlan {
     /// Plans a read. The plan has at least one entry if the log holds the first entry of `range`.
-    pub fn new(state: &LogState, range: Range<LogIndex>, max_bytes: usize) -> io::Result<Self> {
+    pub(crate) fn new(state: &LogState, range: Range<LogIndex>, max_bytes: usize) -> io::Result<Self> {
         let contents = &state.contents;
         let range = range.start.max(contents.first())..range.end.min(contents.end());
         let mut plan = Self::default();
@@ -89,7 +89,7 @@ impl ReadPlan {
         Ok(())
     }
 
-    pub fn read(self) -> io::Result<Vec<Entry>> {
+    pub(crate) fn read(self) -> io::Result<Vec<Entry>> {
         if self.extents.is_empty() {
             return Ok(self.cached);
         }

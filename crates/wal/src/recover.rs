@@ -180,13 +180,18 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
-    pub fn with_purged_entries() -> Self {
+    pub(crate) fn with_purged_entries() -> Self {
         Self { keeps_purged: true, ..Self::default() }
     }
 
     /// Scans one segment, and returns it ready for appends. Only the last segment may have a torn tail. After an
     /// error, the scanner still holds the frames before the corruption, which `salvage` relies on.
-    pub fn scan_segment(&mut self, disk: &dyn Disk, number: u64, is_last: bool) -> io::Result<ActiveSegment> {
+    pub(crate) fn scan_segment(
+        &mut self,
+        disk: &dyn Disk,
+        number: u64,
+        is_last: bool,
+    ) -> io::Result<ActiveSegment> {
         let path = segment_path(number);
         let file = disk.open(&path, false)?;
         let mut window = Window::new(file.clone(), std::mem::take(&mut self.buffer))?;

@@ -67,12 +67,12 @@ pub(super) enum Preallocation {
 
 impl Preallocation {
     /// The preparation that suits frames of about this size.
-    pub fn for_frames_of(bytes: u64) -> Self {
+    pub(crate) fn for_frames_of(bytes: u64) -> Self {
         if bytes >= LARGE_FRAME_BYTES { Self::Allocated } else { Self::Zeroed }
     }
 
     /// Extends an empty file to `bytes` zeros, durably.
-    pub fn prepare(self, file: &dyn File, bytes: u64) -> io::Result<()> {
+    pub(crate) fn prepare(self, file: &dyn File, bytes: u64) -> io::Result<()> {
         match self {
             Self::Zeroed => write_zeros(file, bytes),
             Self::Allocated => match file.allocate(bytes) {
@@ -112,7 +112,7 @@ pub(super) struct ActiveSegment {
 
 impl ActiveSegment {
     /// The average size of the segment's frames.
-    pub fn mean_frame_bytes(&self) -> u64 {
+    pub(crate) fn mean_frame_bytes(&self) -> u64 {
         self.tail / self.frames.max(1)
     }
 
@@ -122,7 +122,7 @@ impl ActiveSegment {
     /// with the tail's block, which is unchanged up to the tail, and zeros fill the last block. A crash
     /// during the write does not harm older bytes, because a disk writes the 512 bytes of a sector completely
     /// or not at all. The kernel relies on the same when it writes a page.
-    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let from = self.tail - self.block.as_slice().len() as u64;
         self.block.extend(bytes);
         let end = self.block.as_slice().len();
@@ -139,7 +139,7 @@ impl ActiveSegment {
 
     /// Moves the tail over bytes that were written without [`ActiveSegment::append`]. The next append then
     /// starts at the tail, not at the start of the tail's block.
-    pub fn skip(&mut self, bytes: u64) {
+    pub(crate) fn skip(&mut self, bytes: u64) {
         self.tail += bytes;
         self.block.keep(0..0);
     }
@@ -176,7 +176,7 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    pub fn read(disk: &dyn Disk) -> io::Result<Self> {
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Self> {
         let mut listing = Self::default();
         for name in disk.list(DIRECTORY)? {
             if let Some(number) = name.strip_suffix(SEGMENT_SUFFIX) {

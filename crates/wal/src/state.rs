@@ -64,15 +64,15 @@ pub(super) struct Frames {
 
 impl Frames {
     /// The number of the next durable frame.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.first + self.locations.len() as u64
     }
 
-    pub fn push(&mut self, location: FrameLocation) {
+    pub(crate) fn push(&mut self, location: FrameLocation) {
         self.locations.push_back(location);
     }
 
-    pub fn get(&self, frame: u64) -> Option<FrameLocation> {
+    pub(crate) fn get(&self, frame: u64) -> Option<FrameLocation> {
         self.locations.get(frame.checked_sub(self.first)? as usize).copied()
     }
 
@@ -91,11 +91,11 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    pub fn new(error: &io::Error) -> Self {
+    pub(crate) fn new(error: &io::Error) -> Self {
         Self { kind: error.kind(), message: format!("the log failed: {error}").into() }
     }
 
-    pub fn to_error(&self) -> io::Error {
+    pub(crate) fn to_error(&self) -> io::Error {
         io::Error::new(self.kind, self.message.to_string())
     }
 }
@@ -123,7 +123,7 @@ pub(super) struct LogState {
 }
 
 impl LogState {
-    pub fn new(
+    pub(crate) fn new(
         contents: Contents,
         frames: Frames,
         segments: BTreeMap<u64, Segment>,
@@ -146,24 +146,24 @@ impl LogState {
         }
     }
 
-    pub fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         self.failure.as_ref().map_or(Ok(()), |failure| Err(failure.to_error()))
     }
 
     /// Whether the worker sleeps because all work is done.
     #[cfg(test)]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.busy_since.is_none()
     }
 
     /// Returns true if the caller must wake the worker. The worker counts as woken from now on.
-    pub fn must_wake(&mut self) -> bool {
+    pub(crate) fn must_wake(&mut self) -> bool {
         let sleeps = self.busy_since.is_none();
         self.busy_since.get_or_insert_with(Instant::now);
         sleeps
     }
 
-    pub fn busy_since(&self) -> Option<Instant> {
+    pub(crate) fn busy_since(&self) -> Option<Instant> {
         self.busy_since
     }
 
@@ -207,7 +207,11 @@ impl LogState {
     }
 
     /// Appends entries. On failure the waiter stays in place.
-    pub fn append(&mut self, entries: &mut Vec<Entry>, waiter: &mut Option<Flushed>) -> io::Result<()> {
+    pub(crate) fn append(
+        &mut self,
+        entries: &mut Vec<Entry>,
+        waiter: &mut Option<Flushed>,
+    ) -> io::Result<()> {
         self.check()?;
         check_sizes(entries)?;
         self.contents.check_consecutive(entries.iter().map(|entry| entry.id))?;
@@ -233,14 +237,14 @@ impl LogState {
         Ok(())
     }
 
-    pub fn save_vote(&mut self, vote: Vote, waiter: Flushed) -> io::Result<()> {
+    pub(crate) fn save_vote(&mut self, vote: Vote, waiter: Flushed) -> io::Result<()> {
         self.check()?;
         self.contents.set_vote(vote);
         self.record(|buffer| format::put_vote(buffer, vote), Some(waiter));
         Ok(())
     }
 
-    pub fn truncate(&mut self, last: Option<LogId>, waiter: Flushed) -> io::Result<()> {
+    pub(crate) fn truncate(&mut self, last: Option<LogId>, waiter: Flushed) -> io::Result<()> {
         self.check()?;
         // Records are stored in the order of the calls, so a committed mark that waits is stored first.
         let position = self.open_batch();
@@ -257,7 +261,7 @@ impl LogState {
         truncated
     }
 
-    pub fn purge(&mut self, upto: LogId) -> io::Result<()> {
+    pub(crate) fn purge(&mut self, upto: LogId) -> io::Result<()> {
         self.check()?;
         let position = self.open_batch();
         self.contents.purge(upto);
@@ -268,7 +272,7 @@ impl LogState {
         Ok(())
     }
 
-    pub fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+    pub(crate) fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.check()?;
         if committed != self.contents.committed() && self.contents.set_committed(committed) {
             self.committed_waits = true;
@@ -278,23 +282,23 @@ impl LogState {
 
     /// Moves the end of the timer for the committed mark. Returns true if the caller must start that timer: a mark
     /// waits, and no timer runs.
-    pub fn begin_linger(&mut self, until: Instant) -> bool {
+    pub(crate) fn begin_linger(&mut self, until: Instant) -> bool {
         self.committed_waits && self.lingers_until.replace(until).is_none()
     }
 
     /// The end of that timer, unless it has passed.
-    pub fn lingers_until(&self) -> Option<Instant> {
+    pub(crate) fn lingers_until(&self) -> Option<Instant> {
         self.lingers_until.filter(|until| *until > Instant::now())
     }
 
     /// Notes that the timer has ended. Returns true if the mark still waits and the worker must be woken.
-    pub fn end_linger(&mut self) -> bool {
+    pub(crate) fn end_linger(&mut self) -> bool {
         self.lingers_until = None;
         self.committed_is_due = self.committed_waits;
         self.committed_is_due && self.must_wake()
     }
 
-    pub fn flush(&mut self, waiter: Flushed) -> io::Result<()> {
+    pub(crate) fn flush(&mut self, waiter: Flushed) -> io::Result<()> {
         self.check()?;
         let position = self.open_batch();
         self.close(position, Some(waiter));
@@ -302,11 +306,11 @@ impl LogState {
     }
 
     /// The frame of an entry that the log holds, unless that frame is on disk.
-    pub fn unwritten_frame(&self, index: LogIndex) -> Option<u64> {
+    pub(crate) fn unwritten_frame(&self, index: LogIndex) -> Option<u64> {
         self.contents.slot(index).map(|slot| slot.frame).filter(|frame| *frame >= self.frames.end())
     }
 
-    pub fn wait_for_frame(&mut self, frame: u64, waiter: Flushed) -> io::Result<()> {
+    pub(crate) fn wait_for_frame(&mut self, frame: u64, waiter: Flushed) -> io::Result<()> {
         self.check()?;
         debug_assert!(
             (self.frames.end()..self.next_frame).contains(&frame),
@@ -324,7 +328,7 @@ impl LogState {
     }
 
     /// The last entry that is on disk.
-    pub fn durable_id(&self) -> Option<LogId> {
+    pub(crate) fn durable_id(&self) -> Option<LogId> {
         self.contents.last_before_frame(self.frames.end())
     }
 
@@ -335,7 +339,7 @@ impl LogState {
     }
 
     /// Returns the worker's next job. After [`Work::Nothing`] the worker sleeps until it is woken.
-    pub fn take_work(&mut self) -> Work {
+    pub(crate) fn take_work(&mut self) -> Work {
         if self.failure.is_none() {
             if let Some(batch) = self.pending.pop_front() {
                 return Work::Batch(batch);
@@ -349,13 +353,17 @@ impl LogState {
         Work::Nothing
     }
 
-    pub fn pending_bytes(&self) -> u64 {
+    pub(crate) fn pending_bytes(&self) -> u64 {
         self.pending.iter().map(|batch| batch.buffer.len() as u64).sum()
     }
 
     /// Notes that a batch is durable, and adds the callbacks that wait for its frame to its waiters. Returns the
     /// segments that can be removed, by their numbers.
-    pub fn finish(&mut self, batch: &mut LogBatch, location: Option<FrameLocation>) -> Vec<(u64, Segment)> {
+    pub(crate) fn finish(
+        &mut self,
+        batch: &mut LogBatch,
+        location: Option<FrameLocation>,
+    ) -> Vec<(u64, Segment)> {
         self.busy_since = Some(Instant::now());
         if batch.buffer.capacity() <= MAX_RECYCLED_BYTES {
             self.recycled = std::mem::take(&mut batch.buffer);
@@ -388,7 +396,7 @@ impl LogState {
     }
 
     /// Ends the log. Returns the callbacks of all changes that will never be written.
-    pub fn fail(&mut self, failure: Failure) -> Vec<Flushed> {
+    pub(crate) fn fail(&mut self, failure: Failure) -> Vec<Flushed> {
         self.failure.get_or_insert(failure);
         let for_frames = self.frame_waiters.drain(..).map(|(_, waiter)| waiter);
         self.pending.drain(..).flat_map(|batch| batch.waiters).chain(for_frames).collect()

@@ -67,7 +67,12 @@ impl From<Flaw> for CertificateError {
 }
 
 /// Checks a certificate at this `depth` of a chain: 0 is the one that was shown, 1 its issuer, and so on.
-pub fn check(certificate: &X509Certificate<'_>, depth: usize, role: Role, now: UnixTime) -> Result<(), Flaw> {
+pub(crate) fn check(
+    certificate: &X509Certificate<'_>,
+    depth: usize,
+    role: Role,
+    now: UnixTime,
+) -> Result<(), Flaw> {
     if !is_well_formed(certificate) {
         return Err(Flaw::Malformed);
     }
@@ -115,7 +120,7 @@ fn check_issuer(certificate: &X509Certificate<'_>, cas_below: usize) -> Result<(
 }
 
 /// Checks the certificate at this `depth` against the others of its chain, which ends with the trusted one.
-pub fn check_in_chain(chain: &[X509Certificate<'_>], depth: usize) -> Result<(), Flaw> {
+pub(crate) fn check_in_chain(chain: &[X509Certificate<'_>], depth: usize) -> Result<(), Flaw> {
     let untrusted = &chain[..chain.len() - 1];
     if untrusted.get(depth).is_some_and(|it| requires_policy(it, depth)) && !share_a_policy(untrusted) {
         return Err(Flaw::UnsupportedExtension);
@@ -158,7 +163,7 @@ fn requires_policy(certificate: &X509Certificate<'_>, depth: usize) -> bool {
     })
 }
 
-pub fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
+pub(crate) fn is_well_formed(certificate: &X509Certificate<'_>) -> bool {
     let is_negative = certificate.raw_serial().first().is_some_and(|first| first & 0x80 != 0);
     let mut names = certificate.subject().iter_attributes().chain(certificate.issuer().iter_attributes());
     let mut seen = BTreeSet::new();
@@ -230,12 +235,12 @@ fn is_known_name(name: &GeneralName<'_>) -> bool {
 }
 
 /// A name in a form that is equal for all its encodings, because a CA may sign its lists with another tool.
-pub fn parts_of(name: &X509Name<'_>) -> BTreeSet<String> {
+pub(crate) fn parts_of(name: &X509Name<'_>) -> BTreeSet<String> {
     name.iter_attributes().filter_map(text_of).map(|part| part.trim().to_lowercase()).collect()
 }
 
 /// The value of one part of a name. `None` if Go cannot read it.
-pub fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+pub(crate) fn text_of(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.attr_value().data;
     let is_valid = match attribute.attr_value().tag() {
         Tag::T61String => return Some(bytes.iter().copied().map(char::from).collect()),

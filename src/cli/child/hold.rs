@@ -14,7 +14,7 @@ use crate::cli::{Exit, Failure};
 
 /// The flags that `lock` and `elect` share.
 #[derive(Debug, clap::Args)]
-pub struct HoldArgs {
+pub(crate) struct HoldArgs {
     /// How long to wait for others and for the cluster, such as 10s, before exiting with 6. With 0s, try once and
     /// do not wait for a holder [default: without a limit]
     #[arg(long, value_name = "TIME", value_parser = endpoints::duration_or_zero)]
@@ -29,12 +29,12 @@ pub struct HoldArgs {
 }
 
 impl HoldArgs {
-    pub fn may_wait(&self) -> bool {
+    pub(crate) fn may_wait(&self) -> bool {
         self.timeout != Some(Duration::ZERO)
     }
 
     /// `--timeout` covers both the wait for the cluster and that for others.
-    pub async fn acquire(
+    pub(crate) async fn acquire(
         &self,
         call: impl AsyncFn(&LockOptions) -> Result<Held, Error>,
     ) -> Result<Held, Error> {
@@ -48,7 +48,7 @@ impl HoldArgs {
 }
 
 /// Waits for a lock, and holds it while the command runs.
-pub async fn run(
+pub(crate) async fn run(
     client: &Client,
     acquire: impl Future<Output = Result<Held, Error>>,
     command: &[OsString],
@@ -71,7 +71,7 @@ pub async fn run(
 }
 
 /// Releases the command's lease, and passes on the command's exit status.
-pub async fn finish(
+pub(crate) async fn finish(
     end: Result<End, Failure>,
     release: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Failure> {

@@ -6,7 +6,7 @@
 //! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
 //! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
 
-pub mod hold;
+pub(crate) mod hold;
 mod signals;
 mod terminal;
 
@@ -26,7 +26,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-pub use self::signals::Signals;
+pub(crate) use self::signals::Signals;
 use self::terminal::Terminal;
 use crate::cli::Failure;
 use crate::cli::ui::output;
@@ -39,7 +39,7 @@ const MIN_GRACE: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A command with its arguments, environment and input.
-pub struct Job<'a> {
+pub(crate) struct Job<'a> {
     pub command: &'a [OsString],
     /// A variable without a value is removed, because it would be inherited from an outer command.
     pub env: Vec<(&'static str, Option<OsString>)>,
@@ -50,13 +50,13 @@ pub struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    pub fn new(command: &'a [OsString], env: Vec<(&'static str, Option<OsString>)>) -> Self {
+    pub(crate) fn new(command: &'a [OsString], env: Vec<(&'static str, Option<OsString>)>) -> Self {
         Self { command, env, input: None, ends_leftovers: false }
     }
 }
 
 /// The way in which a command ended.
-pub enum End {
+pub(crate) enum End {
     /// The command exited by itself, with this exit code.
     Exited(u8),
     /// The command was stopped, for this reason.
@@ -65,7 +65,7 @@ pub enum End {
 
 /// Runs a command to completion. When `stop` returns, the command gets SIGTERM, and its remaining processes get SIGKILL
 /// after `grace`. That comes sooner if its lease has less `time_left`, because another holder may begin then.
-pub async fn run(
+pub(crate) async fn run(
     job: Job<'_>,
     signals: &mut Signals,
     stop: impl Future<Output = Error>,
@@ -107,7 +107,7 @@ pub async fn run(
 }
 
 /// Runs a command that holds no lease. It has failed also if a signal has interrupted it, whatever its exit code.
-pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
+pub(crate) async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
     let program = job.command.first().map(|program| program.to_string_lossy()).unwrap_or_default();
     let end = run(job, signals, std::future::pending(), GRACE, || GRACE).await?;
     match (signals.end(), end) {
@@ -122,7 +122,7 @@ pub async fn run_to_success(job: Job<'_>, signals: &mut Signals) -> Result<(), F
 }
 
 /// Runs a command that holds no lease, and passes on its exit code, even after a signal.
-pub async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
+pub(crate) async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(), Failure> {
     match run(job, signals, std::future::pending(), GRACE, || GRACE).await? {
         End::Exited(0) => Ok(()),
         End::Exited(code) => Err(Failure::passed(code)),

@@ -31,7 +31,7 @@ static IS_NOTICED: AtomicBool = AtomicBool::new(false);
 
 /// The signals to this process. All functions need a runtime.
 #[derive(Default)]
-pub struct Signals {
+pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// The first signal that asked this process to end.
     end: Option<Signal>,
@@ -39,7 +39,7 @@ pub struct Signals {
 
 impl Signals {
     /// Listens for all signals that a user's command would get.
-    pub fn listen() -> Result<Self, Failure> {
+    pub(crate) fn listen() -> Result<Self, Failure> {
         let mut signals = Self::ending()?;
         // To listen for SIGHUP would undo `nohup`, also for the command.
         let wanted = |signal: &Signal| *signal != Signal::HUP || !platform::ignores_hangup();
@@ -48,7 +48,7 @@ impl Signals {
     }
 
     /// Listens for SIGINT and SIGTERM.
-    pub fn ending() -> Result<Self, Failure> {
+    pub(crate) fn ending() -> Result<Self, Failure> {
         static WATCHDOG: Once = Once::new();
         let mut signals = Self::default();
         signals.add(&TERMINATION_SIGNALS)?;
@@ -92,7 +92,7 @@ impl Signals {
     }
 
     /// Waits until this process is asked to end, and returns the signal.
-    pub async fn wait_for_termination(&mut self) -> Signal {
+    pub(crate) async fn wait_for_termination(&mut self) -> Signal {
         loop {
             if let Some(signal) = self.end {
                 return signal;
@@ -104,12 +104,12 @@ impl Signals {
     }
 
     /// Waits until this process is asked to end.
-    pub async fn terminated(&mut self) -> Failure {
+    pub(crate) async fn terminated(&mut self) -> Failure {
         Failure::passed(exit_code(self.wait_for_termination().await.as_raw()))
     }
 
     /// Waits for `work`, or fails when this process is asked to end.
-    pub async fn unless_terminated<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(crate) async fn unless_terminated<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::select! {
             done = work => Ok(done),
             end = self.terminated() => Err(end),
@@ -117,7 +117,7 @@ impl Signals {
     }
 
     /// The failure of a process that was asked to end, if it was.
-    pub fn end(&self) -> Option<Failure> {
+    pub(crate) fn end(&self) -> Option<Failure> {
         Some(Failure::passed(exit_code(self.end?.as_raw())))
     }
 }

@@ -13,7 +13,7 @@ use rustix::process::{Pid, test_kill_process_group};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
 /// The controlling terminal of this process.
-pub struct Terminal {
+pub(crate) struct Terminal {
     file: File,
     /// The modes from before the command had the terminal.
     modes: Option<Termios>,
@@ -21,22 +21,22 @@ pub struct Terminal {
 
 impl Terminal {
     /// Returns `None` in a service or a cron job.
-    pub fn open() -> Option<Self> {
+    pub(crate) fn open() -> Option<Self> {
         Some(Self { file: File::open("/dev/tty").ok()?, modes: None })
     }
 
     /// Whether this process is a whole job of an interactive shell, so that no pipeline or script around it needs the
     /// terminal.
-    pub fn is_exclusive(&self) -> bool {
+    pub(crate) fn is_exclusive(&self) -> bool {
         getpgrp() == getpid() && io::stdin().is_terminal() && io::stdout().is_terminal()
     }
 
-    pub fn belongs_to(&self, group: Pid) -> bool {
+    pub(crate) fn belongs_to(&self, group: Pid) -> bool {
         tcgetpgrp(&self.file) == Ok(group)
     }
 
     /// Returns whether the group has the terminal now. A process in the background has none to lend.
-    pub fn lend(&mut self, group: Pid) -> bool {
+    pub(crate) fn lend(&mut self, group: Pid) -> bool {
         if own_group().is_some_and(|own| self.belongs_to(own)) {
             self.modes = self.modes.take().or_else(|| tcgetattr(&self.file).ok());
             let _ = tcsetpgrp(&self.file, group);
@@ -45,7 +45,7 @@ impl Terminal {
     }
 
     /// Returns whether the group had the terminal.
-    pub fn take_back(&self, group: Pid) -> bool {
+    pub(crate) fn take_back(&self, group: Pid) -> bool {
         // The command may have passed the terminal on to a group that has ended.
         let is_lent = |foreground| foreground == group || test_kill_process_group(foreground).is_err();
         let (true, Some(own)) =
@@ -62,7 +62,7 @@ impl Terminal {
     }
 
     /// Undoes the changes of a command that was killed, such as an echo that is off.
-    pub fn restore_modes(&self) {
+    pub(crate) fn restore_modes(&self) {
         if let Some(modes) = &self.modes {
             let _ = tcsetattr(&self.file, OptionalActions::Now, modes);
         }
@@ -77,6 +77,6 @@ fn own_group() -> Option<Pid> {
 ///
 /// SIGTSTP would only reach our own listener. SIGSTOP would also stop a process without a shell that could continue
 /// it, whereas the kernel ignores SIGTTIN there.
-pub fn suspend() {
+pub(crate) fn suspend() {
     let _ = raise(Signal::SIGTTIN);
 }

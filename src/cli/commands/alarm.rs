@@ -12,7 +12,7 @@ use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output::{self, FormatArgs};
 
 #[derive(Debug, clap::Args)]
-pub struct Alarm {
+pub(crate) struct Alarm {
     #[command(subcommand)]
     action: AlarmAction,
 
@@ -69,7 +69,7 @@ impl ActiveAlarm {
 }
 
 impl Alarm {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let active = list(&client)?;
         if let AlarmAction::List = self.action {

@@ -32,7 +32,7 @@ due. The keys have the names k000000000 and so on. They are not deleted afterwar
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
-pub struct Bench {
+pub(crate) struct Bench {
     /// The operation to measure
     #[arg(value_enum, default_value = "put")]
     workload: Workload,
@@ -135,7 +135,7 @@ impl TargetArgs {
 }
 
 impl Bench {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         self.check()?;
         let outcome = endpoints::run(Call::Read, self.measure())?;
         let text = report::show(&outcome, self.output).map_err(Failure::error)?;

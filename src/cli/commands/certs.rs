@@ -20,7 +20,7 @@ encrypted. In production, use certificates of your own CA.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
-pub struct Certs {
+pub(crate) struct Certs {
     /// The directory for the certificates
     #[arg(default_value = "./certs")]
     dir: PathBuf,
@@ -39,7 +39,7 @@ pub struct Certs {
 }
 
 impl Certs {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         for name in self.nodes.iter().chain(&self.clients) {
             // The name becomes part of a file name.
             MemberName::parse(name).map_err(Failure::usage)?;

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = EXAMPLE, mut_arg("at", |at| at.help(
     "Keep the history from this time or revision on, such as '10 minutes ago' or 42 [default: now]"
 )))]
-pub struct Compact {
+pub(crate) struct Compact {
     #[command(flatten)]
     at: AtArgs,
 
@@ -49,7 +49,7 @@ pub struct Compact {
 }
 
 impl Compact {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if !self.yes && !self.dry_run && !io::stdin().is_terminal() {
             return Err(Failure::usage("a compaction cannot be undone").hint("without a terminal, add --yes"));
         }

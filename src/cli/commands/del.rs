@@ -23,7 +23,7 @@ If a single key does not exist, the exit code is 3.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Del {
+pub(crate) struct Del {
     /// The key. It may contain any text, including `/`
     #[arg(add = complete::keys())]
     key: String,
@@ -57,7 +57,7 @@ pub struct Del {
 }
 
 impl Del {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.dry_run {
             let range = if self.prefix { self.range()? } else { KeyRange::key(&self.key) };

@@ -21,7 +21,7 @@ The exit code is 1 if a finding is serious.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
-pub struct Doctor {
+pub(crate) struct Doctor {
     #[command(flatten)]
     format: FormatArgs,
 
@@ -30,7 +30,7 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let survey = endpoints::run(Call::Read, survey::collect(&client, self.endpoints.are_named()?))?;
         let report = diagnose(&survey, &flags(&self.endpoints));

@@ -23,7 +23,7 @@ const MIN_HISTORY_BYTES: u64 = 10_000;
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("at", |at| at.requires("from")))]
-pub struct Du {
+pub(crate) struct Du {
     /// Show only keys with this prefix, such as app/
     #[arg(default_value = "")]
     prefix: String,
@@ -69,7 +69,7 @@ struct Part {
 }
 
 impl Du {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let usage = match self.from.open(self.at.at, backups::History::Short)? {
             Some(backup) => self.usage_of_backup(
                 &backup.keys(KeyFilter { value: &|_| false, ..KeyFilter::prefix(&self.prefix) })?,

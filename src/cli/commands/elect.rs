@@ -34,7 +34,7 @@ SIGKILL, and the exit code is 1.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Elect {
+pub(crate) struct Elect {
     /// The name of the election. `etcdctl elect elections/NAME` takes part in the same one
     name: String,
 
@@ -65,7 +65,7 @@ pub struct Elect {
 }
 
 impl Elect {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.watch {
             return endpoints::run(

@@ -16,20 +16,20 @@ use bellwether_etcd_api::ETCD_VERSION;
 use bellwether_formats::{self as formats, FileFormat};
 
 /// The name of the program under which it takes the flags of etcd.
-pub const PROGRAM: &str = "etcd";
+pub(crate) const PROGRAM: &str = "etcd";
 /// The proxies that are commands of etcd.
 const PROXIES: [&str; 2] = ["gateway", "grpc-proxy"];
 
 #[derive(Debug, clap::Args)]
 #[command(disable_help_flag = true)]
-pub struct Etcd {
+pub(crate) struct Etcd {
     /// Flags of etcd 3.7, such as --name=a. --help lists them all
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAGS")]
     arguments: Vec<String>,
 }
 
 impl Etcd {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let asks_for =
             |names: &[&str]| self.arguments.iter().any(|argument| names.contains(&argument.as_str()));
         if asks_for(&["-h", "--h", "-help", "--help"]) {

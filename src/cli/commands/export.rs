@@ -39,7 +39,7 @@ from another format, an import keeps them forever. \
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Export {
+pub(crate) struct Export {
     /// Export only keys that begin with this, such as config/. The prefix is stripped from the exported names
     #[arg(default_value = "")]
     prefix: String,
@@ -84,7 +84,7 @@ fn written_format() -> impl TypedValueParser<Value = FileFormat> {
 }
 
 impl Export {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if let Some(file) =
             self.file.as_deref().filter(|it| self.format.is_none() && FileFormat::of(it) == FileFormat::Toml)
         {

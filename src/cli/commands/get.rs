@@ -25,7 +25,7 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Get {
+pub(crate) struct Get {
     /// The key. It may contain any text, including `/`
     #[arg(add = complete::keys())]
     key: String,
@@ -45,7 +45,7 @@ pub struct Get {
 }
 
 impl Get {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let format = self.format.format();
         let wanted = KeyFilter { is_prefix: self.prefix, ..KeyFilter::key(&self.key) };
         let selection = self.read.selection(wanted, format == Format::Raw && !self.prefix);

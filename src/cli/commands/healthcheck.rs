@@ -15,7 +15,7 @@ use crate::cli::local::settings;
 use crate::cli::ui::output;
 
 #[derive(Debug, clap::Args)]
-pub struct Healthcheck {
+pub(crate) struct Healthcheck {
     /// The node's URL, if flags of `serve` choose its port or TLS [default: from the variables and the file that
     /// configure the node]
     #[arg(long, value_name = "URL")]
@@ -23,7 +23,7 @@ pub struct Healthcheck {
 }
 
 impl Healthcheck {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let url = match self.url {
             Some(url) => url,
             None => {

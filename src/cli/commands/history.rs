@@ -35,7 +35,7 @@ removed (-c). With authentication, it names the user who made each change. `bell
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct History {
+pub(crate) struct History {
     /// The key
     #[arg(add = complete::keys())]
     key: String,
@@ -73,7 +73,7 @@ pub struct History {
 }
 
 impl History {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let limit = usize::from(self.limit);
         if self.prefix {
             return self.list_prefix(limit);

@@ -66,7 +66,7 @@ converts them. Other tags than those of the core schema are refused. Aliases and
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Import {
+pub(crate) struct Import {
     /// The file. `-` is standard input. With --etcd, a prefix: only keys that begin with it are copied
     #[arg(default_value = "-")]
     file: PathBuf,
@@ -134,7 +134,7 @@ pub struct Import {
 }
 
 impl Import {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         self.check_delete_scope()?;
         if let Some(etcd) = &self.etcd {
             return endpoints::block_on(self.copy(etcd));

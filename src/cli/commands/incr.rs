@@ -16,7 +16,7 @@ integer.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Incr {
+pub(crate) struct Incr {
     /// The key. If it does not exist, the counter begins at 0
     #[arg(add = complete::keys())]
     key: String,
@@ -33,7 +33,7 @@ pub struct Incr {
 }
 
 impl Incr {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let (client, options) = (self.endpoints.client()?, self.write.options());
         let count = endpoints::request(Call::Write, client.increment(&self.key, self.by, &options))?;
         self.write

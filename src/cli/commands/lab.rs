@@ -28,7 +28,7 @@ use bellwether_lab::workload::Workload;
 const NODES: u16 = 3;
 
 #[derive(Debug, clap::Args)]
-pub struct Lab {
+pub(crate) struct Lab {
     #[command(subcommand)]
     action: LabAction,
 }
@@ -76,7 +76,7 @@ struct PortArg {
 }
 
 impl Lab {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             LabAction::List => {
                 for (number, name) in (1..).zip(lessons::names()) {

@@ -18,7 +18,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, clap::Args)]
-pub struct Leader {
+pub(crate) struct Leader {
     #[command(subcommand)]
     action: LeaderAction,
 
@@ -40,7 +40,7 @@ enum LeaderAction {
 }
 
 impl Leader {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let LeaderAction::Move { to } = self.action;
         let client = self.endpoints.client()?;
         let response: Value = endpoints::request(Call::Write, move_leader(&client, to.as_deref()))?;

@@ -25,7 +25,7 @@ A key with a lease is deleted when the lease ends. `bellwether put --lease ID` a
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Lease {
+pub(crate) struct Lease {
     #[command(subcommand)]
     action: Action,
 
@@ -85,7 +85,7 @@ enum Action {
 }
 
 impl Lease {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let missing = |lease| Failure::new(Exit::NotFound, format!("lease not found: {lease}"));
         let format = self.format;

@@ -38,7 +38,7 @@ The exit code is then 1. The command also ends if this process is killed.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Lock {
+pub(crate) struct Lock {
     /// The name of the lock, without `/`. `etcdctl lock locks/NAME` takes the same one
     #[arg(required_unless_present = "list")]
     name: Option<String>,
@@ -74,7 +74,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let Some(name) = &self.name else { return list(&client, self.format.format()) };
         if self.release {

@@ -8,7 +8,7 @@ use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::output::FormatArgs;
 
 #[derive(Debug, clap::Args)]
-pub struct Login {
+pub(crate) struct Login {
     /// Log out: delete the saved token
     #[arg(long)]
     out: bool,
@@ -21,7 +21,7 @@ pub struct Login {
 }
 
 impl Login {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if self.out {
             let file = Logins::read()?.save(&self.endpoints.urls()?, None)?;
             let text = format!("Logged out: the token was deleted from {}", file.display());

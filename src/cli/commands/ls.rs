@@ -26,7 +26,7 @@ The list is in the order of the keys. --output raw prints only names.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Ls {
+pub(crate) struct Ls {
     /// List only keys that begin with this text, such as config/
     #[arg(default_value = "", add = complete::keys())]
     prefix: String,
@@ -57,7 +57,7 @@ pub struct Ls {
 }
 
 impl Ls {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let keys_only = self.keys_only || self.format.format() == Format::Raw;
         let is_listed = |key: &[u8]| self.recursive || !key[self.prefix.len()..].contains(&b'/');
         let value = &|key: &[u8]| !keys_only && !self.count && is_listed(key);

@@ -15,7 +15,7 @@ use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs};
 
 #[derive(Debug, clap::Args)]
-pub struct Member {
+pub(crate) struct Member {
     #[command(subcommand)]
     action: MemberAction,
 
@@ -113,7 +113,7 @@ impl MembersResponse {
 }
 
 impl Member {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let access = self.endpoints.access()?;
         let client = access.client()?;
         let mut action = self.action;

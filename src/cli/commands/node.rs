@@ -9,7 +9,7 @@ use crate::cli::ui::{complete, output};
 use bellwether_base::env::supervisor::{NodeAction, Request};
 
 #[derive(Debug, clap::Args)]
-pub struct Node {
+pub(crate) struct Node {
     /// The action: kill (-9), stop (finishes requests first), start, restart, pause (freezes the process),
     /// resume, wipe (deletes its data), add (a new member), remove (permanently), list
     #[arg(value_enum)]
@@ -25,7 +25,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if self.name.is_none() && !matches!(self.action, NodeAction::Add | NodeAction::List) {
             return Err(Failure::usage("no node given; name one, such as node-1"));
         }

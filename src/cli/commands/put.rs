@@ -19,7 +19,7 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Put {
+pub(crate) struct Put {
     /// The key. It may contain any text, including `/`
     #[arg(add = complete::keys())]
     key: String,
@@ -52,7 +52,7 @@ pub struct Put {
 }
 
 impl Put {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let value = self.value()?;
         let mut options = self.write.options();

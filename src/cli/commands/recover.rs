@@ -11,7 +11,7 @@ use bellwether_config::Config;
 use bellwether_node::{BackupFile, Survivor};
 
 #[derive(Debug, clap::Args)]
-pub struct Recover {
+pub(crate) struct Recover {
     /// The data directories of all remaining nodes. Stop these nodes first. Nothing in the directories is
     /// changed
     #[arg(required = true, value_name = "DIR")]
@@ -31,7 +31,7 @@ pub struct Recover {
 }
 
 impl Recover {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let config = self.new.config()?;
         endpoints::run(endpoints::Call::Write, self.recover(config))
     }

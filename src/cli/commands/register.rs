@@ -25,7 +25,7 @@ To change the value, use `bellwether put KEY VALUE --ttl keep`. Without that fla
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Register {
+pub(crate) struct Register {
     /// The key. Each process needs one of its own
     key: String,
 
@@ -52,7 +52,7 @@ pub struct Register {
 }
 
 impl Register {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let (client, value) = (self.endpoints.client()?, self.kind.value(self.value.clone().into_bytes())?);
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;

@@ -27,7 +27,7 @@ Nothing is deleted, and nothing happens unless the nodes report a conflict.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLE)]
-pub struct Resolve {
+pub(crate) struct Resolve {
     /// The name of a node whose data the cluster continues with, as `bellwether doctor` prints it
     #[arg(long, value_name = "NODE")]
     keep: String,
@@ -51,7 +51,7 @@ struct Node {
 }
 
 impl Resolve {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let (nodes, failures) = endpoints::run(Call::Read, fetch_all_facts(&client))?;
         let conflict = self.conflict(&nodes)?;

@@ -50,7 +50,7 @@ transaction (from a backup, 100 or 512 KiB), and the preview says if there are m
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Revert {
+pub(crate) struct Revert {
     /// The key
     #[arg(add = complete::keys())]
     key: String,
@@ -125,7 +125,7 @@ fn newest() -> ReadOptions {
 }
 
 impl Revert {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if self.prefix {
             return self.revert_prefix();
         }

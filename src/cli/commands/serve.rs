@@ -8,13 +8,13 @@ use bellwether_etcd::flags::parsed;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Sizes and times accept units, such as 8GiB or 7d. -h prints a shorter list.")]
-pub struct Serve {
+pub(crate) struct Serve {
     #[command(flatten)]
     start: Start,
 }
 
 impl Serve {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let names = env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
         self.start.run(warning_about(names).into_iter().collect())
     }

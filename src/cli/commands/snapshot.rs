@@ -36,7 +36,7 @@ const COMPRESSED: &str = "zst";
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     #[command(subcommand)]
     action: SnapshotAction,
 }
@@ -132,7 +132,7 @@ struct RestoreFile {
 }
 
 impl Snapshot {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             SnapshotAction::Save(save) => save.run(),
             SnapshotAction::Status { file, check, format } => {

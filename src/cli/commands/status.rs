@@ -32,7 +32,7 @@ const PROTECTED: &str = "authentication is off, so this node refuses";
 const READY_REPLICA: &str = "ok, as a read replica";
 
 #[derive(Debug, clap::Args)]
-pub struct Status {
+pub(crate) struct Status {
     /// Fail if a node that responds is not ready
     #[arg(long)]
     ready: bool,
@@ -72,7 +72,7 @@ struct Health {
 }
 
 impl Status {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         if self.watch {
             return endpoints::block_on(live::watch(&client));

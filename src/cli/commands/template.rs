@@ -53,7 +53,7 @@ then runs the command again, even if the file stays the same.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Template {
+pub(crate) struct Template {
     /// The file with the template
     template: PathBuf,
 
@@ -89,7 +89,7 @@ pub struct Template {
 }
 
 impl Template {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         if self.debounce.is_set() && !self.watch {
             return Err(Failure::usage("--debounce needs --watch"));
         }

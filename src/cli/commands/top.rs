@@ -21,7 +21,7 @@ use crate::cli::ui::output::FormatArgs;
 const ROWS: usize = 10;
 
 #[derive(Debug, clap::Args)]
-pub struct Top {
+pub(crate) struct Top {
     #[command(flatten)]
     format: FormatArgs,
 
@@ -95,7 +95,7 @@ struct Report {
 }
 
 impl Top {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let report = endpoints::run(Call::Read, collect(&client))?;
         if self.format.format().is_json() { output::json(&report) } else { output::print(report.tables()) }

@@ -36,7 +36,7 @@ A file can have everything that POST /v1/txn takes, also keys that contain `=`:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Txn {
+pub(crate) struct Txn {
     /// A file with the transaction in JSON; `-` is standard input
     file: Option<PathBuf>,
 
@@ -157,7 +157,7 @@ impl FromArgMatches for Parts {
 }
 
 impl Txn {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let text = self.text()?;
         // The text is JSON by now, so only the cause of the error applies.

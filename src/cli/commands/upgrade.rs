@@ -15,7 +15,7 @@ use crate::cli::ui::output::{self, FormatArgs};
 const OLDER_CLUSTER: &str = "the cluster runs an older version than this command";
 
 #[derive(Debug, clap::Args)]
-pub struct Upgrade {
+pub(crate) struct Upgrade {
     #[command(subcommand)]
     action: UpgradeAction,
 
@@ -35,7 +35,7 @@ enum UpgradeAction {
 }
 
 impl Upgrade {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let format = match self.action {
             UpgradeAction::Status => endpoints::run(Call::Read, format(&client))?.0,

@@ -21,7 +21,7 @@ use bellwether_node::session::ops::KeyRange;
 
 /// Turn authentication on or off
 #[derive(Debug, clap::Args)]
-pub struct Auth {
+pub(crate) struct Auth {
     #[command(subcommand)]
     action: AuthAction,
 
@@ -45,7 +45,7 @@ enum AuthAction {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct User {
+pub(crate) struct User {
     #[command(subcommand)]
     action: UserAction,
 
@@ -101,7 +101,7 @@ enum UserAction {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Role {
+pub(crate) struct Role {
     #[command(subcommand)]
     action: RoleAction,
 
@@ -266,7 +266,7 @@ fn warn_of_colon(user: &str) {
 }
 
 impl Auth {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
             AuthAction::Enable => enable(client, format),
@@ -294,7 +294,7 @@ impl Auth {
 }
 
 impl User {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
             UserAction::List => print_all(&call(client, "user/list", &json!({}))?, "users", format)?,
@@ -385,7 +385,7 @@ impl Permission {
 }
 
 impl Role {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let (client, format) = (&self.endpoints.client()?, self.format);
         match self.action {
             RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles", format)?,

@@ -36,7 +36,7 @@ the variables have the last change, and standard input has all of them, one in e
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Watch {
+pub(crate) struct Watch {
     /// The key. If it ends with `/`, all keys below it. If it is empty, all keys
     #[arg(add = complete::keys())]
     key: String,
@@ -71,7 +71,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         endpoints::block_on(async {
             let (mut signals, mut resume) = (Signals::listen()?, None);

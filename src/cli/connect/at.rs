@@ -12,7 +12,7 @@ use crate::cli::Failure;
 use crate::cli::ui::output;
 
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct AtArgs {
+pub(crate) struct AtArgs {
     /// The state at this time or revision, such as '10 minutes ago', '2026-01-31 14:30' (local time),
     /// 2026-01-31T13:30:00Z or 42
     #[arg(long, value_name = "TIME|REVISION", value_parser = parse)]
@@ -37,7 +37,7 @@ fn parse(text: &str) -> Result<At, String> {
 
 impl AtArgs {
     /// Returns the options that read this state.
-    pub async fn apply(self, client: &Client, options: ReadOptions) -> Result<ReadOptions, Failure> {
+    pub(crate) async fn apply(self, client: &Client, options: ReadOptions) -> Result<ReadOptions, Failure> {
         match self.at {
             None => Ok(options),
             // As with --revision, this needs no quorum.
@@ -52,7 +52,7 @@ impl AtArgs {
 }
 
 /// Finds the revision, and tells the user, who can then see a mistake such as a wrong time zone.
-pub async fn find(client: &Client, at: At, timeout: Duration) -> Result<u64, Failure> {
+pub(crate) async fn find(client: &Client, at: At, timeout: Duration) -> Result<u64, Failure> {
     let Moment { revision, time, earliest_revision, .. } =
         client.revision_at(&at.to_string(), timeout).await?;
     let asked = (!matches!(at, At::Revision(_))).then(|| at.to_string());

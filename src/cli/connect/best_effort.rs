@@ -21,7 +21,7 @@ async fn read<T, E>(call: impl Future<Output = Result<T, E>>) -> Option<T> {
 }
 
 /// The key as it was at this revision. The inner `None` means that it did not exist.
-pub async fn key_at(client: &Client, key: &str, revision: u64) -> Option<Option<KeyValue>> {
+pub(crate) async fn key_at(client: &Client, key: &str, revision: u64) -> Option<Option<KeyValue>> {
     let page = read(client.pages(&KeyRange::key(key), &at(revision)).next()).await?;
     Some(page.and_then(|page| page.entries.into_iter().next()))
 }
@@ -31,22 +31,22 @@ fn at(revision: u64) -> ReadOptions {
 }
 
 /// The number of keys with this prefix.
-pub async fn count(client: &Client, prefix: &str) -> Option<u64> {
+pub(crate) async fn count(client: &Client, prefix: &str) -> Option<u64> {
     read(ranges::count(client, &KeyRange::prefix(prefix), &ReadOptions::default())).await
 }
 
 /// Whether the write at this revision has replaced a value with a time to live.
-pub async fn had_ttl(client: &Client, key: &str, written_at: u64) -> bool {
+pub(crate) async fn had_ttl(client: &Client, key: &str, written_at: u64) -> bool {
     let page = read(client.pages(&KeyRange::key(key), &at(written_at - 1)).keys_only().next()).await;
     page.flatten().is_some_and(|page| page.entries.iter().any(|entry| entry.lease.is_some()))
 }
 
-pub fn removed_ttl(key: &str) -> String {
+pub(crate) fn removed_ttl(key: &str) -> String {
     format!("note: {key:?} had a time to live (TTL), and now stays until it is deleted")
 }
 
 /// The keys with a time to live among those that a command shows.
-pub struct ExpiringKeys {
+pub(crate) struct ExpiringKeys {
     /// The output is for people. Programs find the lease in the JSON.
     is_wanted: bool,
     first: Vec<(String, LeaseId)>,
@@ -54,11 +54,11 @@ pub struct ExpiringKeys {
 }
 
 impl ExpiringKeys {
-    pub fn for_format(format: Format) -> Self {
+    pub(crate) fn for_format(format: Format) -> Self {
         Self { is_wanted: format == Format::Table, first: Vec::new(), others: 0 }
     }
 
-    pub fn add(&mut self, key: impl ToString, lease: Option<LeaseId>) {
+    pub(crate) fn add(&mut self, key: impl ToString, lease: Option<LeaseId>) {
         match lease.filter(|_| self.is_wanted) {
             Some(lease) if self.first.len() < MAX_NOTES => self.first.push((key.to_string(), lease)),
             Some(_) => self.others += 1,
@@ -67,7 +67,7 @@ impl ExpiringKeys {
     }
 
     /// Without a client, as for a backup, the time that is left is not known.
-    pub async fn note(self, client: Option<&Client>) {
+    pub(crate) async fn note(self, client: Option<&Client>) {
         let leases =
             join_all(self.first.iter().map(async |(_, lease)| read(client?.lease(*lease)).await)).await;
         for ((key, id), lease) in self.first.iter().zip(leases) {

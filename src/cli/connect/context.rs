@@ -21,7 +21,7 @@ const DEFAULT_PORT: u16 = 4001;
 /// The nodes of a cluster, and the identity of the user there. Paths are relative to the file.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Context {
+pub(crate) struct Context {
     pub endpoints: Vec<String>,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
@@ -41,7 +41,7 @@ struct Contexts {
 impl Context {
     /// Finds the context with this name. Without a name, finds the default context of the nearest file, if
     /// there is one.
-    pub fn find(name: Option<&str>) -> Result<Option<Self>, Failure> {
+    pub(crate) fn find(name: Option<&str>) -> Result<Option<Self>, Failure> {
         let mut known = Vec::new();
         for file in files() {
             let contexts = Contexts::read(&file)?;
@@ -68,13 +68,13 @@ impl Context {
     }
 
     /// The names of all contexts in the files that can be read.
-    pub fn names() -> Vec<String> {
+    pub(crate) fn names() -> Vec<String> {
         let files = files().filter_map(|file| Contexts::read(&file).ok());
         files.flat_map(|contexts| contexts.known.into_keys()).collect()
     }
 
     /// Writes a file with this context as the only one in the directory.
-    pub fn write(&self, name: &str, dir: &Path) -> Result<PathBuf, Failure> {
+    pub(crate) fn write(&self, name: &str, dir: &Path) -> Result<PathBuf, Failure> {
         let known = BTreeMap::from([(name.to_owned(), self.clone())]);
         let text =
             toml::to_string(&Contexts { context: Some(name.to_owned()), known }).map_err(Failure::error)?;
@@ -110,7 +110,7 @@ fn files() -> impl Iterator<Item = PathBuf> {
 }
 
 /// The nodes of the `bellwether up` of this directory, if they are not on the default ports.
-pub fn local_cluster_endpoints() -> Option<String> {
+pub(crate) fn local_cluster_endpoints() -> Option<String> {
     /// A part of the file in which `up` remembers its cluster.
     #[derive(Deserialize)]
     struct Ports {
@@ -138,7 +138,7 @@ fn own_dir() -> Option<PathBuf> {
 }
 
 /// Our directory in the one that the variable names, or else in `default` below the home directory.
-pub fn user_dir(variable: &str, default: &str) -> Option<PathBuf> {
+pub(crate) fn user_dir(variable: &str, default: &str) -> Option<PathBuf> {
     let configured = std::env::var_os(variable).map(PathBuf::from).filter(|dir| dir.is_absolute());
     let dir = configured.or_else(|| Some(std::env::home_dir()?.join(default)));
     dir.map(|dir| dir.join("bellwether"))
@@ -146,10 +146,10 @@ pub fn user_dir(variable: &str, default: &str) -> Option<PathBuf> {
 
 /// Tokens of earlier logins, stored by the nodes that issued them. A token is never sent to other nodes.
 #[derive(Debug, Default, Deserialize, Serialize)]
-pub struct Logins(BTreeMap<String, SavedLogin>);
+pub(crate) struct Logins(BTreeMap<String, SavedLogin>);
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct SavedLogin {
+pub(crate) struct SavedLogin {
     pub user: String,
     pub token: String,
 }
@@ -161,7 +161,7 @@ fn name_of(endpoints: &[String]) -> String {
 }
 
 impl Logins {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let Some(file) = own_dir().map(|dir| dir.join(LOGINS)) else { return Ok(Self::default()) };
         let text = match fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
@@ -177,12 +177,12 @@ impl Logins {
         Self(self.0.into_iter().map(|(name, login)| (whole(name), login)).collect())
     }
 
-    pub fn find(&self, endpoints: &[String]) -> Option<&SavedLogin> {
+    pub(crate) fn find(&self, endpoints: &[String]) -> Option<&SavedLogin> {
         self.0.get(&name_of(endpoints))
     }
 
     /// Replaces a saved token, unless the user has logged out or in since it was read.
-    pub fn renew(endpoints: &[String], old: &str, new: &str) -> Result<(), Failure> {
+    pub(crate) fn renew(endpoints: &[String], old: &str, new: &str) -> Result<(), Failure> {
         let logins = Self::read()?;
         let Some(saved) = logins.find(endpoints).filter(|saved| saved.token == old) else { return Ok(()) };
         let renewed = SavedLogin { user: saved.user.clone(), token: new.to_owned() };
@@ -190,7 +190,11 @@ impl Logins {
     }
 
     /// Saves a login, or with `None` deletes it. Returns the path of the file.
-    pub fn save(mut self, endpoints: &[String], login: Option<SavedLogin>) -> Result<PathBuf, Failure> {
+    pub(crate) fn save(
+        mut self,
+        endpoints: &[String],
+        login: Option<SavedLogin>,
+    ) -> Result<PathBuf, Failure> {
         let name = name_of(endpoints);
         match login {
             Some(login) => drop(self.0.insert(name, login)),

@@ -28,7 +28,7 @@ use bellwether_backup::KeyFilter;
 use bellwether_base::types::Ack;
 
 /// The name of the user and of the role that may do everything.
-pub const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 /// The ports of `bellwether up` and of the course chapter's cluster, then the port of a single node.
 const DEFAULT_ENDPOINTS: &str =
     "http://127.0.0.1:4001,http://127.0.0.1:4002,http://127.0.0.1:4003,http://127.0.0.1:4000";
@@ -42,7 +42,7 @@ fn default_endpoints() -> String {
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Endpoints {
+pub(crate) struct Endpoints {
     /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
     /// context, or the nodes of `bellwether up`]
     #[arg(long, alias = "endpoints", env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true, help_heading = CONNECTION)]
@@ -54,7 +54,7 @@ pub struct Endpoints {
 
 /// The identity of the client, and the certificates that it accepts.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The name of a cluster in bellwether.toml
     #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, help_heading = CONNECTION, add = complete::contexts())]
     pub context: Option<String>,
@@ -86,7 +86,7 @@ pub struct Identity {
 }
 
 /// Everything that is needed to connect to a cluster.
-pub struct Access {
+pub(crate) struct Access {
     /// Complete URLs, with scheme and port.
     pub urls: Vec<String>,
     /// The user's name and password.
@@ -99,7 +99,7 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn client(&self) -> Result<Client, Failure> {
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
         let token = || self.token.clone().map(Login::Token);
         let password = self.password.clone().map(|(name, password)| Login::Password { name, password });
         let client = Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?;
@@ -111,7 +111,7 @@ impl Access {
     }
 
     /// Exchanges the password for a token. Returns the user's name and the token.
-    pub async fn log_in(&self) -> Result<Option<(String, String)>, Failure> {
+    pub(crate) async fn log_in(&self) -> Result<Option<(String, String)>, Failure> {
         let Some((user, password)) = &self.password else { return Ok(None) };
         let nobody = Client::with(&self.urls, None, &self.tls)?;
         let body = json!({"name": user, "password": password});
@@ -122,30 +122,30 @@ impl Access {
     }
 
     /// The TLS configuration for a connection that does not use our client, if a node needs one.
-    pub fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
+    pub(crate) fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
         let uses_tls = self.urls.iter().any(|url| url.starts_with("https://"));
         Ok(uses_tls.then(|| self.tls.config()).transpose()?.map(Arc::new))
     }
 }
 
 impl Endpoints {
-    pub fn client(&self) -> Result<Client, Failure> {
+    pub(crate) fn client(&self) -> Result<Client, Failure> {
         self.access()?.client()
     }
 
-    pub fn access(&self) -> Result<Access, Failure> {
+    pub(crate) fn access(&self) -> Result<Access, Failure> {
         suggestions::set_connection_flags(&findings::flags(self));
         self.identity.access(self.named().as_deref(), &default_endpoints())
     }
 
     /// The value of `--endpoint`. Like the flag, its variable also has etcdctl's spelling.
-    pub fn named(&self) -> Option<String> {
+    pub(crate) fn named(&self) -> Option<String> {
         let plural = || std::env::var("BELLWETHER_ENDPOINTS").ok().filter(|urls| !urls.is_empty());
         self.endpoint.clone().or_else(|| plural().filter(|_| self.identity.context.is_none()))
     }
 
     /// Whether the user has named the nodes, by a flag, a variable or a context.
-    pub fn are_named(&self) -> Result<bool, Failure> {
+    pub(crate) fn are_named(&self) -> Result<bool, Failure> {
         if self.named().is_some() {
             return Ok(true);
         }
@@ -154,21 +154,21 @@ impl Endpoints {
     }
 
     /// The URLs of the nodes. Asks for no password.
-    pub fn urls(&self) -> Result<Vec<String>, Failure> {
+    pub(crate) fn urls(&self) -> Result<Vec<String>, Failure> {
         Ok(self.identity.nodes(self.named().as_deref(), &default_endpoints())?.0)
     }
 }
 
 impl Identity {
     /// The value of `--user`, without a password.
-    pub fn user_name(&self) -> Option<&str> {
+    pub(crate) fn user_name(&self) -> Option<&str> {
         let login = self.login.as_deref()?;
         login.split_once(':').filter(|_| self.password_file.is_none()).map(|(name, _)| name).or(Some(login))
     }
 
     /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any, and no `bellwether up` has
     /// run in this directory.
-    pub fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
+    pub(crate) fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
         let (urls, tls, context) = self.nodes(endpoints, otherwise)?;
         let file = self.password_file.clone().or(context.password_file);
         let saved = Logins::read()?.find(&urls).cloned();
@@ -256,7 +256,7 @@ fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
 
 /// The flags of commands that read keys.
 #[derive(Debug, clap::Args)]
-pub struct ReadArgs {
+pub(crate) struct ReadArgs {
     /// Read the newest state: it includes every write that was acknowledged before the read began
     #[arg(long, conflicts_with_all = ["from", "local"])]
     linearizable: bool,
@@ -284,7 +284,7 @@ pub struct ReadArgs {
 }
 
 impl ReadArgs {
-    pub fn selection<'a>(&self, wanted: KeyFilter<'a>, raw: bool) -> Selection<'a> {
+    pub(crate) fn selection<'a>(&self, wanted: KeyFilter<'a>, raw: bool) -> Selection<'a> {
         let options = ReadOptions {
             linearizable: self.linearizable,
             min_revision: self.min_revision,
@@ -298,7 +298,7 @@ impl ReadArgs {
 
 /// For a command that reads with the node's default consistency.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub struct LocalArgs {
+pub(crate) struct LocalArgs {
     /// Read the node's own state, also without a quorum. This is the default, unless the node has
     /// another BELLWETHER_CONSISTENCY
     #[arg(long, conflicts_with = "from")]
@@ -306,7 +306,7 @@ pub struct LocalArgs {
 }
 
 impl LocalArgs {
-    pub fn client(self, endpoints: &Endpoints) -> Result<Client, Failure> {
+    pub(crate) fn client(self, endpoints: &Endpoints) -> Result<Client, Failure> {
         let client = endpoints.client()?;
         if self.local {
             client.read_locally();
@@ -317,7 +317,7 @@ impl LocalArgs {
 
 /// For a command whose argument always is a prefix.
 #[derive(Debug, clap::Args)]
-pub struct AlwaysPrefix {
+pub(crate) struct AlwaysPrefix {
     /// Has no effect, and lets the command take a prefix as `get` does
     #[arg(long = "prefix", hide = true)]
     _is_prefix: bool,
@@ -325,7 +325,7 @@ pub struct AlwaysPrefix {
 
 /// The flags that `put`, `del` and `incr` share.
 #[derive(Debug, clap::Args)]
-pub struct WriteArgs {
+pub(crate) struct WriteArgs {
     /// Write only if the key still has this revision, as shown by `get --output json`
     #[arg(long, value_name = "REVISION")]
     pub if_match: Option<u64>,
@@ -344,7 +344,7 @@ pub struct WriteArgs {
 }
 
 impl WriteArgs {
-    pub fn options(&self) -> WriteOptions {
+    pub(crate) fn options(&self) -> WriteOptions {
         WriteOptions {
             condition: self.if_match.map_or(Condition::Always, Condition::IfMatch),
             ack: self.ack.map(|ack| match ack {
@@ -360,30 +360,30 @@ impl WriteArgs {
 
 /// Says whether an interrupted call may have changed something.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Call {
+pub(crate) enum Call {
     Read,
     Write,
 }
 
 /// A runtime for everything that a command does.
-pub fn runtime() -> Result<Runtime, Failure> {
+pub(crate) fn runtime() -> Result<Runtime, Failure> {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| Failure::error(format!("cannot start the runtime: {error}")))
 }
 
 /// Runs one call to its end, or to a signal. Everything that the call owns, such as a temporary file, is dropped
 /// first.
-pub fn run<T>(call: Call, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn run<T>(call: Call, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     block_on(until_signal(call, work))
 }
 
 /// As [`run`], for a single request of the client.
-pub fn request<T>(call: Call, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
+pub(crate) fn request<T>(call: Call, request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
     run(call, async { Ok(request.await?) })
 }
 
 /// Runs one step of a command to its end, or to a signal.
-pub async fn until_signal<T>(
+pub(crate) async fn until_signal<T>(
     call: Call,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -391,7 +391,7 @@ pub async fn until_signal<T>(
 }
 
 /// As [`until_signal`], for a command that must miss no signal between its steps.
-pub async fn until_signal_with<T>(
+pub(crate) async fn until_signal_with<T>(
     signals: &mut Signals,
     call: Call,
     work: impl Future<Output = Result<T, Failure>>,
@@ -404,7 +404,7 @@ pub async fn until_signal_with<T>(
 }
 
 /// Runs work that handles signals by itself.
-pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = runtime()?;
     let outcome = runtime.block_on(work);
     // Name resolution runs on a thread that cannot be stopped, so this function does not wait for it.
@@ -422,18 +422,18 @@ fn interrupted(call: Call, signal: Signal) -> Failure {
 }
 
 /// Parses a duration of at least a millisecond: `500ms`, `5s`, `1m30s`.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let time = duration_or_zero(text)?;
     if time < Duration::from_millis(1) { Err("it must be at least 1ms".to_owned()) } else { Ok(time) }
 }
 
-pub fn duration_or_zero(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration_or_zero(text: &str) -> Result<Duration, String> {
     let time = duration::parse(text).filter(|time| *time <= MAX_WAIT);
     time.ok_or_else(|| format!("{text:?} is not a valid duration; write 500ms, 5s or 1m"))
 }
 
 /// Parses a time to live, in whole seconds: `30s`, `1m30s`, `12h`, `7d`.
-pub fn ttl(text: &str) -> Result<Duration, String> {
+pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     let time = duration::parse(text).filter(|time| !time.is_zero() && time.subsec_nanos() == 0);
     time.ok_or_else(|| format!("{text:?} is not a valid time to live; write 30s, 10m, 12h or 7d"))
 }

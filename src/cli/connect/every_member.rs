@@ -15,7 +15,7 @@ use bellwether_client::{Client, Error, Reason};
 /// A member counts as silent if it takes this much longer than the endpoints that responded.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub struct MemberResponse {
+pub(crate) struct MemberResponse {
     /// The endpoint, or the member's advertised address.
     pub url: String,
     /// A client whose only endpoint leads to this node.
@@ -24,13 +24,13 @@ pub struct MemberResponse {
 }
 
 impl MemberResponse {
-    pub fn endpoint(&self) -> &str {
+    pub(crate) fn endpoint(&self) -> &str {
         &self.client.endpoints()[0]
     }
 }
 
 /// Asks the endpoints for their status, and then the other members that they name.
-pub async fn ask(client: &Client) -> Vec<MemberResponse> {
+pub(crate) async fn ask(client: &Client) -> Vec<MemberResponse> {
     let asked = |(url, status): (String, Result<NodeStatus, Error>)| {
         // A load balancer may lead to another node next time. Only a user who sees the members may name one.
         let node = match status.as_ref().ok().filter(|status| !status.members.is_empty()) {

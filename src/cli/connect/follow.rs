@@ -10,7 +10,7 @@ use crate::cli::connect::endpoints;
 use crate::cli::ui::output;
 
 /// A command reports that it is stale if no node has responded for this long. It is longer than an election.
-pub const STALE_AFTER: Duration = Duration::from_secs(3);
+pub(crate) const STALE_AFTER: Duration = Duration::from_secs(3);
 /// The time between two notes about one outage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Keys that change constantly delay the work by at most this many debounce periods.
@@ -19,7 +19,7 @@ const MAX_DEBOUNCES: u32 = 10;
 const START_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct StartArgs {
+pub(crate) struct StartArgs {
     /// If the cluster is not up yet, wait for it instead of failing
     #[arg(long)]
     pub wait_for_cluster: bool,
@@ -27,11 +27,11 @@ pub struct StartArgs {
 
 impl StartArgs {
     /// Makes the first call of a command, which must be harmless to repeat.
-    pub async fn begin<T>(self, call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) async fn begin<T>(self, call: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
         self.begin_by(None, call).await
     }
 
-    pub async fn begin_by<T>(
+    pub(crate) async fn begin_by<T>(
         self,
         deadline: Option<Instant>,
         mut call: impl AsyncFnMut() -> Result<T, Error>,
@@ -56,7 +56,7 @@ impl StartArgs {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct DebounceArgs {
+pub(crate) struct DebounceArgs {
     /// After a change, wait until there has been none for this long, such as 2s, but at most ten times as long. Then
     /// act once for all of them
     #[arg(long, value_name = "TIME", value_parser = endpoints::duration)]
@@ -64,24 +64,24 @@ pub struct DebounceArgs {
 }
 
 impl DebounceArgs {
-    pub fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.debounce.is_some()
     }
 
     /// Starts the debounce period, after a first change.
-    pub fn begin(&self) -> Option<Debounce> {
+    pub(crate) fn begin(&self) -> Option<Debounce> {
         self.debounce.map(|quiet| Debounce { quiet, latest: Instant::now() + quiet * MAX_DEBOUNCES })
     }
 }
 
-pub struct Debounce {
+pub(crate) struct Debounce {
     quiet: Duration,
     latest: Instant,
 }
 
 impl Debounce {
     /// Returns the next change, or `None` if it is time to act.
-    pub async fn more<T>(&self, change: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn more<T>(&self, change: impl Future<Output = T>) -> Option<T> {
         // A timeout alone would never end if there were always a change.
         let left = self.latest.checked_duration_since(Instant::now())?;
         tokio::time::timeout(left.min(self.quiet), change).await.ok()
@@ -90,10 +90,10 @@ impl Debounce {
 
 /// Reports transient errors, without flooding the log.
 #[derive(Default)]
-pub struct Outage(Option<Instant>);
+pub(crate) struct Outage(Option<Instant>);
 
 impl Outage {
-    pub fn note(&mut self, error: &Error) {
+    pub(crate) fn note(&mut self, error: &Error) {
         self.note_with(error, "the watch goes on when a node answers");
     }
 

@@ -9,7 +9,7 @@ use crate::cli::Failure;
 use crate::cli::ui::output;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct FromArgs {
+pub(crate) struct FromArgs {
     /// Read a backup instead of the cluster: a file of Bellwether or etcd, or the directory of
     /// `snapshot save --follow` or `--every`
     #[arg(long, value_name = "BACKUP")]
@@ -22,7 +22,7 @@ pub struct FromArgs {
 
 impl FromArgs {
     /// Returns `None` without `--from`.
-    pub fn open(&self, at: Option<At>, history: History) -> Result<Option<Backup>, Failure> {
+    pub(crate) fn open(&self, at: Option<At>, history: History) -> Result<Option<Backup>, Failure> {
         let open = |path| bellwether_backup::open(path, at, history, self.skip_hash_check, output::note);
         Ok(self.from.as_deref().map(open).transpose()?)
     }

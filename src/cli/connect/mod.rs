@@ -1,12 +1,12 @@
 //! Finds the cluster, logs in, and reads from it in the ways that several commands share.
 
-pub mod at;
-pub mod best_effort;
-pub mod context;
-pub mod endpoints;
-pub mod every_member;
-pub mod follow;
-pub mod from;
-pub mod ranges;
-pub mod revisions;
-pub mod source;
+pub(crate) mod at;
+pub(crate) mod best_effort;
+pub(crate) mod context;
+pub(crate) mod endpoints;
+pub(crate) mod every_member;
+pub(crate) mod follow;
+pub(crate) mod from;
+pub(crate) mod ranges;
+pub(crate) mod revisions;
+pub(crate) mod source;

@@ -6,27 +6,27 @@ use bellwether_client::{Cause, Client, Error, KeyRange, KeyValue, ReadOptions};
 
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
 /// are as few pages as possible.
-pub const PAGE_ROWS: usize = MAX_ROWS as usize;
+pub(crate) const PAGE_ROWS: usize = MAX_ROWS as usize;
 
 /// The number of keys in a range.
-pub async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<u64, Error> {
+pub(crate) async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<u64, Error> {
     let page = client.pages(range, options).with_rows(1).keys_only().next().await?;
     Ok(page.map_or(0, |page| page.count as u64))
 }
 
 /// Whether the key is an entry in the queue of a lock or an election. Such a key is coordination state, not data.
-pub fn is_queue_entry(entry: &KeyValue) -> bool {
+pub(crate) fn is_queue_entry(entry: &KeyValue) -> bool {
     entry.lease.is_some_and(|lease| bellwether_node::queue_of(entry.key.as_bytes(), lease.number()).is_some())
 }
 
 /// The node refuses to compact the same history twice, which is no failure for a command.
-pub async fn is_compacted(client: &Client, revision: u64) -> bool {
+pub(crate) async fn is_compacted(client: &Client, revision: u64) -> bool {
     let read = revision_of_read(client, Some(revision.saturating_sub(1).max(1))).await;
     // Revision 1 has no history before it.
     revision <= 1 || matches!(read, Err(Error::Compacted { .. }))
 }
 
-pub async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
+pub(crate) async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<u64, Error> {
     #[derive(serde::Deserialize)]
     struct Page {
         revision: u64,
@@ -35,7 +35,7 @@ pub async fn revision_of_read(client: &Client, revision: Option<u64>) -> Result<
 }
 
 /// `None` if the user has no permission for the keys.
-pub fn unless_denied<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(crate) fn unless_denied<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.cause() == Some(Cause::PermissionDenied) => Ok(None),
         result => result.map(Some),

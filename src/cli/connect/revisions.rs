@@ -9,15 +9,15 @@ const FIRST_WRITE: u64 = 2;
 
 /// Revisions as users write them: `106`, `106..108` or `106,108..110`. The ranges ascend, and do not touch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Revisions(Vec<RangeInclusive<u64>>);
+pub(crate) struct Revisions(Vec<RangeInclusive<u64>>);
 
 impl Revisions {
-    pub fn ranges(&self) -> &[RangeInclusive<u64>] {
+    pub(crate) fn ranges(&self) -> &[RangeInclusive<u64>] {
         &self.0
     }
 
     /// Such as `revision 106` or `revisions 106..108`.
-    pub fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.ranges() {
             [one] if one.start() == one.end() => format!("revision {self}"),
             _ => format!("revisions {self}"),

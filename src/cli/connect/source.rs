@@ -9,27 +9,31 @@ use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges;
 use bellwether_backup::{History, KeyFilter, Keys};
 
-pub enum Source {
+pub(crate) enum Source {
     Cluster(Client),
     Backup(Keys),
 }
 
 /// Some keys at one revision.
-pub struct Selection<'a> {
+pub(crate) struct Selection<'a> {
     pub wanted: KeyFilter<'a>,
     pub at: AtArgs,
     pub options: ReadOptions,
     pub local: LocalArgs,
 }
 
-pub enum Pages<'a> {
+pub(crate) enum Pages<'a> {
     Cluster(Box<bellwether_client::Pages>),
     Backup { keys: &'a mut Keys, raw: bool, has_ended: bool },
 }
 
 impl Source {
     /// Reads a backup at once, while signals still end the process. A cluster is only asked later.
-    pub fn open(from: &FromArgs, endpoints: &Endpoints, selection: &Selection<'_>) -> Result<Self, Failure> {
+    pub(crate) fn open(
+        from: &FromArgs,
+        endpoints: &Endpoints,
+        selection: &Selection<'_>,
+    ) -> Result<Self, Failure> {
         let at = selection.at.at.or(selection.options.revision.map(bellwether_base::at::At::Revision));
         match from.open(at, History::Short)? {
             Some(backup) => Ok(Self::Backup(backup.keys(selection.wanted)?)),
@@ -37,14 +41,14 @@ impl Source {
         }
     }
 
-    pub fn client(&self) -> Option<Client> {
+    pub(crate) fn client(&self) -> Option<Client> {
         match self {
             Self::Cluster(client) => Some(client.clone()),
             Self::Backup(_) => None,
         }
     }
 
-    pub async fn get(&mut self, selection: &Selection<'_>) -> Result<Option<Entry>, Failure> {
+    pub(crate) async fn get(&mut self, selection: &Selection<'_>) -> Result<Option<Entry>, Failure> {
         assert!(!selection.wanted.is_prefix);
         let keys = match self {
             Self::Cluster(client) => {
@@ -60,7 +64,7 @@ impl Source {
         }))
     }
 
-    pub async fn count(&self, selection: &Selection<'_>) -> Result<u64, Failure> {
+    pub(crate) async fn count(&self, selection: &Selection<'_>) -> Result<u64, Failure> {
         match self {
             Self::Cluster(client) => {
                 Ok(ranges::count(client, &selection.range(), &selection.options(client).await?).await?)
@@ -70,7 +74,7 @@ impl Source {
     }
 
     /// `shape` adjusts the requests to a cluster.
-    pub async fn pages(
+    pub(crate) async fn pages(
         &mut self,
         selection: &Selection<'_>,
         shape: impl FnOnce(bellwether_client::Pages) -> bellwether_client::Pages,
@@ -98,7 +102,7 @@ impl Selection<'_> {
 
 impl Pages<'_> {
     /// Returns the next page, or `None` at the end. There is always a first page, which may be empty.
-    pub async fn next(&mut self) -> Result<Option<Page>, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Page>, Failure> {
         // A backup waits for nothing else, and a signal is only noticed during a wait.
         tokio::task::yield_now().await;
         match self {
@@ -113,7 +117,7 @@ impl Pages<'_> {
     }
 
     /// Saves requests for the keys before `start`, which may still be returned.
-    pub fn skip_to(&mut self, start: String) {
+    pub(crate) fn skip_to(&mut self, start: String) {
         if let Self::Cluster(pages) = self {
             pages.skip_to(start);
         }

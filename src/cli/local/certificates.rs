@@ -15,7 +15,7 @@ const AUTHORITY: &str = "ca";
 const PEER_AUTHORITY: &str = "peer-ca";
 
 /// Makes the certificates that are missing, and returns their paths.
-pub fn make(
+pub(crate) fn make(
     dir: &Path,
     nodes: &[String],
     hosts: &[String],

@@ -13,20 +13,20 @@ use crate::cli::connect::endpoints::{self, Call};
 use bellwether_base::env::supervisor::{self, Done, Reply, Request};
 
 /// The default directory for the data of `up`, where `bellwether node` looks for a running cluster.
-pub const DEFAULT_DIR: &str = "./bellwether-data/cluster";
-pub const SOCKET: &str = "control.sock";
+pub(crate) const DEFAULT_DIR: &str = "./bellwether-data/cluster";
+pub(crate) const SOCKET: &str = "control.sock";
 /// Limit of a request's length. Requests are one short line.
 const MAX_LINE_BYTES: u64 = 4096;
 
 /// A request for the supervisor, with the channel for its reply.
-pub struct ControlRequest {
+pub(crate) struct ControlRequest {
     pub request: Request,
     pub reply: oneshot::Sender<Reply>,
 }
 
 /// Opens the socket. The caller holds the directory's lock, so an existing file is left over from an earlier
 /// run.
-pub fn open(dir: &Path) -> Result<UnixListener, Failure> {
+pub(crate) fn open(dir: &Path) -> Result<UnixListener, Failure> {
     let path = dir.join(SOCKET);
     match std::fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(no_socket(&path, &error)),
@@ -41,7 +41,7 @@ fn no_socket(path: &Path, error: &std::io::Error) -> Failure {
 }
 
 /// Accepts requests until the supervisor is gone.
-pub async fn serve(listener: UnixListener, requests: mpsc::UnboundedSender<ControlRequest>) {
+pub(crate) async fn serve(listener: UnixListener, requests: mpsc::UnboundedSender<ControlRequest>) {
     while !requests.is_closed() {
         match listener.accept().await {
             Ok((stream, _)) => drop(tokio::spawn(handle_connection(stream, requests.clone()))),
@@ -79,7 +79,7 @@ async fn forward(request: Request, requests: &mpsc::UnboundedSender<ControlReque
 }
 
 /// Sends a request to the `up` that runs in `dir`.
-pub fn ask(dir: &Path, request: &Request) -> Result<Done, Failure> {
+pub(crate) fn ask(dir: &Path, request: &Request) -> Result<Done, Failure> {
     let failed = |error: std::io::Error| match error.kind() {
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
             Failure::error(format!("no `bellwether up` is running in {}", dir.display()))

@@ -14,7 +14,7 @@ use bellwether_node::Roster;
 use bellwether_server::serve::{certificate_warnings, check_files, check_host, net_of_member};
 
 /// `needs_addresses` is false for settings that may be those of another machine.
-pub fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
+pub(crate) fn describe(config: &Config, needs_addresses: bool) -> Result<(), Failure> {
     let failed = |error| Failure::error(format!("{error:#}"));
     check_files(config).map_err(failed)?;
     certificate_warnings(config).iter().for_each(|warning| output::note(format_args!("warning: {warning}")));

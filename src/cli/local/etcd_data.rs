@@ -9,7 +9,7 @@ use bellwether_base::env::workers::Workers;
 use bellwether_etcd::takeover::{EtcdMember, StoppedEtcd};
 use bellwether_node::Restored;
 
-pub fn describe(dir: &Path, format: output::Format) -> Result<(), Failure> {
+pub(crate) fn describe(dir: &Path, format: output::Format) -> Result<(), Failure> {
     let disk = OverlayDisk::of_etcd(dir, &std::env::temp_dir()).map_err(cannot("read", dir))?;
     let etcd = StoppedEtcd::read(&disk).map_err(cannot("take over", dir))?;
     let later = etcd.later_changes().map_err(cannot("take over", dir))?;

@@ -25,7 +25,7 @@ const REVISION_EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
 /// The settings of a new cluster's first node.
 #[derive(Debug, clap::Args)]
-pub struct Restore {
+pub(crate) struct Restore {
     /// How much to increase the revision after the restore. Clients may have seen revisions that are newer
     /// than the backup [default: up to a number that grows with the clock, so that it is above those of earlier restores]
     #[arg(long, value_name = "N")]
@@ -53,7 +53,7 @@ impl Restore {
         written
     }
 
-    pub fn config(&self) -> Result<Config, Failure> {
+    pub(crate) fn config(&self) -> Result<Config, Failure> {
         let written = self.written();
         let (file, names_dir) = (written.file(), written.is_set("data-dir"));
         let (_, config) = written.resolve().map_err(Failure::usage)?;
@@ -78,7 +78,7 @@ impl Restore {
     }
 
     /// Chooses the first revision, and asks for root's new password, if it is to be reset.
-    pub fn prepare<R: ReadAt>(&self, mut backup: BackupFile<R>) -> Result<BackupFile<R>, Failure> {
+    pub(crate) fn prepare<R: ReadAt>(&self, mut backup: BackupFile<R>) -> Result<BackupFile<R>, Failure> {
         // This is above every revision, and every fencing token, of a cluster that was restored earlier, also from the
         // same backup, unless that has made 50,000 revisions a second ever since.
         if self.bump_revision.is_none() {
@@ -109,7 +109,7 @@ impl Restore {
     }
 
     /// Creates the new node's directory, and prints what it contains.
-    pub async fn bootstrap<R: ReadAt + Sync>(
+    pub(crate) async fn bootstrap<R: ReadAt + Sync>(
         &self,
         config: &Config,
         backup: BackupFile<R>,
@@ -170,7 +170,7 @@ async fn warn_if_running(url: &str) {
 }
 
 /// The settings of the other nodes are unknown here, and may never have named this one.
-pub fn advice_for_others(config: &Config) -> String {
+pub(crate) fn advice_for_others(config: &Config) -> String {
     // Nodes that share a machine have their own ports. With the default one, only the operator knows the host.
     let is_known = config.advertise_url.is_some() || config.port != 4000;
     let url = if is_known { config.own_url() } else { "URL_OF_THIS_NODE".to_owned() };

@@ -7,12 +7,12 @@ use bellwether_config::WrittenSettings;
 use bellwether_node::name_in;
 
 /// Adds the settings of the environment, and of the file that `--config` names, to the flags.
-pub fn complete(written: &mut WrittenSettings) {
+pub(crate) fn complete(written: &mut WrittenSettings) {
     complete_without(written, &[]);
 }
 
 /// As [`complete`], as if these variables were not set.
-pub fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
+pub(crate) fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
     written.add_environment(std::env::vars_os().filter(|(name, _)| !hidden.contains(name)));
     if let Some(path) = written.file() {
         let text = bellwether_base::text::of_file(std::fs::read(&path));
@@ -22,7 +22,7 @@ pub fn complete_without(written: &mut WrittenSettings, hidden: &[OsString]) {
 
 /// Without `NODE_ID`, a node keeps the name in its directory. The default may have changed since its first boot,
 /// because it depends on `JOIN`, the port and the host name.
-pub fn keep_name(written: &mut WrittenSettings) {
+pub(crate) fn keep_name(written: &mut WrittenSettings) {
     if written.is_set("node-id") {
         return;
     }
@@ -47,7 +47,7 @@ fn former_name(root: &Path, port: u16) -> Option<String> {
 }
 
 /// The command line that starts a node on `data_dir` with these settings, also in a shell without the variables.
-pub fn serve_command(written: &WrittenSettings, data_dir: &Path) -> String {
+pub(crate) fn serve_command(written: &WrittenSettings, data_dir: &Path) -> String {
     let flag = |(name, value): (&str, &OsStr)| {
         // Switches take their value only after `=`, and any other value may begin with a dash.
         let is_path = ["data-dir", "config"].contains(&name) && !value.as_encoded_bytes().starts_with(b"-");

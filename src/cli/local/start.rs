@@ -19,7 +19,7 @@ use bellwether_server::serve::OnlyDirectoryLost;
 const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
-pub struct Start {
+pub(crate) struct Start {
     #[command(flatten)]
     settings: WrittenSettings,
 
@@ -40,12 +40,12 @@ pub struct Start {
 
 impl Start {
     /// A node with these settings, to which the environment and a file may add others.
-    pub fn with(settings: WrittenSettings) -> Self {
+    pub(crate) fn with(settings: WrittenSettings) -> Self {
         Self { settings, check: false, exit_with_stdin: false, control: None }
     }
 
     /// Runs the node. Its log begins with these warnings.
-    pub fn run(self, mut warnings: Vec<String>) -> Result<(), Failure> {
+    pub(crate) fn run(self, mut warnings: Vec<String>) -> Result<(), Failure> {
         let mut written = self.settings;
         settings::complete(&mut written);
         settings::keep_name(&mut written);

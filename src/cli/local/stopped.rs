@@ -14,7 +14,7 @@ use bellwether_node::Survivor;
 
 /// Returns the nodes in the order of their data, the best last, and prints what is wrong with each directory. Anonymous
 /// temporary files are created in `temporary`.
-pub async fn read<'a>(
+pub(crate) async fn read<'a>(
     dirs: &'a [PathBuf],
     temporary: &Path,
     config: &Config,
@@ -73,7 +73,7 @@ fn require_one_history(nodes: &[(&Path, Survivor)]) -> Result<(), Failure> {
 }
 
 /// Gives the best node the last writes of a node that has lost its database, but has a longer log.
-pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), Failure> {
+pub(crate) fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), Failure> {
     let Some(((dir, best), others)) = nodes.split_last_mut() else { return Ok(()) };
     // Without an identity, equal entry ids would prove nothing, because the log may be from another cluster.
     let same_cluster = others.iter().filter(|(_, it)| it.ids.is_some() && best.ids.is_some());
@@ -92,7 +92,7 @@ pub fn complete(nodes: &mut [(&Path, Survivor)], config: &Config) -> Result<(), 
 }
 
 /// Fails if this node's data has gaps, because a script must not mistake salvaged data for a complete copy.
-pub fn require_no_gaps(node: &Survivor) -> Result<(), Failure> {
+pub(crate) fn require_no_gaps(node: &Survivor) -> Result<(), Failure> {
     if !node.has_gaps {
         return Ok(());
     }
@@ -102,7 +102,7 @@ pub fn require_no_gaps(node: &Survivor) -> Result<(), Failure> {
 }
 
 /// Writes a backup of a node's data. `name` is the file's name in errors.
-pub async fn write_backup(
+pub(crate) async fn write_backup(
     (dir, node): (&Path, &Survivor),
     root_hash_for_etcd: Option<String>,
     file: &mut dyn Write,

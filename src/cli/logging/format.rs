@@ -23,7 +23,7 @@ use bellwether_node::{SLOW_LOG_TARGET, WRITES_LOG_TARGET};
 /// Fields that appear only in JSON lines.
 const CONTEXT: [&str; 2] = ["term", "revision"];
 
-pub struct NodeFormat {
+pub(crate) struct NodeFormat {
     node: String,
     format: LogFormat,
     time: bool,
@@ -32,7 +32,7 @@ pub struct NodeFormat {
 }
 
 impl NodeFormat {
-    pub fn new(settings: &LogSettings, node: &str, colours: bool) -> Self {
+    pub(crate) fn new(settings: &LogSettings, node: &str, colours: bool) -> Self {
         let (format, time, repeats) = (settings.log_format, settings.log_time, WarningLimiter::default());
         Self { node: node.to_owned(), format, time, colours, repeats }
     }

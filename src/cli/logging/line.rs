@@ -7,20 +7,20 @@ use tracing::field::{Field, Visit};
 
 /// The content of an event. The text is still raw; each format escapes it.
 #[derive(Debug, Default)]
-pub struct LogLine {
+pub(crate) struct LogLine {
     pub message: String,
     pub fields: Vec<(&'static str, serde_json::Value)>,
 }
 
 impl LogLine {
-    pub fn of(event: &Event<'_>) -> Self {
+    pub(crate) fn of(event: &Event<'_>) -> Self {
         let mut line = Self::default();
         event.record(&mut line);
         line
     }
 
     /// The whole content as text.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let fields = self.fields.iter().map(|(name, value)| format!(" {name}={value}"));
         fields.fold(self.message.clone(), |text, field| text + &field)
     }
@@ -67,12 +67,12 @@ fn is_harmful(c: char) -> bool {
 
 /// Escapes such characters in `text`. A line end in a key must not forge a log line, and an escape
 /// sequence must not rewrite the terminal.
-pub fn sanitize(text: &str) -> String {
+pub(crate) fn sanitize(text: &str) -> String {
     escaped(text, |c| c.escape_default().to_string())
 }
 
 /// JSON that is safe for a terminal. The encoder alone escapes only the characters below the space.
-pub fn sanitize_json(value: &serde_json::Value) -> String {
+pub(crate) fn sanitize_json(value: &serde_json::Value) -> String {
     escaped(&value.to_string(), |c| format!("\\u{:04x}", u32::from(c)))
 }
 

@@ -33,7 +33,7 @@ const QUIET: [(&str, LevelFilter); 5] = [
 
 /// Installs the log of this process. `settings` must be valid. Before the process ends, it must call
 /// [`log_queue::finish`].
-pub fn init(settings: &LogSettings, node: &str) -> std::io::Result<()> {
+pub(crate) fn init(settings: &LogSettings, node: &str) -> std::io::Result<()> {
     log_queue::start()?;
     let colours = std::io::stderr().is_terminal()
         && anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
@@ -51,7 +51,7 @@ pub fn init(settings: &LogSettings, node: &str) -> std::io::Result<()> {
 }
 
 /// The current time, as at the beginning of a log line.
-pub fn now() -> String {
+pub(crate) fn now() -> String {
     let mut time = String::new();
     // Writing to a String can't fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));

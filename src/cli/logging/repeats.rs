@@ -24,7 +24,7 @@ const MAX_KINDS: usize = 100;
 
 /// The warnings of the last [`REPEAT_INTERVAL`], without their digits.
 #[derive(Default)]
-pub struct WarningLimiter(Mutex<BTreeMap<String, LastWarning>>);
+pub(crate) struct WarningLimiter(Mutex<BTreeMap<String, LastWarning>>);
 
 /// The last time at which a warning was written.
 struct LastWarning {
@@ -36,7 +36,7 @@ struct LastWarning {
 impl WarningLimiter {
     /// Returns `None` if the warning is suppressed. Otherwise returns the suffix to add to it, which is empty if no
     /// equal warning was suppressed.
-    pub fn admit(&self, text: &str, now: Instant) -> Option<String> {
+    pub(crate) fn admit(&self, text: &str, now: Instant) -> Option<String> {
         let mut kinds = self.0.lock();
         let mut kind: String = text.chars().filter(|c| !c.is_ascii_digit()).collect();
         if kinds.len() >= MAX_KINDS && !kinds.contains_key(&kind) {

@@ -33,7 +33,7 @@ pub fn answer_shell() {
 }
 
 /// The script that a shell loads.
-pub fn script(shell: &str) -> Result<Vec<u8>, Failure> {
+pub(crate) fn script(shell: &str) -> Result<Vec<u8>, Failure> {
     let mut script = Vec::new();
     let shells = SHELLS;
     let completer =
@@ -43,7 +43,7 @@ pub fn script(shell: &str) -> Result<Vec<u8>, Failure> {
     Ok(script)
 }
 
-pub fn keys() -> ArgValueCompleter {
+pub(crate) fn keys() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
         let prefix = typed.to_string_lossy().into_owned();
         let keys = query_cluster(async |client| {
@@ -62,7 +62,7 @@ pub fn keys() -> ArgValueCompleter {
     })
 }
 
-pub fn members() -> ArgValueCandidates {
+pub(crate) fn members() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
         let names = query_cluster(async |client| {
             let responses = client.status().await;
@@ -73,7 +73,7 @@ pub fn members() -> ArgValueCandidates {
     })
 }
 
-pub fn contexts() -> ArgValueCandidates {
+pub(crate) fn contexts() -> ArgValueCandidates {
     ArgValueCandidates::new(|| candidates(Context::names()))
 }
 

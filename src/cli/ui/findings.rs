@@ -7,7 +7,7 @@ use crate::cli::connect::endpoints::Endpoints;
 use crate::cli::ui::output::cell;
 
 /// The flags with which another command reaches the same cluster as the same user.
-pub fn flags(Endpoints { endpoint, identity }: &Endpoints) -> Vec<String> {
+pub(crate) fn flags(Endpoints { endpoint, identity }: &Endpoints) -> Vec<String> {
     let path = |path: &Option<std::path::PathBuf>| path.as_ref().map(|path| path.display().to_string());
     let given = [
         ("--endpoint", endpoint.clone()),
@@ -23,7 +23,7 @@ pub fn flags(Endpoints { endpoint, identity }: &Endpoints) -> Vec<String> {
     flags.chain(identity.insecure_skip_tls_verify.then(|| "--insecure-skip-tls-verify".to_owned())).collect()
 }
 
-pub fn paragraph(finding: &Finding) -> String {
+pub(crate) fn paragraph(finding: &Finding) -> String {
     let (label, style) = match finding.severity {
         Severity::Serious => ("serious", AnsiColor::Red.on_default().bold()),
         Severity::Warning => ("warning", AnsiColor::Yellow.on_default().bold()),

@@ -17,7 +17,7 @@ fn shared_flags() -> Command {
 }
 
 /// The flag of a command that a word names, and whether the word includes its value.
-pub fn find_flag<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)> {
+pub(crate) fn find_flag<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)> {
     let mut flags = command.get_arguments();
     if let Some(long) = word.strip_prefix("--") {
         let name = long.split('=').next()?;
@@ -32,7 +32,7 @@ pub fn find_flag<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)
 }
 
 /// Moves the shared flags that precede a command behind it. The first argument is the program.
-pub fn with_flags_after_command(program: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn with_flags_after_command(program: &Command, arguments: Vec<OsString>) -> Vec<OsString> {
     let shared = shared_flags();
     let mut rest = arguments.into_iter().peekable();
     let mut arranged = Vec::from_iter(rest.next());
@@ -67,7 +67,7 @@ pub fn with_flags_after_command(program: &Command, arguments: Vec<OsString>) -> 
 
 /// The program without the spellings that `put` has taken for a value before they were flags, as in
 /// `put options --raw -os`. It gets the arguments that make no sense otherwise.
-pub fn with_hyphenated_values(program: Command) -> Command {
+pub(crate) fn with_hyphenated_values(program: Command) -> Command {
     program.mut_subcommand("put", |put| {
         put.mut_arg("output", |flag| flag.short(None).long("output of put"))
             .mut_arg("endpoint", |flag| flag.alias(None))
@@ -75,7 +75,7 @@ pub fn with_hyphenated_values(program: Command) -> Command {
 }
 
 /// For arguments that only [`with_hyphenated_values`] accepts. The user may have forgotten the value.
-pub fn note_stored_flag(arguments: &[OsString]) {
+pub(crate) fn note_stored_flag(arguments: &[OsString]) {
     if arguments.iter().any(|word| word.as_encoded_bytes().starts_with(b"--endpoints")) {
         super::output::note(
             "warning: there is no VALUE, so --endpoints is stored as the value, and does not choose the cluster. If you \

@@ -8,9 +8,9 @@ use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
 /// The heading of the flags that say where the cluster is and who the user is.
-pub const CONNECTION: &str = "Connection";
+pub(crate) const CONNECTION: &str = "Connection";
 
-pub const GROUPS: [(&str, &[&str]); 8] = [
+pub(crate) const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "node", "lab"]),
     ("Keys", &["get", "put", "del", "ls", "incr", "txn", "watch", "history", "revert"]),
     ("Files", &["import", "export", "template"]),
@@ -27,7 +27,7 @@ pub const GROUPS: [(&str, &[&str]); 8] = [
 /// The settings that matter for creating a data directory.
 const SETTINGS_OF_A_RESTORE: [&str; 2] = ["Cluster", "Network"];
 
-pub fn arranged(program: Command) -> Command {
+pub(crate) fn arranged(program: Command) -> Command {
     let heading = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
@@ -58,7 +58,7 @@ fn without_rare_settings(command: Command) -> Command {
 
 /// Prints clap's help or error, and returns the way in which the process must end. Unlike clap's own function, this
 /// notices that the help could not be written.
-pub fn print(error: &clap::Error) -> Failure {
+pub(crate) fn print(error: &clap::Error) -> Failure {
     if error.use_stderr() {
         // There is no other place to report that standard error failed.
         let _ = error.print();

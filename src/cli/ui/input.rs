@@ -12,7 +12,7 @@ use bellwether_base::text::require_decrypted;
 /// server's response with its real limit.
 const MAX_STDIN_BYTES: u64 = 64 * 1024 * 1024;
 
-pub fn read_stdin() -> Result<Vec<u8>, Failure> {
+pub(crate) fn read_stdin() -> Result<Vec<u8>, Failure> {
     let mut bytes = Vec::new();
     io::stdin()
         .lock()
@@ -23,7 +23,7 @@ pub fn read_stdin() -> Result<Vec<u8>, Failure> {
 }
 
 /// Asks the user a yes/no question on the terminal.
-pub async fn confirm(question: &str) -> Result<bool, Failure> {
+pub(crate) async fn confirm(question: &str) -> Result<bool, Failure> {
     output::note(format_args!("{question} [y/N]"));
     // On a thread of its own, so that Ctrl-C can interrupt it.
     let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next().transpose()).await;
@@ -32,7 +32,7 @@ pub async fn confirm(question: &str) -> Result<bool, Failure> {
 }
 
 /// Reads a new password. A user who types the password must enter it twice.
-pub fn new_password(user: &str) -> Result<String, Failure> {
+pub(crate) fn new_password(user: &str) -> Result<String, Failure> {
     let is_typed = io::stdin().is_terminal();
     let password =
         if is_typed { ask_password(&format!("New password for {user}: "))? } else { password_from_stdin()? };
@@ -49,18 +49,18 @@ pub fn new_password(user: &str) -> Result<String, Failure> {
 }
 
 /// Reads a password from the terminal without showing it.
-pub fn ask_password(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn ask_password(prompt: &str) -> Result<String, Failure> {
     rpassword::prompt_password(prompt).map_err(|error| {
         Failure::usage(format!("cannot read the password from a terminal: {error}"))
             .hint("--password-file names a file, or - for standard input")
     })
 }
 
-pub fn password_from_stdin() -> Result<String, Failure> {
+pub(crate) fn password_from_stdin() -> Result<String, Failure> {
     password_in(io::read_to_string(io::stdin()), "standard input")
 }
 
-pub fn password_from_file(file: &Path) -> Result<String, Failure> {
+pub(crate) fn password_from_file(file: &Path) -> Result<String, Failure> {
     password_in(std::fs::read_to_string(file), file.display())
 }
 

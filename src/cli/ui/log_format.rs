@@ -7,11 +7,11 @@ const OLDEST_READERS: [(u32, &str); 5] =
     [(3, "0.2.0"), (4, "0.2.0"), (5, "0.2.0 (c134f28)"), (6, "0.5.0"), (7, "0.10.0")];
 
 /// `None` if the format is newer than this program.
-pub fn oldest_reader(format: u32) -> Option<&'static str> {
+pub(crate) fn oldest_reader(format: u32) -> Option<&'static str> {
     OLDEST_READERS.into_iter().find(|(known, _)| *known == format).map(|(_, version)| version)
 }
 
-pub fn describe(LogFormat { in_use, newest, rollback_possible, .. }: LogFormat) -> String {
+pub(crate) fn describe(LogFormat { in_use, newest, rollback_possible, .. }: LogFormat) -> String {
     let state = match rollback_possible {
         true => format!(
             "a rollback is possible to every version that reads it. `bellwether upgrade finish` adopts format {newest}, and ends that"

@@ -1,14 +1,14 @@
 //! Everything that the user reads or types: output, failures, help, prompts and completion.
 
-pub mod complete;
-pub mod failure;
-pub mod findings;
-pub mod grammar;
-pub mod help;
-pub mod input;
-pub mod log_format;
-pub mod output;
-pub mod pointers;
-pub mod preview;
-pub mod suggestions;
-pub mod value;
+pub(crate) mod complete;
+pub(crate) mod failure;
+pub(crate) mod findings;
+pub(crate) mod grammar;
+pub(crate) mod help;
+pub(crate) mod input;
+pub(crate) mod log_format;
+pub(crate) mod output;
+pub(crate) mod pointers;
+pub(crate) mod preview;
+pub(crate) mod suggestions;
+pub(crate) mod value;

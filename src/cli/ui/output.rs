@@ -9,9 +9,9 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 
-pub use bellwether_base::shell;
+pub(crate) use bellwether_base::shell;
 use bellwether_base::text::{self, escaped};
-pub use bellwether_base::text::{cell, keys, truncated as excerpt};
+pub(crate) use bellwether_base::text::{cell, keys, truncated as excerpt};
 use bellwether_client::{KeyValue, Value, Written};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -27,7 +27,7 @@ const MAX_COLUMN_CHARS: usize = 100;
 
 /// The form of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// A table or text, for reading
     #[value(alias = "text")]
     Table,
@@ -41,14 +41,14 @@ pub enum Format {
 
 impl Format {
     /// For a result that is one object, which looks the same in both JSON formats.
-    pub fn is_json(self) -> bool {
+    pub(crate) fn is_json(self) -> bool {
         matches!(self, Self::Json | Self::Jsonl)
     }
 }
 
 /// The flags of every command with a result.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct FormatArgs {
+pub(crate) struct FormatArgs {
     /// The output format
     #[arg(long, short, value_enum, value_name = "FORMAT", default_value_t = Format::Table, global = true)]
     output: Format,
@@ -59,40 +59,40 @@ pub struct FormatArgs {
 }
 
 impl FormatArgs {
-    pub fn format(self) -> Format {
+    pub(crate) fn format(self) -> Format {
         self.format_with(Format::Json)
     }
 
     /// For a command whose `--json` has always meant another format.
-    pub fn format_with(self, of_json_flag: Format) -> Format {
+    pub(crate) fn format_with(self, of_json_flag: Format) -> Format {
         if self.json { of_json_flag } else { self.output }
     }
 
     /// Reports a change that was made, in words or as JSON.
-    pub fn done(self, text: impl Display, json: impl Into<Json>) -> Result<(), Failure> {
+    pub(crate) fn done(self, text: impl Display, json: impl Into<Json>) -> Result<(), Failure> {
         if self.format().is_json() { done(json.into()) } else { done(text) }
     }
 }
 
 /// Prints a line on standard output.
-pub fn line(text: impl Display) -> Result<(), Failure> {
+pub(crate) fn line(text: impl Display) -> Result<(), Failure> {
     print(format_args!("{text}\n"))
 }
 
 /// Prints text that has its own line ends.
-pub fn print(text: impl Display) -> Result<(), Failure> {
+pub(crate) fn print(text: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout();
     let printed = write!(out, "{text}").and_then(|()| out.flush());
     ignore_broken_pipe(printed)
 }
 
 /// Writes bytes to standard output, unchanged. A terminal would obey control characters, so they are escaped there.
-pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
+pub(crate) fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     ignore_broken_pipe(write_data(bytes))
 }
 
 /// Moves the cursor of a terminal, or erases. Unlike a colour, such a sequence is also needed with `NO_COLOR`.
-pub fn control(sequence: &str) -> Result<(), Failure> {
+pub(crate) fn control(sequence: &str) -> Result<(), Failure> {
     let mut out = io::stdout();
     ignore_broken_pipe(out.write_all(sequence.as_bytes()).and_then(|()| out.flush()))
 }
@@ -107,13 +107,13 @@ fn write_data(bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Prints a line about a change that was made. The change stays if the line cannot be printed.
-pub fn done(text: impl Display) -> Result<(), Failure> {
+pub(crate) fn done(text: impl Display) -> Result<(), Failure> {
     line(message(&text.to_string()))
         .map_err(|failure| failure.hint("the command did its work; only its output is missing"))
 }
 
 /// Prints one line about a write: `ok revision 7`, or JSON.
-pub fn written(written: &Written, key: &str, format: FormatArgs) -> Result<(), Failure> {
+pub(crate) fn written(written: &Written, key: &str, format: FormatArgs) -> Result<(), Failure> {
     let mut reply =
         serde_json::json!({ "key": key, "revision": written.revision, "leaderId": written.leader });
     if let Some(lease) = written.lease {
@@ -123,17 +123,17 @@ pub fn written(written: &Written, key: &str, format: FormatArgs) -> Result<(), F
 }
 
 /// Prints a line of data, as [`bytes()`] does. If nobody reads the output any more, the command ends, without an error.
-pub fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
+pub(crate) fn data(line: impl AsRef<[u8]>) -> Result<(), Failure> {
     stop_on_broken_pipe(write_data(&[line.as_ref(), b"\n"].concat()))
 }
 
 /// Prints a value as one line of JSON.
-pub fn json(value: &impl Serialize) -> Result<(), Failure> {
+pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     data(serde_json::to_vec(value).map_err(Failure::error)?)
 }
 
 /// Prints a short list. `cells` gives the row of a record in the table, and the raw format has only its first cell.
-pub fn records<T: Serialize, const N: usize>(
+pub(crate) fn records<T: Serialize, const N: usize>(
     format: Format,
     records: &[T],
     head: [&str; N],
@@ -149,7 +149,7 @@ pub fn records<T: Serialize, const N: usize>(
 
 /// Prints a line of a table whose end is not known. If nobody reads it any more, the command ends, without an
 /// error.
-pub fn row(line: impl Display) -> Result<(), Failure> {
+pub(crate) fn row(line: impl Display) -> Result<(), Failure> {
     let mut out = anstream::stdout();
     stop_on_broken_pipe(writeln!(out, "{line}").and_then(|()| out.flush()))
 }
@@ -162,12 +162,12 @@ fn stop_on_broken_pipe(printed: io::Result<()>) -> Result<(), Failure> {
 }
 
 /// A table with aligned columns. The last line has a line end, too.
-pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+pub(crate) fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     align(&std::iter::once(head.map(str::to_owned)).chain(rows).collect::<Vec<_>>())
 }
 
 /// Like [`table`], for lines whose columns are not known in advance. The first line is the head.
-pub fn align(lines: &[impl AsRef<[String]>]) -> String {
+pub(crate) fn align(lines: &[impl AsRef<[String]>]) -> String {
     let lines: Vec<&[String]> = lines.iter().map(AsRef::as_ref).collect();
     let widths = (0..lines[0].len()).map(|column| {
         let cells = lines.iter().map(|line| line[column].width());
@@ -193,12 +193,12 @@ fn message(text: &str) -> Cow<'_, str> {
 }
 
 /// A value for a cell of a table, in one line.
-pub fn value_cell(value: &Value) -> String {
+pub(crate) fn value_cell(value: &Value) -> String {
     cell(&one_line(&value.to_json().0)).into_owned()
 }
 
 /// The beginning of a value, for a cell of a table. Plain text looks different from a JSON string.
-pub fn value_excerpt(value: &Value) -> String {
+pub(crate) fn value_excerpt(value: &Value) -> String {
     match value {
         Value::Json(_) => excerpt(&value_cell(value)).into_owned(),
         Value::Bytes(text) if bellwether_formats::is_plain_text(value) => {
@@ -209,12 +209,12 @@ pub fn value_excerpt(value: &Value) -> String {
 }
 
 /// The beginning of a value in a listing on standard output. Scripts read every value as JSON, as from `get`.
-pub fn listed_value(value: &Value) -> String {
+pub(crate) fn listed_value(value: &Value) -> String {
     if io::stdout().is_terminal() { value_excerpt(value) } else { excerpt(&value_cell(value)).into_owned() }
 }
 
 /// Excerpts of two different values, which differ, too.
-pub fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
+pub(crate) fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
     let usual = [one, other].map(value_excerpt);
     if usual[0] != usual[1] && text::differ_early(one.as_bytes(), other.as_bytes()) {
         return usual;
@@ -223,28 +223,28 @@ pub fn value_excerpts(one: &Value, other: &Value) -> [String; 2] {
 }
 
 /// JSON in one line. It has line ends only between its parts, where a space means the same.
-pub fn one_line(json: &str) -> String {
+pub(crate) fn one_line(json: &str) -> String {
     json.replace(['\n', '\r'], " ")
 }
 
 /// A key with its value, for a line of a table.
-pub fn key_value(entry: &KeyValue) -> String {
+pub(crate) fn key_value(entry: &KeyValue) -> String {
     format!("{}  {}", cell(&entry.key.to_string()), value_cell(&entry.value))
 }
 
 /// A list that is printed while it is read, so that it may be longer than the memory.
-pub struct List {
+pub(crate) struct List {
     format: Format,
     is_empty: bool,
 }
 
 impl List {
-    pub fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         Self { format, is_empty: true }
     }
 
     /// Prints some items, each in its form for the format.
-    pub fn add(&mut self, items: impl IntoIterator<Item = Vec<u8>>) -> Result<(), Failure> {
+    pub(crate) fn add(&mut self, items: impl IntoIterator<Item = Vec<u8>>) -> Result<(), Failure> {
         let items: Vec<Vec<u8>> = items.into_iter().collect();
         if items.is_empty() { Ok(()) } else { data(self.part(&items)) }
     }
@@ -258,11 +258,11 @@ impl List {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.is_empty
     }
 
-    pub fn end(self) -> Result<(), Failure> {
+    pub(crate) fn end(self) -> Result<(), Failure> {
         match self.format {
             Format::Json => data(if self.is_empty { "[]" } else { "]" }),
             Format::Table | Format::Jsonl | Format::Raw => Ok(()),
@@ -271,18 +271,18 @@ impl List {
 }
 
 /// A bar for work on many keys. It is visible only if standard error is a terminal.
-pub fn progress(keys: u64) -> ProgressBar {
+pub(crate) fn progress(keys: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} keys, {eta} left");
     ProgressBar::new(keys).with_style(style.expect("a template"))
 }
 
 /// Prints a line on standard error. If that fails, there is no other place to report it.
-pub fn note(text: impl Display) {
+pub(crate) fn note(text: impl Display) {
     let _ = writeln!(anstream::stderr(), "{}", message(&suggestions::completed(&text.to_string())));
 }
 
 /// Prints an error on standard error.
-pub fn error(text: &str) {
+pub(crate) fn error(text: &str) {
     let red = anstyle::AnsiColor::Red.on_default().bold();
     let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {}", message(&suggestions::completed(text)));
 }

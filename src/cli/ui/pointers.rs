@@ -169,7 +169,11 @@ fn lists(list: &str, item: &str) -> bool {
 }
 
 /// A more helpful failure than clap's, if there is one. The first argument is the program.
-pub fn for_usage_error(program: &Command, error: &clap::Error, arguments: &[OsString]) -> Option<Failure> {
+pub(crate) fn for_usage_error(
+    program: &Command,
+    error: &clap::Error,
+    arguments: &[OsString],
+) -> Option<Failure> {
     let words = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
     let words: Vec<String> = words.take_while(|word| word != "--").collect();
     let (mut command, mut path) = (program, Vec::new());
@@ -272,7 +276,7 @@ fn for_flag(command: &Command, path: &str, words: &[String]) -> Option<Failure> 
 }
 
 /// The advice for a key that does not exist, if its name suggests a mistake.
-pub fn for_missing_key(key: &str) -> Option<String> {
+pub(crate) fn for_missing_key(key: &str) -> Option<String> {
     match key {
         "nodes" | "members" => Some("`bellwether member list` lists the nodes".to_owned()),
         "all" | "keys" => Some("`bellwether ls --recursive` lists all keys".to_owned()),
@@ -289,12 +293,12 @@ fn for_pattern(key: &str) -> Option<String> {
 }
 
 /// Adds a note to an empty result, if its key or prefix looks like a pattern.
-pub fn note_pattern(key: &str) {
+pub(crate) fn note_pattern(key: &str) {
     for_pattern(key).iter().for_each(|advice| output::note(format_args!("hint: {advice}")));
 }
 
 /// Adds a note if the name of a lock or an election that nobody holds looks like an action.
-pub fn note_verb(name: &str, kind: &str, advice: &str) {
+pub(crate) fn note_verb(name: &str, kind: &str, advice: &str) {
     if ["list", "ls", "status", "show"].contains(&name) {
         output::note(format_args!("hint: {name:?} was taken as the name of {kind}. {advice}"));
     }

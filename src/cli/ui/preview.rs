@@ -11,7 +11,7 @@ use crate::cli::ui::output::{self, Format, List};
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Action {
+pub(crate) enum Action {
     Add,
     Change,
     Delete,
@@ -19,7 +19,7 @@ pub enum Action {
 
 /// A key that would change. The values are excerpts for people, with their control characters escaped.
 #[derive(Serialize)]
-pub struct Difference {
+pub(crate) struct Difference {
     pub action: Action,
     pub key: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,7 +31,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    pub fn put(key: &str, before: Option<&Value>, after: &Value) -> Self {
+    pub(crate) fn put(key: &str, before: Option<&Value>, after: &Value) -> Self {
         let (action, from, to) = match before {
             None => (Action::Add, None, output::value_excerpt(after)),
             Some(before) => {
@@ -42,7 +42,7 @@ impl Difference {
         Self { action, key: key.to_owned(), from, to: Some(to), lease: None }
     }
 
-    pub fn deletion(key: &impl ToString) -> Self {
+    pub(crate) fn deletion(key: &impl ToString) -> Self {
         Self { action: Action::Delete, key: key.to_string(), from: None, to: None, lease: None }
     }
 }
@@ -65,18 +65,18 @@ impl Display for Difference {
 }
 
 /// Prints the differences while they are found, so that they may be more than the memory holds.
-pub struct Preview {
+pub(crate) struct Preview {
     format: Format,
     list: List,
     count: u64,
 }
 
 impl Preview {
-    pub fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         Self { format, list: List::new(format), count: 0 }
     }
 
-    pub fn add(&mut self, difference: &Difference) -> Result<(), Failure> {
+    pub(crate) fn add(&mut self, difference: &Difference) -> Result<(), Failure> {
         self.count += 1;
         match self.format {
             Format::Table => output::row(difference),
@@ -87,7 +87,7 @@ impl Preview {
         }
     }
 
-    pub async fn add_deletions(&mut self, pages: Pages) -> Result<(), Failure> {
+    pub(crate) async fn add_deletions(&mut self, pages: Pages) -> Result<(), Failure> {
         let mut pages = pages.keys_only();
         while let Some(page) = pages.next().await? {
             page.entries.iter().try_for_each(|entry| self.add(&Difference::deletion(&entry.key)))?;
@@ -95,12 +95,12 @@ impl Preview {
         Ok(())
     }
 
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count
     }
 
     /// In a format for programs, the summary is only a note.
-    pub fn end(self, summary: impl Display) -> Result<(), Failure> {
+    pub(crate) fn end(self, summary: impl Display) -> Result<(), Failure> {
         if self.format == Format::Table {
             return output::line(summary);
         }

@@ -27,7 +27,7 @@ struct Flags {
 static FLAGS: OnceLock<Flags> = OnceLock::new();
 
 /// Remembers the flags of this process. A variable needs no flag, because the next command inherits it, too.
-pub fn set_connection_flags(flags: &[String]) {
+pub(crate) fn set_connection_flags(flags: &[String]) {
     // A command that connects twice does so with the same flags.
     let _ = FLAGS.set(quote(flags));
 }
@@ -53,7 +53,7 @@ fn quote(flags: &[String]) -> Flags {
     quoted
 }
 
-pub fn completed(message: &str) -> Cow<'_, str> {
+pub(crate) fn completed(message: &str) -> Cow<'_, str> {
     match FLAGS.get().filter(|flags| !flags.all.is_empty() && message.contains(START)) {
         Some(flags) => with_flags(message, flags).into(),
         None => message.into(),

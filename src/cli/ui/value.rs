@@ -8,7 +8,7 @@ use crate::cli::Failure;
 
 /// The flags of commands that store VALUE.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub struct KindArgs {
+pub(crate) struct KindArgs {
     /// Store VALUE as a JSON string, which adds quotes
     #[arg(long, short = 's', conflicts_with = "raw")]
     string: bool,
@@ -19,7 +19,7 @@ pub struct KindArgs {
 }
 
 impl KindArgs {
-    pub fn value(self, bytes: Vec<u8>) -> Result<Value, Failure> {
+    pub(crate) fn value(self, bytes: Vec<u8>) -> Result<Value, Failure> {
         if self.raw {
             return Ok(Value::bytes(bytes));
         }
@@ -37,10 +37,10 @@ impl KindArgs {
 }
 
 /// The advice for text that [`looks_like_json`]. Stored as a string, a broken object would be useless to its readers.
-pub const CORRECT_IT: &str =
+pub(crate) const CORRECT_IT: &str =
     r#"correct the JSON, and put it in single quotes so that the shell leaves it alone: '{"x":1}'"#;
 
-pub fn looks_like_json(text: &str) -> bool {
+pub(crate) fn looks_like_json(text: &str) -> bool {
     text.trim_start().starts_with(['{', '['])
 }
 

@@ -11,14 +11,14 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-pub struct Mount {
+pub(crate) struct Mount {
     holder: Child,
 }
 
 impl Mount {
     /// Makes `at` a link to a new file system. The `helper` gets the mount point and then the `argument`, and prints
     /// `ready` when it has mounted.
-    pub fn new(at: &Path, helper: &[&str], argument: Option<u64>) -> Result<Self> {
+    pub(crate) fn new(at: &Path, helper: &[&str], argument: Option<u64>) -> Result<Self> {
         let mount_point = at.with_extension("disk");
         fs::create_dir_all(&mount_point)?;
 
@@ -37,7 +37,7 @@ impl Mount {
     }
 
     /// Sends a line to the helper, and waits until it is ready again.
-    pub fn command(&mut self, line: &str) -> Result<()> {
+    pub(crate) fn command(&mut self, line: &str) -> Result<()> {
         writeln!(self.holder.stdin.as_mut().expect("piped"), "{line}")?;
         self.wait_ready()
     }

@@ -43,7 +43,7 @@ pub fn block_device(file: &Path) -> Option<PathBuf> {
 }
 
 /// How often the kernel has flushed this [`block_device`].
-pub fn flushes(device: &Path) -> Option<u64> {
+pub(crate) fn flushes(device: &Path) -> Option<u64> {
     /// The position in `stat`.
     const FLUSHES: usize = 15;
     // Only a whole disk counts them.

@@ -75,7 +75,7 @@ impl Blocks {
 }
 
 /// Whether a disk can write `bytes` at `offset` without a copy.
-pub fn are_blocks(offset: u64, bytes: &[u8]) -> bool {
+pub(crate) fn are_blocks(offset: u64, bytes: &[u8]) -> bool {
     offset.is_multiple_of(BLOCK_BYTES as u64)
         && bytes.len().is_multiple_of(BLOCK_BYTES)
         && bytes.as_ptr().align_offset(BLOCK_BYTES) == 0

@@ -172,7 +172,7 @@ fn create_directory(dir: &Path, file_mode: u32) -> io::Result<()> {
 }
 
 /// Real files, in a directory that is locked against a second process.
-pub struct RealDisk {
+pub(crate) struct RealDisk {
     root: PathBuf,
     /// The mode of new files, copied from the lock file. So a new directory is private, and one that others may read
     /// stays readable.
@@ -184,7 +184,7 @@ pub struct RealDisk {
 
 impl RealDisk {
     /// Creates the directory if it is missing, and takes its lock.
-    pub fn open(root: &Path) -> io::Result<Self> {
+    pub(crate) fn open(root: &Path) -> io::Result<Self> {
         create_directory(root, PRIVATE_FILE)?;
         let path = root.join(LOCK_FILE);
         if !path.exists() {

@@ -36,7 +36,7 @@ struct Name {
 }
 
 /// TCP through the operating system, with a cache of DNS results.
-pub struct ResolvingNet {
+pub(crate) struct ResolvingNet {
     look_up: fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>,
     /// By `host:port`.
     names: Arc<Mutex<BTreeMap<String, Name>>>,

@@ -101,6 +101,6 @@ fn stamps(files: &[PathBuf]) -> Stamps {
 }
 
 /// Adds the file's name to an error.
-pub fn cannot_use(file: &Path, error: impl Display) -> String {
+pub(crate) fn cannot_use(file: &Path, error: impl Display) -> String {
     format!("cannot use {}: {error}", file.display())
 }

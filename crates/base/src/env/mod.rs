@@ -8,7 +8,7 @@ pub mod blocks;
 pub mod clock;
 pub mod dial;
 pub mod disk;
-pub mod dns;
+pub(crate) mod dns;
 pub mod failing_disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod fake_disk;

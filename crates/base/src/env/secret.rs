@@ -70,7 +70,7 @@ impl Secret {
     }
 
     /// Proves the secret on the side that connects, before anything else is sent.
-    pub async fn prove<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(crate) async fn prove<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: &mut S,
         binding: Option<&Binding>,

@@ -18,7 +18,7 @@ pub struct Security {
 }
 
 /// A network on which this node connects to other members with the required security.
-pub struct SecureNet {
+pub(crate) struct SecureNet {
     pub net: Arc<dyn Net>,
     pub security: Security,
 }

@@ -159,7 +159,7 @@ impl<T> ThreadAnswers<T> {
 }
 
 /// Blocks this thread, as a slow disk does.
-pub fn block_for(time: Duration) {
+pub(crate) fn block_for(time: Duration) {
     std::thread::sleep(time);
 }
 

@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 /// The reaction of the test node to a request.
 #[derive(Clone, Debug)]
-pub enum Behavior {
+pub(crate) enum Behavior {
     Reply(u16, String),
     /// Waits first, like a node with a slow disk.
     After(std::time::Duration, Box<Behavior>),
@@ -21,7 +21,7 @@ pub enum Behavior {
     EventsThenBreak(String),
 }
 
-pub struct MockNode {
+pub(crate) struct MockNode {
     pub url: String,
     seen: Arc<Mutex<Vec<SeenRequest>>>,
 }
@@ -36,7 +36,7 @@ struct SeenRequest {
 
 impl MockNode {
     /// `answer` gets the request line (`PUT /key/a?timeout=5000ms`).
-    pub async fn start(answer: impl Fn(&str) -> Behavior + Send + Sync + 'static) -> Self {
+    pub(crate) async fn start(answer: impl Fn(&str) -> Behavior + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
         let (seen, answer) = (Arc::new(Mutex::new(Vec::new())), Arc::new(answer));
@@ -50,7 +50,7 @@ impl MockNode {
     }
 
     /// The values of a header in all requests with this method. Requests without the header are left out.
-    pub fn headers(&self, method: &str, name: &str) -> Vec<String> {
+    pub(crate) fn headers(&self, method: &str, name: &str) -> Vec<String> {
         let seen = self.seen.lock().expect("not poisoned").clone();
         let asked = seen.iter().filter(|asked| asked.line.starts_with(method));
         let value = |asked: &SeenRequest| {
@@ -60,17 +60,17 @@ impl MockNode {
     }
 
     /// The number of requests with this method that have arrived.
-    pub fn count(&self, method: &str) -> usize {
+    pub(crate) fn count(&self, method: &str) -> usize {
         self.seen().iter().filter(|line| line.starts_with(method)).count()
     }
 
-    pub fn seen(&self) -> Vec<String> {
+    pub(crate) fn seen(&self) -> Vec<String> {
         self.seen.lock().expect("not poisoned").iter().map(|asked| asked.line.clone()).collect()
     }
 }
 
 /// A URL that refuses connections.
-pub async fn closed_port() -> String {
+pub(crate) async fn closed_port() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     format!("http://{}", listener.local_addr().expect("bound"))
 }

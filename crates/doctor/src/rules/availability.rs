@@ -13,7 +13,7 @@ use crate::words;
 /// An empty node whose settings lead to its cluster has joined it by then.
 const JOIN_SECONDS: u64 = 5;
 
-pub fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn no_quorum(cluster: &Cluster<'_>) -> Option<Finding> {
     if cluster.members.is_empty() || cluster.has_quorum() {
         return None;
     }
@@ -77,7 +77,7 @@ fn describe_silence(cluster: &Cluster<'_>, member: &Member) -> String {
 }
 
 /// Members that answer nobody. A member in a crash loop is left to [`super::restarts::crashes`].
-pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |member: &Member| {
         let node = &member.node_id;
         let (advice, command) = stateful_set::pod_down(cluster, node).unwrap_or_else(|| {
@@ -111,7 +111,7 @@ pub fn members_down(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
 }
 
 /// Wiped nodes. Without a quorum they cannot rejoin, and [`no_quorum`] says what to do.
-pub fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn refilling(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |member: &Member| {
         let node = &member.node_id;
         let state = cluster.nodes.iter().find(|facts| facts.node_id == *node);
@@ -155,7 +155,7 @@ fn advice_on_secret(facts: &Facts) -> Option<String> {
 }
 
 /// The alarms of etcd's API, which last until an operator clears them.
-pub fn raised_alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn raised_alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
     // A follower that lags may still have an alarm that was cleared.
     let newest = cluster.leader.or(cluster.nodes.first().copied());
     let finding = |alarm: &String| Finding {
@@ -174,7 +174,7 @@ pub fn raised_alarms(cluster: &Cluster<'_>) -> Vec<Finding> {
     newest.into_iter().flat_map(|facts| &facts.alarms).map(finding).collect()
 }
 
-pub fn state_differs(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn state_differs(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| Finding {
         severity: Severity::Serious,
         cause: Cause::StateDiffers,
@@ -188,7 +188,7 @@ pub fn state_differs(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// Nodes that are running, but about which the other rules know nothing.
-pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let is_out_of_reach = |member: &&Member| {
         cluster.facts_of(member).is_none()
             && !cluster.is_down(member)
@@ -207,7 +207,7 @@ pub fn not_examined(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding>
 }
 
 /// Reports a node's own reason for not being ready, unless an earlier finding explains it.
-pub fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn not_ready(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let has_no_quorum = findings.iter().any(|finding| finding.cause == Cause::NoQuorum);
     let causes = [
         Cause::HungDisk,

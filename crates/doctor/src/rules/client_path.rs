@@ -14,7 +14,7 @@ const QUIET_SECONDS: usize = 3;
 /// Errors that go on for this many seconds come from a program, and not from a person who mistypes.
 const CLIENT_ERROR_SECONDS: usize = 6;
 
-pub fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let open = facts.connections;
@@ -93,7 +93,7 @@ impl Streak {
 }
 
 /// The nodes whose responses keep failing, whatever the reason. `advice` is the advice for an unknown cause.
-pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
+pub(crate) fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
     let streaks =
         cluster.nodes.iter().filter_map(|facts| Some((*facts, Streak::find(facts, |second| second.failed)?)));
     let mut streaks: Vec<_> = streaks.collect();
@@ -133,7 +133,7 @@ pub fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Finding> {
 }
 
 /// A node cannot tell whether its keys or those of its clients are wrong, so this is only a warning.
-pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     // Members that reject each other fail their handshakes at every node.
     if findings.iter().any(|it| it.severity == Severity::Serious && it.cause == Cause::Certificate) {
         return Vec::new();
@@ -165,7 +165,7 @@ pub fn rejected_logins(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Findi
 }
 
 /// The node works, but an application whose password, role or revision is no longer valid does not.
-pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let streak = Streak::find(facts, |second| second.client_errors).filter(Streak::is_persistent)?;
         let node = &facts.node_id;
@@ -202,7 +202,7 @@ pub fn client_errors(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// An application that writes to one address works only for as long as that node happens to lead.
-pub fn follower_writes(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn follower_writes(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let streak = Streak::find(facts, |second| second.misdirected).filter(Streak::is_persistent)?;
         let node = &facts.node_id;
@@ -231,7 +231,7 @@ pub fn follower_writes(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// The members may reach a node that clients do not, so facts from that node prove nothing about its endpoint.
-pub fn endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |Unanswered { url, why, .. }: &Unanswered| {
         let member = cluster.members.iter().find(|member| member.url == *url);
         let is_explained = match member {

@@ -13,7 +13,7 @@ const HEAVY_PER_SECOND: f64 = 100.0;
 
 /// Many clusters serve a single application, so this is no finding unless one of its nodes is short of CPU time.
 /// A client that only reads gets a note, because it may be polling.
-pub fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn heavy(cluster: &Cluster<'_>) -> Option<Finding> {
     let mut clients = BTreeMap::new();
     for facts in &cluster.nodes {
         let Some(client) = &facts.busiest_client else { continue };

@@ -9,7 +9,7 @@ use crate::words;
 const MAX_SKEW_MS: u64 = 2000;
 
 /// Blames the members whose clocks are far from the median.
-pub fn skew(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn skew(cluster: &Cluster<'_>) -> Vec<Finding> {
     let clocks_seen_by = |from: &Member| -> Vec<(&Member, i64)> {
         let ahead_ms = |to: &Member| match to.member_id == from.member_id {
             true => Some(0),

@@ -27,13 +27,13 @@ const EFFECTS: [Cause; 12] = [
 ];
 
 /// The most complete report of a conflict: the one with the most responding nodes.
-pub fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
+pub(crate) fn reported<'a>(cluster: &Cluster<'a>) -> Option<&'a Conflict> {
     let conflicts = cluster.survey.facts.iter().filter_map(|facts| facts.conflict.as_ref());
     conflicts.filter(|conflict| !conflict.is_between_neighbours()).max_by_key(|conflict| conflict.answering())
 }
 
 /// Adds the conflict and the choices that end it, and removes the [`EFFECTS`] that earlier rules have reported.
-pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+pub(crate) fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     let Some(conflict) = reported(cluster) else {
         findings.extend(mixed_endpoints(cluster));
         findings.extend(neighbours(cluster));

@@ -22,16 +22,16 @@ const MIN_ROOM_BYTES: u64 = 256 << 20;
 /// The used part of the quota that gets a warning.
 const QUOTA_SHARE: f64 = 0.8;
 
-pub fn hangs(facts: &Facts) -> bool {
+pub(crate) fn hangs(facts: &Facts) -> bool {
     facts.fsync_stalled_ms >= HUNG_MS
 }
 
 /// Whether a member that has started or moved gets no answer, because this node cannot persist that change.
-pub fn is_members_file_stalled(facts: &Facts) -> bool {
+pub(crate) fn is_members_file_stalled(facts: &Facts) -> bool {
     facts.members_file_stalled_ms >= MEMBERS_FILE_HUNG_MS
 }
 
-pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let (what, ms, effect) = if hangs(facts) {
             ("An fsync", facts.fsync_stalled_ms, "")
@@ -58,7 +58,7 @@ pub fn hung(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// A disk that is fast most of the time, so that its median shows nothing.
-pub fn stalling(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn stalling(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let severity = grade_stalls(facts.fsync_stalls)?;
@@ -78,7 +78,7 @@ pub fn stalling(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-pub fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn slow(cluster: &Cluster<'_>) -> Option<Finding> {
     let fsync_ms = |facts: &Facts| {
         // A thread that gets no CPU also notices late that its fsync is over.
         measured(facts.fsync).filter(|ms| *ms >= FSYNC_MS[0] + facts.core_delay_ms && !hangs(facts))
@@ -117,7 +117,7 @@ fn snapshot_bytes(facts: &Facts) -> u64 {
     if facts.members.len() > 1 { in_pages.min(facts.disk_bytes.unwrap_or(0)) } else { 0 }
 }
 
-pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let stored = facts.store_bytes;
@@ -177,7 +177,7 @@ pub fn space(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-pub fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let [few, none] = FREE_INODES;
@@ -199,7 +199,7 @@ pub fn inodes(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
         let error = facts.audit_error.as_ref()?;
@@ -223,7 +223,7 @@ pub fn audit_log(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// A node repairs its database automatically, so nothing else would reveal that its disk has corrupted data.
-pub fn repaired(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn repaired(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| Finding {
         severity: Severity::Warning,
         cause: Cause::DamagedDisk,

@@ -11,11 +11,11 @@ use crate::words;
 const BEHIND_MS: u64 = 5000;
 
 /// Whether the leader's older entries have not reached the member.
-pub fn is_behind(member: &Member) -> bool {
+pub(crate) fn is_behind(member: &Member) -> bool {
     member.lag_ms >= BEHIND_MS
 }
 
-pub fn lagging(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn lagging(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let causes = [
         Cause::MemberDown,
         Cause::HungDisk,

@@ -51,7 +51,7 @@ fn locate(links: &[Link<'_>]) -> (Vec<String>, String) {
     }
 }
 
-pub fn packets(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn packets(cluster: &Cluster<'_>) -> Option<Finding> {
     let lossy: Vec<Link<'_>> =
         all_links(cluster).into_iter().filter(|link| is_lossy(cluster, *link)).collect();
     let late = lossy.iter().map(|link| late_pings(cluster, *link)).max()?;
@@ -77,7 +77,7 @@ pub fn packets(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
-pub fn large_packets(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn large_packets(cluster: &Cluster<'_>) -> Option<Finding> {
     let loses = |from, to| cluster.link(from, to).is_some_and(|seen| seen.loses_large_packets);
     // A large ping is also late if it is lost by chance, or if nobody reads it.
     let is_proven = |link: &Link<'_>| !is_lossy(cluster, *link) && !has_starved_end(cluster, *link);

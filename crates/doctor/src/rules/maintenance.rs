@@ -17,7 +17,7 @@ const BACKUP_WARNING_DAYS: u64 = 8;
 /// A certificate and its key are replaced one after the other, so a shorter failure is normal.
 const FAILING_SECONDS: u64 = 3;
 
-pub fn stale_settings(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn stale_settings(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let (node, stale) = (&facts.node_id, facts.stale_settings.as_ref()?);
         Some(Finding {
@@ -34,7 +34,7 @@ pub fn stale_settings(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 /// One rule for all work that no client waits for, so that new work needs no new rule.
-pub fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for Facts { node_id: node, failing_work, .. } in &cluster.nodes {
         for FailingWork { work, seconds, error } in
@@ -58,7 +58,7 @@ pub fn background_work(cluster: &Cluster<'_>) -> Vec<Finding> {
     findings
 }
 
-pub fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let due = facts.certificates.iter().filter_map(|it| Some((severity_of(it)?, it)));
         let (severity, worst) =
@@ -95,7 +95,7 @@ fn severity_of(certificate: &Certificate) -> Option<Severity> {
 }
 
 /// Whether a certificate already keeps a member or the client from connecting.
-pub fn has_rejected_certificate(cluster: &Cluster<'_>) -> bool {
+pub(crate) fn has_rejected_certificate(cluster: &Cluster<'_>) -> bool {
     let mut certificates = cluster.nodes.iter().flat_map(|facts| &facts.certificates);
     let mut links = cluster.nodes.iter().flat_map(|facts| &facts.members);
     certificates.any(|certificate| certificate.expires_in_seconds < 0)
@@ -104,7 +104,7 @@ pub fn has_rejected_certificate(cluster: &Cluster<'_>) -> bool {
 }
 
 /// Nodes that cannot report an expired certificate, because the client rejects it.
-pub fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn expired_at_endpoints(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     let finding = |Unanswered { url, why, .. }: &Unanswered| {
         let node =
             cluster.members.iter().find(|member| member.url == *url).map(|member| member.node_id.clone());
@@ -140,7 +140,7 @@ fn differences<'a>(values: impl Iterator<Item = (&'a String, &'a String)>) -> Op
     Some((rare.iter().flat_map(|(_, nodes)| nodes.clone()).collect(), all.join(", but ")))
 }
 
-pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |nodes, title, evidence, advice: &str| Finding {
         severity: Severity::Warning,
         cause: Cause::Settings,
@@ -174,7 +174,7 @@ pub fn settings(cluster: &Cluster<'_>) -> Vec<Finding> {
     differing.chain(unfit).collect()
 }
 
-pub fn ignored_variables(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn ignored_variables(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let renamed: Vec<String> =
             facts.ignored_variables.iter().map(|name| format!("BELLWETHER_{name}")).collect();
@@ -194,7 +194,7 @@ pub fn ignored_variables(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter(|facts| !facts.ignored_variables.is_empty()).map(finding).collect()
 }
 
-pub fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
     let versions = cluster.members.iter().filter_map(|member| {
         let version = cluster.facts_of(member).map(|facts| &facts.version).or(member.version.as_ref())?;
         Some((&member.node_id, version))
@@ -213,7 +213,7 @@ pub fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
 
 /// After a day, the backup is taken to be turned off on purpose. A member that is not examined may be the one that
 /// sends the changes.
-pub fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
     const LATE_SECONDS: u64 = 300;
     let lag = cluster.nodes.iter().filter_map(|facts| facts.backup_lag_seconds).min()?;
     let are_all_examined = cluster.nodes.iter().all(|facts| facts.members.len() <= cluster.nodes.len());
@@ -229,7 +229,7 @@ pub fn continuous_backup(cluster: &Cluster<'_>) -> Option<Finding> {
 }
 
 /// A cluster without any backup is treated as if it had made one when it booted.
-pub fn backup(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn backup(cluster: &Cluster<'_>) -> Option<Finding> {
     let uptime =
         cluster.nodes.iter().filter(|facts| facts.keys > 0).map(|facts| facts.uptime_seconds).max()?;
     let age = cluster.backup_age_seconds();

@@ -20,13 +20,13 @@ mod availability;
 mod client_path;
 mod clients;
 mod clock;
-pub mod conflict;
-pub mod disk;
-pub mod lag;
+pub(crate) mod conflict;
+pub(crate) mod disk;
+pub(crate) mod lag;
 mod loss;
 mod maintenance;
 mod network;
-pub mod process;
+pub(crate) mod process;
 mod restarts;
 mod stateful_set;
 mod symptoms;
@@ -37,10 +37,10 @@ use crate::facts::Episodes;
 use crate::report::{Cause, Finding, Severity};
 use crate::words;
 
-pub use maintenance::has_rejected_certificate;
+pub(crate) use maintenance::has_rejected_certificate;
 
 /// Runs all rules, in the stages that the module's documentation describes.
-pub fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn apply(cluster: &Cluster<'_>) -> Vec<Finding> {
     let findings = independent_causes(cluster);
     let findings = add_dependent_causes(cluster, findings);
     let mut findings = add_unexplained_effects(cluster, findings);

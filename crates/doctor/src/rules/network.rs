@@ -11,27 +11,27 @@ const LINK_MS: [f64; 2] = [350.0, 500.0];
 /// The facts of two nodes may be this far apart, because a node that was silent is asked again after the others.
 const SURVEY_SPREAD_MS: u64 = 8000;
 
-pub type Link<'a> = [&'a Member; 2];
+pub(crate) type Link<'a> = [&'a Member; 2];
 
-pub fn host_of(member: &Member) -> &str {
+pub(crate) fn host_of(member: &Member) -> &str {
     let authority = member.peer_url.rsplit('/').next().unwrap_or_default();
     authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// A command that measures the network path to the member.
-pub fn ping(member: &Member, flags: &str) -> String {
+pub(crate) fn ping(member: &Member, flags: &str) -> String {
     format!("ping {flags} {}", words::shell_quote(host_of(member)))
 }
 
 /// Each pair of members that could answer each other.
-pub fn all_links<'a>(cluster: &Cluster<'a>) -> Vec<Link<'a>> {
+pub(crate) fn all_links<'a>(cluster: &Cluster<'a>) -> Vec<Link<'a>> {
     let running: Vec<&Member> = cluster.members.iter().filter(|member| !cluster.is_stuck(member)).collect();
     running.iter().enumerate().flat_map(|(i, a)| running[..i].iter().map(move |b| [*b, *a])).collect()
 }
 
 /// Blames the member with the most cut links, so that an isolated member gets one finding. Of the two ends of a
 /// single link, that is the follower, because it is the one that is left out.
-pub fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
+pub(crate) fn cut(cluster: &Cluster<'_>, findings: &[Finding]) -> Vec<Finding> {
     // These faults make a member miss some answers.
     let causes = [Cause::SlowDisk, Cause::CpuStarved, Cause::Restarts, Cause::PacketLoss];
     let is_known = |end: &&Member| {
@@ -171,7 +171,7 @@ fn link_ms(cluster: &Cluster<'_>, leader: &Facts, member: &Member) -> f64 {
     (replication - ping).max(ping) - cpu
 }
 
-pub fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
+pub(crate) fn slow(cluster: &Cluster<'_>, findings: &[Finding]) -> Option<Finding> {
     let leader = cluster.leader?;
     if findings.iter().any(|finding| matches!(finding.cause, Cause::PacketLoss | Cause::LargePackets)) {
         return None;

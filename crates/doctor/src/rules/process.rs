@@ -18,11 +18,11 @@ const THROTTLED_SHARE: [f64; 2] = [0.2, 0.5];
 /// kernel and the program's code need some of the rest, so the node is killed before it has reached all of it.
 const MEMORY_SHARE: [f64; 2] = [0.75, 0.9];
 
-pub fn is_core_stuck(facts: &Facts) -> bool {
+pub(crate) fn is_core_stuck(facts: &Facts) -> bool {
     facts.core_delay_ms >= STUCK_MS
 }
 
-pub fn delay_ms(facts: &Facts) -> f64 {
+pub(crate) fn delay_ms(facts: &Facts) -> f64 {
     facts.core_delay_ms.max(facts.serving_delay_ms)
 }
 
@@ -31,20 +31,20 @@ fn throttling(facts: &Facts) -> Option<Severity> {
 }
 
 /// A shortage that neither a quota nor pauses of the whole process explain, so the load may.
-pub fn busy_threads(facts: &Facts) -> Option<Severity> {
+pub(crate) fn busy_threads(facts: &Facts) -> Option<Severity> {
     let has_other_cause = throttling(facts).max(grade_stalls(facts.pauses)) > Some(Severity::Note);
     grade(delay_ms(facts), DELAY_MS).filter(|_| !has_other_cause)
 }
 
-pub fn starvation(facts: &Facts) -> Option<Severity> {
+pub(crate) fn starvation(facts: &Facts) -> Option<Severity> {
     grade(delay_ms(facts), DELAY_MS).max(throttling(facts)).max(grade_stalls(facts.pauses))
 }
 
-pub fn is_starved_now(facts: &Facts) -> bool {
+pub(crate) fn is_starved_now(facts: &Facts) -> bool {
     starvation(facts) > Some(Severity::Note)
 }
 
-pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let severity = starvation(facts)?;
         let node = &facts.node_id;
@@ -85,7 +85,7 @@ pub fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-pub fn memory(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn memory(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         // Older versions report only a size that includes the page cache of their program.
         let used = facts.anonymous_bytes.or(facts.resident_bytes)?;

@@ -15,7 +15,7 @@ const CRASHES: usize = 3;
 /// A crash loop with a longer pause no longer hurts clients now.
 const LOOP_SECONDS: u64 = 60;
 
-pub fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
     // A member that is down at this moment cannot report, but the others have seen it boot.
     let seen =
         |member: &Member| cluster.views_of(member).map(|seen| seen.restarts as usize).max().unwrap_or(0);
@@ -71,7 +71,7 @@ pub fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
-pub fn elections(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn elections(cluster: &Cluster<'_>) -> Option<Finding> {
     // A node misses the elections that take place while it is down, and older versions report only a number.
     let terms: BTreeSet<u64> =
         cluster.nodes.iter().flat_map(|facts| facts.election_terms.iter().copied()).collect();

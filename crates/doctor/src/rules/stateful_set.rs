@@ -10,7 +10,7 @@ const DELETE_FOR_UPDATE: &str =
     "If an update is meant to repair it, delete that pod, which then gets the update first.";
 
 /// The advice and the command for a quorum loss that a scale-down has caused.
-pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
+pub(crate) fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
     let mut sets = cluster.nodes.iter().filter_map(|facts| facts.stateful_set.as_ref());
     let (set, command) = sets.find_map(|set| Some((set, set.scale_up_command()?)))?;
     let advice = match set.api_error {
@@ -26,19 +26,19 @@ pub fn scale_up(cluster: &Cluster<'_>) -> Option<(&'static str, String)> {
 }
 
 /// The advice and the command for a member that is down, if it is a pod.
-pub fn pod_down(cluster: &Cluster<'_>, member: &str) -> Option<(String, String)> {
+pub(crate) fn pod_down(cluster: &Cluster<'_>, member: &str) -> Option<(String, String)> {
     let set = cluster.nodes.iter().find_map(|facts| facts.stateful_set.as_ref())?;
     let advice = format!("Find out why the pod {member} does not run. {DELETE_FOR_UPDATE}");
     member.starts_with(&format!("{}-", set.name)).then(|| (advice, set.kubectl(&["describe", "pod", member])))
 }
 
 /// The advice and the command for a pod that has no cluster yet.
-pub fn pod_waits(facts: &Facts) -> Option<(String, String)> {
+pub(crate) fn pod_waits(facts: &Facts) -> Option<(String, String)> {
     let set = facts.stateful_set.as_ref().filter(|_| facts.members.is_empty())?;
     Some((format!("Check whether another pod fails. {DELETE_FOR_UPDATE}"), set.kubectl(&["get", "pods"])))
 }
 
-pub fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
     let failing = cluster.nodes.iter().filter_map(|facts| {
         let set = facts.stateful_set.as_ref()?;
         Some((facts.node_id.clone(), set, set.api_error.as_ref()?))
@@ -59,7 +59,7 @@ pub fn api_fails(cluster: &Cluster<'_>) -> Option<Finding> {
     })
 }
 
-pub fn delayed_stops(cluster: &Cluster<'_>) -> Vec<Finding> {
+pub(crate) fn delayed_stops(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let set = facts.stateful_set.as_ref()?;
         let first = set.stop_waits_for.first()?;
@@ -80,7 +80,7 @@ pub fn delayed_stops(cluster: &Cluster<'_>) -> Vec<Finding> {
     cluster.nodes.iter().filter_map(finding).collect()
 }
 
-pub fn ignored_restore(cluster: &Cluster<'_>) -> Option<Finding> {
+pub(crate) fn ignored_restore(cluster: &Cluster<'_>) -> Option<Finding> {
     cluster.nodes.iter().find_map(|facts| {
         let set = facts.stateful_set.as_ref().filter(|set| set.has_ignored_restore)?;
         Some(Finding {

@@ -41,7 +41,7 @@ const DELAY_CAUSES: [Cause; 7] = [
 ];
 
 /// Adds the symptoms, and makes their possible causes as severe as they are, so that a cause stays in front.
-pub fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
+pub(crate) fn add(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     // These findings already say that writes fail.
     if findings.iter().any(|finding| matches!(finding.cause, Cause::NoQuorum | Cause::Alarm)) {
         return;

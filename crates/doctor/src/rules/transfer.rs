@@ -13,7 +13,7 @@ use crate::words;
 const GAIN: f64 = 0.7;
 
 /// The advice and the command for slow nodes: a transfer if that helps, and otherwise the given ones.
-pub fn transfer_advice_or(
+pub(crate) fn transfer_advice_or(
     cluster: &Cluster<'_>,
     slow: &[String],
     advice: &str,

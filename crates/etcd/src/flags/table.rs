@@ -37,11 +37,11 @@ pub struct Flag {
 
 impl Flag {
     /// Whether the flag needs no value.
-    pub fn is_switch(&self) -> bool {
+    pub(crate) fn is_switch(&self) -> bool {
         matches!(self.default, "true" | "false")
     }
 
-    pub fn is_duration(&self) -> bool {
+    pub(crate) fn is_duration(&self) -> bool {
         self.default != "0" && go::milliseconds(self.default).is_some()
     }
 }

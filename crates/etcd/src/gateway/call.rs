@@ -28,7 +28,7 @@ const METADATA: [HeaderName; 2] = [header::AUTHORIZATION, GRPC_TIMEOUT];
 
 /// The error of a failed call, in the gateway's form.
 #[derive(Debug)]
-pub struct Failure(Status);
+pub(crate) struct Failure(Status);
 
 /// `error` has the same text as `message`, as in etcd 3.5.
 #[derive(Serialize)]
@@ -49,11 +49,11 @@ struct StreamFailureJson<'a> {
 }
 
 impl Failure {
-    pub fn new(status: Status) -> Self {
+    pub(crate) fn new(status: Status) -> Self {
         Self(status)
     }
 
-    pub fn into_response(self) -> Response<Body> {
+    pub(crate) fn into_response(self) -> Response<Body> {
         let (code, message) = (self.0.code().into(), self.0.message());
         let json = serde_json::to_string(&FailureJson { error: message, code, message });
         let mut response = reply(http_status(self.0.code()), Body::from(json.unwrap_or_default()));
@@ -97,7 +97,7 @@ fn http_status(code: Code) -> StatusCode {
 }
 
 /// The requests in the JSON documents of a whole body.
-pub fn requests_in(method: &Method, body: &[u8]) -> Result<Body, Failure> {
+pub(crate) fn requests_in(method: &Method, body: &[u8]) -> Result<Body, Failure> {
     let messages = method.encode(body).map_err(|error| Failure::new(invalid(&error)))?;
     let frames =
         futures::stream::iter(messages.into_iter().map(|message| Ok::<_, Infallible>(frame(&message))));
@@ -109,7 +109,7 @@ pub fn requests_in(method: &Method, body: &[u8]) -> Result<Body, Failure> {
 
 /// The requests in the messages of a WebSocket, each as soon as it has arrived. A message that is not valid
 /// ends the call.
-pub fn requests_of_socket(method: Arc<Method>, mut messages: Body) -> Body {
+pub(crate) fn requests_of_socket(method: Arc<Method>, mut messages: Body) -> Body {
     Body::new(StreamBody::new(async_stream::stream! {
         while let Some(Ok(message)) = messages.frame().await {
             let Ok(message) = message.into_data() else { continue };

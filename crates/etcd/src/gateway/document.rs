@@ -11,11 +11,11 @@ use serde_json::{Map, Value};
 /// Up to this number, every integer has its own double.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
-pub struct Document(Value);
+pub(crate) struct Document(Value);
 
 impl Document {
     /// The document as the input for a message of this type.
-    pub fn for_message(mut self, message: &MessageDescriptor) -> Value {
+    pub(crate) fn for_message(mut self, message: &MessageDescriptor) -> Value {
         join_base64(&mut self.0, message);
         self.0
     }

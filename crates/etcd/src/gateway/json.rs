@@ -17,7 +17,7 @@ static POOL: LazyLock<DescriptorPool> =
 
 /// All calls of etcd's services, each with whether it streams in at least one direction.
 #[cfg(test)]
-pub fn descriptors() -> Vec<(String, bool)> {
+pub(crate) fn descriptors() -> Vec<(String, bool)> {
     let methods = POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     let described = methods.map(|method| {
         let is_stream = method.is_client_streaming() || method.is_server_streaming();
@@ -27,7 +27,7 @@ pub fn descriptors() -> Vec<(String, bool)> {
 }
 
 /// A method of a service, with the types of its messages.
-pub struct Method {
+pub(crate) struct Method {
     name: &'static str,
     /// Most nodes never get a call in JSON, so the first one reads the descriptors.
     descriptor: OnceLock<MethodDescriptor>,
@@ -35,7 +35,7 @@ pub struct Method {
 
 impl Method {
     /// `name` is that of a call in the table, `package.Service/Method`.
-    pub fn named(name: &'static str) -> Self {
+    pub(crate) fn named(name: &'static str) -> Self {
         Self { name, descriptor: OnceLock::new() }
     }
 
@@ -48,23 +48,23 @@ impl Method {
     }
 
     /// The path of the method in gRPC.
-    pub fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("/{}", self.name)
     }
 
-    pub fn is_server_streaming(&self) -> bool {
+    pub(crate) fn is_server_streaming(&self) -> bool {
         self.descriptor().is_server_streaming()
     }
 
     /// Whether the call lasts as long as the client listens, as a watch does. Other streams end when their
     /// requests have been answered.
-    pub fn keeps_request_stream_open(&self) -> bool {
+    pub(crate) fn keeps_request_stream_open(&self) -> bool {
         self.descriptor().is_client_streaming() && self.descriptor().name() == "Watch"
     }
 
     /// Encodes the JSON documents of a body. An empty body counts as an empty document. A call with one
     /// request reads the first document and ignores the rest.
-    pub fn encode(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
+    pub(crate) fn encode(&self, body: &[u8]) -> Result<Vec<Bytes>, serde_json::Error> {
         panics::catch_in_parser(|| self.encode_all(body)).map_err(serde::de::Error::custom)?
     }
 
@@ -102,18 +102,18 @@ impl Method {
 /// long responses are converted off the serving thread. They are converted one at a time, which bounds their CPU and
 /// memory.
 #[derive(Clone)]
-pub struct Converter {
+pub(crate) struct Converter {
     workers: Workers,
     permit: Arc<Semaphore>,
 }
 
 impl Converter {
-    pub fn new(workers: Workers) -> Self {
+    pub(crate) fn new(workers: Workers) -> Self {
         Self { workers, permit: Arc::new(Semaphore::new(1)) }
     }
 
     /// `None` if the response is not a message of this method.
-    pub async fn to_json(&self, method: &Arc<Method>, response: Bytes) -> Option<String> {
+    pub(crate) async fn to_json(&self, method: &Arc<Method>, response: Bytes) -> Option<String> {
         if response.len() <= LONG_BYTES {
             return method.decode(&response);
         }

@@ -20,7 +20,7 @@ const ROWS_BEGIN: &str = r#"{"kvs":["#;
 const ROWS_END: &str = "]}";
 
 /// The body fails if the read does. The client then sees a reply that breaks off, and never a shorter list.
-pub fn to_json(converter: Converter, method: Arc<Method>, parts: Body) -> Body {
+pub(crate) fn to_json(converter: Converter, method: Arc<Method>, parts: Body) -> Body {
     let texts = async_stream::stream! {
         let (mut parts, mut is_first) = (parts.into_data_stream(), true);
         while let Some(part) = parts.next().await {

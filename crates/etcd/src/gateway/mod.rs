@@ -30,7 +30,7 @@ use bellwether_api::limits::MAX_REQUEST_DURATION;
 use bellwether_base::env::Workers;
 use call::Failure;
 #[cfg(test)]
-pub use json::descriptors;
+pub(crate) use json::descriptors;
 use json::{Converter, Method};
 
 /// Bytes of JSON for each byte of a message. Base64 makes four bytes of three, and names and spaces need some
@@ -46,7 +46,7 @@ struct Gateway {
 }
 
 /// One route for each path of the table, and an error in JSON for all other paths and methods.
-pub fn router(services: axum::Router, workers: Workers, max_message_bytes: usize) -> axum::Router {
+pub(crate) fn router(services: axum::Router, workers: Workers, max_message_bytes: usize) -> axum::Router {
     let converter = Converter::new(workers);
     let max_body_bytes = max_message_bytes * JSON_PER_MESSAGE;
     let paths = CALLS.iter().flat_map(|call| call.json.iter().map(move |path| (path, call.name)));

@@ -15,15 +15,15 @@ use bellwether_node::Session;
 
 /// The metrics of each call in a table of calls. They are created when the call is first used.
 #[derive(Default)]
-pub struct CallTable(Vec<OnceLock<CallMetrics>>);
+pub(crate) struct CallTable(Vec<OnceLock<CallMetrics>>);
 
 impl CallTable {
-    pub fn new(calls: usize) -> Self {
+    pub(crate) fn new(calls: usize) -> Self {
         Self((0..calls).map(|_| OnceLock::new()).collect())
     }
 
     /// The metrics of the call at position `at`; `None` if the table has no such position.
-    pub fn get(&self, at: usize, make: impl FnOnce() -> CallMetrics) -> Option<&CallMetrics> {
+    pub(crate) fn get(&self, at: usize, make: impl FnOnce() -> CallMetrics) -> Option<&CallMetrics> {
         Some(self.0.get(at)?.get_or_init(make))
     }
 }

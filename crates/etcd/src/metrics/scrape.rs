@@ -14,7 +14,7 @@ use bellwether_base::types::Role;
 use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::Session;
 
-pub struct EtcdCollector(pub Session);
+pub(crate) struct EtcdCollector(pub Session);
 
 impl fmt::Debug for EtcdCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -132,7 +132,7 @@ enum TxnOpKind {
 }
 
 /// The commands that etcd's database does not have yet.
-pub fn later(etcd: &StoppedEtcd) -> io::Result<Vec<Command>> {
+pub(crate) fn later(etcd: &StoppedEtcd) -> io::Result<Vec<Command>> {
     let member = etcd.log.member;
     let mut commands = Vec::new();
     for alarm in &etcd.alarms {

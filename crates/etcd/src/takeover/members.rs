@@ -24,7 +24,7 @@ use bellwether_base::error::invalid;
 use super::stopped::decode;
 
 /// The kind of the log entries with a [`MemberChange`]. All others have requests.
-pub const MEMBER_CHANGE: i32 = 1;
+pub(crate) const MEMBER_CHANGE: i32 = 1;
 
 const ADD: i32 = 0;
 const REMOVE: i32 = 1;
@@ -67,13 +67,13 @@ struct Details {
 
 /// One record of the members.
 #[derive(Debug, Default)]
-pub struct MemberList {
+pub(crate) struct MemberList {
     pub members: BTreeMap<u64, EtcdMember>,
     pub removed: BTreeSet<u64>,
 }
 
 impl MemberList {
-    pub fn from_database(database: &EtcdDatabase) -> io::Result<Self> {
+    pub(crate) fn from_database(database: &EtcdDatabase) -> io::Result<Self> {
         let mut list = Self::default();
         for (key, member) in database.items("members")? {
             list.members.insert(id(&key)?, serde_json::from_slice(&member)?);
@@ -83,7 +83,7 @@ impl MemberList {
         Ok(list)
     }
 
-    pub fn from_snapshot(snapshot: &EtcdSnapshot) -> io::Result<Self> {
+    pub(crate) fn from_snapshot(snapshot: &EtcdSnapshot) -> io::Result<Self> {
         let part = |member: &V2Node, name: &str| -> io::Result<EtcdMember> {
             member
                 .child(name)
@@ -108,7 +108,7 @@ impl MemberList {
     }
 
     /// Applies the changes among these entries.
-    pub fn after(mut self, entries: &[LogEntry]) -> io::Result<Self> {
+    pub(crate) fn after(mut self, entries: &[LogEntry]) -> io::Result<Self> {
         entries
             .iter()
             .filter(|entry| entry.kind == MEMBER_CHANGE)
@@ -145,13 +145,13 @@ impl MemberList {
         Ok(())
     }
 
-    pub fn voters(&self) -> Vec<u64> {
+    pub(crate) fn voters(&self) -> Vec<u64> {
         self.members.iter().filter(|(_, member)| !member.is_learner).map(|(id, _)| *id).collect()
     }
 }
 
 /// Chooses the record that this version of etcd treats as authoritative. `from_raft` is an error if its files are gone.
-pub fn choose(
+pub(crate) fn choose(
     version: &str,
     from_database: MemberList,
     from_raft: io::Result<MemberList>,
@@ -175,7 +175,7 @@ pub fn choose(
     Ok(list)
 }
 
-pub fn ambiguous_voters(why: impl std::fmt::Display) -> io::Error {
+pub(crate) fn ambiguous_voters(why: impl std::fmt::Display) -> io::Error {
     invalid(format!(
         "it is not certain which members of etcd vote: {why}. Start etcd again, save a backup with `etcdctl snapshot save`, and make a new cluster from it with `bellwether snapshot restore`"
     ))

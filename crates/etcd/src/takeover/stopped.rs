@@ -139,6 +139,6 @@ impl Display for StoppedEtcd {
     }
 }
 
-pub fn decode<M: Message + Default>(bytes: Bytes) -> io::Result<M> {
+pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> io::Result<M> {
     M::decode(bytes).map_err(|error| invalid(format!("etcd's data cannot be read: {error}")))
 }

@@ -25,13 +25,13 @@ fn decode_write(entry: &LogEntry) -> Option<Request> {
         .then_some(request)
 }
 
-pub fn is_write(entry: &LogEntry) -> bool {
+pub(crate) fn is_write(entry: &LogEntry) -> bool {
     decode_write(entry).is_some()
 }
 
 /// The top-level keys and directories of the store after these entries. Conditions and TTLs are ignored, because the
 /// result is only for a warning.
-pub fn top_names(snapshot: &EtcdSnapshot, entries: &[LogEntry]) -> BTreeSet<String> {
+pub(crate) fn top_names(snapshot: &EtcdSnapshot, entries: &[LogEntry]) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = snapshot.store.list(&["1"]).map(|(name, _)| name.clone()).collect();
     for Request { method, path } in entries.iter().filter_map(decode_write) {
         let path = &path[KEYS.len()..];

@@ -22,7 +22,7 @@ const KIND: &str = "elections";
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ElectionReply<'a> {
+pub(crate) struct ElectionReply<'a> {
     /// True if the election has a leader.
     led: bool,
     /// The value that the leader published.
@@ -57,23 +57,23 @@ async fn value_in(request: &Request<'_>, body: impl RequestBody) -> Result<Optio
     }
 }
 
-pub async fn campaign(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn campaign(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let _permit = request.shared.long_calls.enter()?;
     let name = Name::of(request, KIND)?;
     locks::contend(request, &name, value_in(request, body).await?.unwrap_or_default()).await
 }
 
 /// Renews the leader's lease. With a body, the leader also proclaims a new value.
-pub async fn proclaim(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn proclaim(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let name = Name::of(request, KIND)?;
     locks::renew_held(request, &name, value_in(request, body).await?).await
 }
 
-pub async fn resign(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn resign(request: &Request<'_>) -> ApiResult {
     locks::release_held(request, &Name::of(request, KIND)?).await
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let _permit = request.shared.long_calls.enter()?;
     let (session, queue) = (request.session, Name::of(request, KIND)?.queue);
     if let Some(token) = request.query.number(AFTER) {

@@ -15,7 +15,7 @@ use bellwether_base::types::Revision;
 use bellwether_node::session::{LeaseState, ReadOptions};
 
 #[derive(Serialize, JsonSchema)]
-pub struct LeaseReply {
+pub(crate) struct LeaseReply {
     /// The id of the lease, in hexadecimal.
     lease: LeaseId,
     /// Seconds that the lease lives after a renewal.
@@ -25,7 +25,7 @@ pub struct LeaseReply {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct StateReply<'a> {
+pub(crate) struct StateReply<'a> {
     /// The id of the lease, in hexadecimal.
     lease: LeaseId,
     /// Seconds that the lease lives after a renewal.
@@ -39,7 +39,7 @@ pub struct StateReply<'a> {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ListedLease {
+pub(crate) struct ListedLease {
     /// The id of the lease, in hexadecimal.
     lease: LeaseId,
     /// Seconds that the lease lives after a renewal.
@@ -49,7 +49,7 @@ pub struct ListedLease {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ListReply {
+pub(crate) struct ListReply {
     /// The store's revision.
     revision: Revision,
     /// The leases in the order in which they end.
@@ -57,7 +57,7 @@ pub struct ListReply {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct RevokeReply {
+pub(crate) struct RevokeReply {
     /// Always `true`.
     success: bool,
     /// The id of the revoked lease.
@@ -110,22 +110,22 @@ fn in_path(request: &Request<'_>) -> Result<LeaseId, ApiError> {
     request.name()?.parse().map_err(ApiError::invalid)
 }
 
-pub async fn grant(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn grant(request: &Request<'_>) -> ApiResult {
     let written = request.write(Grant { ttl_s: request.query.ttl_s() }).await?;
     Ok(written.reply(&written.result))
 }
 
-pub async fn renew(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn renew(request: &Request<'_>) -> ApiResult {
     let written = request.write(Renewal(in_path(request)?)).await?;
     Ok(written.reply(&written.result))
 }
 
-pub async fn revoke(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn revoke(request: &Request<'_>) -> ApiResult {
     let written = request.write(Revocation(in_path(request)?)).await?;
     Ok(written.reply(&written.result))
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let lease = in_path(request)?;
     let (revision, state) =
         request.session.lease(lease.0, true, request.long_reads(), request.timeout()).await?;
@@ -136,7 +136,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     Ok(request.reply(&StateReply { lease, ttl: *ttl, remaining: *remaining, keys, revision }))
 }
 
-pub async fn list(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn list(request: &Request<'_>) -> ApiResult {
     let (session, timeout) = (request.session, request.timeout());
     let (revision, ids) = session.leases(request.long_reads(), ReadOptions::newest(false, timeout)).await?;
     let states = session.lease_states(ids, timeout).await?;

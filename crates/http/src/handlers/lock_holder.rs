@@ -33,7 +33,7 @@ impl Description {
 
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Holder {
+pub(crate) struct Holder {
     /// The host name that the client reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     host: Option<String>,
@@ -50,7 +50,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    pub fn of(session: &Session, place: &KeyValue) -> Self {
+    pub(crate) fn of(session: &Session, place: &KeyValue) -> Self {
         let Description { host, pid, label, since } = Description::parse(&place.value).unwrap_or_default();
         // The cluster's clock is better than the client's, but the times of old revisions are compacted.
         let since = session.time_of(place.mod_revision).map(|ms| ms / 1000).or(since);
@@ -59,7 +59,7 @@ impl Holder {
 }
 
 /// The description in a request. Any other body is ignored, as it was before there were descriptions.
-pub async fn description_in(request: &Request<'_>, body: impl RequestBody) -> Option<Bytes> {
+pub(crate) async fn description_in(request: &Request<'_>, body: impl RequestBody) -> Option<Bytes> {
     let (body, _reservation) = request.body(body).await.ok()?;
     Description::parse(&body).map(|_| body)
 }

@@ -20,7 +20,7 @@ const DEFAULT_LOCKS: usize = 100;
 const MAX_WAITERS: usize = 10;
 
 #[derive(Serialize, JsonSchema)]
-pub struct LocksReply {
+pub(crate) struct LocksReply {
     /// The locks that are held.
     locks: Vec<ListedLock>,
     /// True if there are more locks than `limit`.
@@ -77,7 +77,7 @@ fn contender_of(session: &Session, kv: &KeyValue) -> Option<(String, Contender)>
     Some((name, Contender { lease, fencing_token: kv.create_revision, value: excerpt(&kv.value), holder }))
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let end = KeyRange::end_of_prefix(PREFIX).expect("the prefix ends with a slash");
     let query = RangeQuery { range: KeyRange::Between(PREFIX.into(), end), ..RangeQuery::default() };
     let mut read = request.session.range(query, request.read_options()).await?;

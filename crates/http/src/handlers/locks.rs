@@ -20,12 +20,12 @@ use bellwether_node::session::ops::Deleted;
 use bellwether_node::session::{Acquisition, Contender, key_in_queue};
 
 /// The longest name of a lock or an election in bytes, as for a file.
-pub const MAX_NAME_BYTES: usize = 255;
+pub(crate) const MAX_NAME_BYTES: usize = 255;
 const KIND: &str = "locks";
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct LockReply {
+pub(crate) struct LockReply {
     /// True if a client holds the lock.
     held: bool,
     /// The holder's fencing token.
@@ -43,7 +43,7 @@ pub struct LockReply {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ReleaseReply<'a> {
+pub(crate) struct ReleaseReply<'a> {
     /// Always `true`.
     success: bool,
     /// The name of the lock or the election.
@@ -52,23 +52,23 @@ pub struct ReleaseReply<'a> {
     revision: Revision,
 }
 
-pub async fn acquire(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn acquire(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let _permit = request.shared.long_calls.enter()?;
     let name = Name::of(request, KIND)?;
     contend(request, &name, description_in(request, body).await.unwrap_or_default()).await
 }
 
 /// With a body, the holder also describes itself anew.
-pub async fn renew(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn renew(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let name = Name::of(request, KIND)?;
     renew_held(request, &name, description_in(request, body).await).await
 }
 
-pub async fn release(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn release(request: &Request<'_>) -> ApiResult {
     release_held(request, &Name::of(request, KIND)?).await
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let found = request.session.leader_of(&Name::of(request, KIND)?.queue, request.timeout()).await?;
     let holder = found.kvs.first();
     let body = LockReply {
@@ -85,7 +85,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 /// The reply to a client that holds a lock, or that leads an election.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct HeldReply<'a> {
+pub(crate) struct HeldReply<'a> {
     /// The name of the lock or the election.
     name: &'a str,
     /// The id of your lease. Pass it as `lease` to renew or release.
@@ -108,14 +108,14 @@ impl<'a> HeldReply<'a> {
 }
 
 /// The name of a lock or an election, and of its queue.
-pub struct Name {
+pub(crate) struct Name {
     name: String,
     pub queue: Vec<u8>,
 }
 
 impl Name {
     /// Reads the name from the path. `kind` is `locks` or `elections`.
-    pub fn of(request: &Request<'_>, kind: &str) -> Result<Self, ApiError> {
+    pub(crate) fn of(request: &Request<'_>, kind: &str) -> Result<Self, ApiError> {
         let name = request.name()?.into_owned();
         if name.contains('/') {
             let hint = "write a-b instead of a/b: a client that waits for a would also wait for a/b";
@@ -167,7 +167,7 @@ impl Write for Acquire<'_> {
 }
 
 /// Waits until the client holds the lock or leads the election.
-pub async fn contend(request: &Request<'_>, name: &Name, value: Bytes) -> ApiResult {
+pub(crate) async fn contend(request: &Request<'_>, name: &Name, value: Bytes) -> ApiResult {
     let query = &request.query;
     let (wait, lease, ttl_s) = (query.time(WAIT).unwrap_or_default(), query.lease(), query.ttl_s());
     let written = request.write(Acquire { queue: &name.queue, value, wait, lease, ttl_s }).await?;
@@ -211,7 +211,7 @@ impl Write for Renewal<'_> {
 }
 
 /// Renews a lock or a leadership.
-pub async fn renew_held(request: &Request<'_>, name: &Name, value: Option<Bytes>) -> ApiResult {
+pub(crate) async fn renew_held(request: &Request<'_>, name: &Name, value: Option<Bytes>) -> ApiResult {
     let written = request.write(Renewal { queue: &name.queue, lease: lease(request)?.0, value }).await?;
     let served = written.result.as_ref().ok_or_else(|| ApiError::not_held(&name.queue))?;
     Ok(written.reply(&HeldReply::of(name, served)))
@@ -233,7 +233,7 @@ impl Write for Release<'_> {
 }
 
 /// Releases a lock or resigns from an election. Fails if the lease is not in the queue.
-pub async fn release_held(request: &Request<'_>, name: &Name) -> ApiResult {
+pub(crate) async fn release_held(request: &Request<'_>, name: &Name) -> ApiResult {
     let written = request.write(Release { queue: &name.queue, lease: lease(request)?.0 }).await?;
     let Deleted { deleted, revision, .. } = written.result;
     if deleted == 0 {

@@ -1,14 +1,14 @@
 //! The handlers of all routes. Each one takes a [`Request`](crate::request::Request), calls the node's session, and
 //! builds a [`reply`](crate::reply).
 
-pub mod cluster;
-pub mod elections;
-pub mod keys;
-pub mod lab;
-pub mod leases;
-pub mod lock_holder;
-pub mod lock_list;
-pub mod locks;
-pub mod observe;
-pub mod page;
-pub mod token;
+pub(crate) mod cluster;
+pub(crate) mod elections;
+pub(crate) mod keys;
+pub(crate) mod lab;
+pub(crate) mod leases;
+pub(crate) mod lock_holder;
+pub(crate) mod lock_list;
+pub(crate) mod locks;
+pub(crate) mod observe;
+pub(crate) mod page;
+pub(crate) mod token;

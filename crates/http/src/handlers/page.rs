@@ -36,7 +36,7 @@ static FILES: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {
 });
 
 /// The page for browsers, and a few lines of text for all other clients.
-pub fn home(request: &Request<'_>) -> ApiResult {
+pub(crate) fn home(request: &Request<'_>) -> ApiResult {
     if media::accepts(request.headers, "text/html") {
         return Ok(HOME.reply(request));
     }
@@ -54,7 +54,7 @@ pub fn home(request: &Request<'_>) -> ApiResult {
     ))
 }
 
-pub fn file(request: &Request<'_>) -> ApiResult {
+pub(crate) fn file(request: &Request<'_>) -> ApiResult {
     let asset = match request.raw_name() {
         RECORDING => &RECORDING_PAGE,
         name => FILES.get(name).ok_or_else(|| ApiError::no_route("/ui/"))?,

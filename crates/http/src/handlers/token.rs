@@ -15,7 +15,7 @@ use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TokenReply {
+pub(crate) struct TokenReply {
     /// The token to use from now on. It is missing if the request had none that can be renewed.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
@@ -24,7 +24,7 @@ pub struct TokenReply {
     renew_after_ms: Option<u64>,
 }
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let sent = Head { headers: request.headers, remote: None }.token();
     let (token, renew_after) = sent.and_then(|token| request.session.renew_token(token)).unzip();
     let mut response =
@@ -34,7 +34,7 @@ pub fn get(request: &Request<'_>) -> ApiResult {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct KeyRotated {
+pub(crate) struct KeyRotated {
     /// Always `true`.
     success: bool,
 }
@@ -50,7 +50,7 @@ impl Write for RotateKey {
     }
 }
 
-pub async fn rotate_key(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn rotate_key(request: &Request<'_>) -> ApiResult {
     let written = request.write(RotateKey).await?;
     Ok(written.reply(&written.result))
 }

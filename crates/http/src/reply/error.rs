@@ -16,7 +16,7 @@ use bellwether_base::types::{Revision, Role};
 use bellwether_node::RelayError;
 use bellwether_node::session::ops::{AlarmKind, Unauthorized, Unfit};
 
-pub type ApiResult = Result<Response<Body>, ApiError>;
+pub(crate) type ApiResult = Result<Response<Body>, ApiError>;
 
 const NOT_APPLIED: &str = "not_applied";
 const UNKNOWN: &str = "unknown";
@@ -60,7 +60,7 @@ impl ApiError {
     }
 
     /// For a path that no route has. It may be the path of another store.
-    pub fn no_route(path: &str) -> Self {
+    pub(crate) fn no_route(path: &str) -> Self {
         const KEYS: [&str; 6] = ["/v1/kv", "/v2/keys", "/v1/key", "/kv", "/key", "/api/"];
         const CONSOLES: [&str; 5] = ["/ui", "/console", "/dashboard", "/admin", "/index.html"];
         let begins_with = |paths: &[&str]| paths.iter().any(|start| path.starts_with(start));
@@ -73,7 +73,7 @@ impl ApiError {
         })
     }
 
-    pub fn not_relayed(member: &str, error: RelayError) -> Self {
+    pub(crate) fn not_relayed(member: &str, error: RelayError) -> Self {
         let hint = format!("this node cannot pass the request on to {member:?}: {error}");
         let unreachable = || Self::new(StatusCode::BAD_GATEWAY, "member-unreachable", "Member unreachable");
         match error {
@@ -100,18 +100,18 @@ impl ApiError {
     }
 
     /// The client's lease does not hold the lock, or does not lead the election.
-    pub fn not_held(queue: &[u8]) -> Self {
+    pub(crate) fn not_held(queue: &[u8]) -> Self {
         let hint = format!("stop what needs it, and ask again with POST /v1/{}", percent::encode_path(queue));
         Self::new(StatusCode::CONFLICT, "not-held", "Not held any more").with_hint(hint)
     }
 
     /// `allow` lists the methods that the path has.
-    pub fn method_not_allowed(allow: &str) -> Self {
+    pub(crate) fn method_not_allowed(allow: &str) -> Self {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "Method not allowed")
             .with_header(header::ALLOW, HeaderValue::from_str(allow).expect("methods are letters"))
     }
 
-    pub fn invalid_json(error: &serde_json::Error, empty: bool) -> Self {
+    pub(crate) fn invalid_json(error: &serde_json::Error, empty: bool) -> Self {
         let hint = match empty {
             true => "the body is empty; send one JSON value, such as \"text\", 30 or {\"a\":1}".into(),
             false => {
@@ -126,7 +126,7 @@ impl ApiError {
         api
     }
 
-    pub fn too_deep(max: usize) -> Self {
+    pub(crate) fn too_deep(max: usize) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid-json", "Invalid JSON")
             .with_hint(format!("the value is nested more than {max} levels deep"))
     }
@@ -145,12 +145,12 @@ impl ApiError {
             .with_header(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
     }
 
-    pub fn key_too_long() -> Self {
+    pub(crate) fn key_too_long() -> Self {
         let hint = format!("the maximum is {MAX_KEY_BYTES} bytes after percent-decoding");
         Self::new(StatusCode::URI_TOO_LONG, "key-too-long", "Key too long").with_hint(hint)
     }
 
-    pub fn slow_body() -> Self {
+    pub(crate) fn slow_body() -> Self {
         Self::new(StatusCode::REQUEST_TIMEOUT, "slow-body", "The body did not arrive in time")
             .with_header(header::CONNECTION, HeaderValue::from_static("close"))
     }
@@ -196,7 +196,7 @@ impl ApiError {
     }
 
     /// For a failure after the write of its request may have been made.
-    pub fn after_write(self) -> Self {
+    pub(crate) fn after_write(self) -> Self {
         self.with_outcome(UNKNOWN)
     }
 
@@ -208,7 +208,7 @@ impl ApiError {
         self
     }
 
-    pub fn with_hint(mut self, hint: impl Into<Text>) -> Self {
+    pub(crate) fn with_hint(mut self, hint: impl Into<Text>) -> Self {
         self.0.body.hint = Some(hint.into());
         self
     }
@@ -234,7 +234,7 @@ impl ApiError {
     }
 
     /// Says how to reach the leader, if one is known.
-    pub fn or_advise(self, advice: &'static str) -> Self {
+    pub(crate) fn or_advise(self, advice: &'static str) -> Self {
         if self.knows_leader() { self.with_hint(advice).by_design() } else { self }
     }
 
@@ -243,13 +243,13 @@ impl ApiError {
     }
 
     /// See [`Misdirected`].
-    pub fn or_misdirected(mut self, is_undecided: bool) -> Self {
+    pub(crate) fn or_misdirected(mut self, is_undecided: bool) -> Self {
         self.0.is_misdirected = is_undecided && self.knows_leader();
         self
     }
 
     /// Says what the caller lacks, if this is a denial.
-    pub fn or_lacking(self, permission: Option<&str>) -> Self {
+    pub(crate) fn or_lacking(self, permission: Option<&str>) -> Self {
         match permission.filter(|_| self.0.status == StatusCode::FORBIDDEN) {
             Some(permission) => self.with_hint(format!("permission denied: this needs {permission}")),
             None => self,
@@ -257,13 +257,13 @@ impl ApiError {
     }
 
     /// See [`ByDesign`].
-    pub fn by_design(mut self) -> Self {
+    pub(crate) fn by_design(mut self) -> Self {
         self.0.is_by_design = true;
         self
     }
 
     /// Redirects the client to the leader if the leader is known and the client `asked` for that.
-    pub fn or_redirect(mut self, asked: bool, uri: &Uri) -> Self {
+    pub(crate) fn or_redirect(mut self, asked: bool, uri: &Uri) -> Self {
         let target = self.0.body.leader_url.as_ref().filter(|_| asked);
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
         let location = target.and_then(|url| HeaderValue::try_from(format!("{url}{path}")).ok());
@@ -289,7 +289,7 @@ impl ApiError {
         header.and_then(|seconds| seconds.to_str().ok()?.parse().ok()).unwrap_or(RETRY_AFTER_SECS)
     }
 
-    pub fn problem_json(&self) -> String {
+    pub(crate) fn problem_json(&self) -> String {
         serde_json::to_string(&self.problem()).expect("a problem has string keys only")
     }
 

@@ -12,7 +12,7 @@ pub(super) type Text = Cow<'static, str>;
 /// The content of the body, in either format.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ErrorBody {
+pub(crate) struct ErrorBody {
     /// What went wrong, for people.
     pub(super) error: Text,
     /// The key that the error is about.

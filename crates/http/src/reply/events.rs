@@ -17,13 +17,13 @@ use bellwether_api::event_source;
 use bellwether_base::types::Revision;
 use bellwether_node::session::Session;
 
-pub const LAST_EVENT_ID: &str = "last-event-id";
+pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
 /// The id that makes a watch start again, whatever its `since` says.
-pub const FROM_CURRENT_STATE: &str = "present";
+pub(crate) const FROM_CURRENT_STATE: &str = "present";
 
 /// A reply that sends each chunk as soon as it is available. The permit is kept until the client has everything, or
 /// has left.
-pub fn reply(
+pub(crate) fn reply(
     session: &Session,
     permit: OwnedSemaphorePermit,
     chunks: impl Stream<Item = Vec<u8>> + Send + 'static,
@@ -40,14 +40,14 @@ pub fn reply(
 }
 
 /// A refusal as the last event of a stream.
-pub fn last(error: &ApiError) -> Vec<u8> {
+pub(crate) fn last(error: &ApiError) -> Vec<u8> {
     let mut text = Vec::new();
     write(&mut text, "error", &error.problem());
     text
 }
 
 /// Appends an event.
-pub fn write(text: &mut Vec<u8>, name: &str, data: &impl Serialize) {
+pub(crate) fn write(text: &mut Vec<u8>, name: &str, data: &impl Serialize) {
     text.extend_from_slice(b"event: ");
     text.extend_from_slice(name.as_bytes());
     text.extend_from_slice(b"\ndata: ");
@@ -65,13 +65,13 @@ pub fn write(text: &mut Vec<u8>, name: &str, data: &impl Serialize) {
 }
 
 /// Appends an event that also moves the client's cursor to this revision.
-pub fn write_at(text: &mut Vec<u8>, at: Revision, name: &str, data: &impl Serialize) {
+pub(crate) fn write_at(text: &mut Vec<u8>, at: Revision, name: &str, data: &impl Serialize) {
     text.extend_from_slice(format!("id: {at}\n").as_bytes());
     write(text, name, data);
 }
 
 /// Text that only moves the client's cursor. Clients see no event.
-pub fn cursor(at: Revision) -> Vec<u8> {
+pub(crate) fn cursor(at: Revision) -> Vec<u8> {
     format!("id: {at}\n\n").into_bytes()
 }
 

@@ -11,11 +11,11 @@ use bellwether_node::session::ops::KeyValue;
 
 /// The id of a lease. People read and write it in hexadecimal, as with `etcdctl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeaseId(pub i64);
+pub(crate) struct LeaseId(pub i64);
 
 impl LeaseId {
     /// `None`: the key has no lease.
-    pub fn of_key(kv: &KeyValue) -> Option<Self> {
+    pub(crate) fn of_key(kv: &KeyValue) -> Option<Self> {
         (kv.lease != 0).then_some(Self(kv.lease))
     }
 }

@@ -21,29 +21,29 @@ use bellwether_base::error::Error;
 
 /// The bytes of each body or reply that are not counted. 4,096 concurrent requests with this size hold 64
 /// MiB.
-pub const SMALL_BYTES: usize = 16 * 1024;
+pub(crate) const SMALL_BYTES: usize = 16 * 1024;
 /// Held bytes are sent, or their connections are closed, within seconds to two minutes.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A limit of the bytes that may be held at once.
 #[derive(Clone)]
-pub struct Budget {
+pub(crate) struct Budget {
     held: Arc<AtomicUsize>,
     max: usize,
 }
 
 /// Bytes that are reserved from a budget. Dropping the reservation returns them.
-pub struct Reservation {
+pub(crate) struct Reservation {
     budget: Budget,
     bytes: usize,
 }
 
 impl Budget {
-    pub fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self { held: Arc::default(), max }
     }
 
-    pub fn empty_reservation(&self) -> Reservation {
+    pub(crate) fn empty_reservation(&self) -> Reservation {
         Reservation { budget: self.clone(), bytes: 0 }
     }
 
@@ -56,7 +56,7 @@ impl Budget {
 impl Reservation {
     /// Grows the reservation until it covers `bytes`. The first [`SMALL_BYTES`] are free. If it is the only
     /// reservation, it may exceed the budget, because otherwise a long reply could never be sent.
-    pub fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
         let more = bytes.saturating_sub(SMALL_BYTES).saturating_sub(self.bytes);
         let held = self.take(more);
         if more == 0 || held <= self.budget.max || held == self.bytes {
@@ -82,7 +82,11 @@ impl Drop for Reservation {
 /// Counts a reply until its last byte is sent. A read's reply is refused if there is no room for it. A
 /// write's reply is never refused, because the write has been done; the budget of bodies bounds these
 /// replies.
-pub fn hold(budget: &Budget, response: Response<Body>, may_refuse: bool) -> Result<Response<Body>, ApiError> {
+pub(crate) fn hold(
+    budget: &Budget,
+    response: Response<Body>,
+    may_refuse: bool,
+) -> Result<Response<Body>, ApiError> {
     let bytes = reply::length(&response);
     if bytes <= SMALL_BYTES {
         return Ok(response);

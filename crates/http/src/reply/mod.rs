@@ -3,13 +3,13 @@
 //! A refusal is an [`error`]. A long response is a page of [`rows`] or a stream of [`events`], and [`memory`] counts
 //! the bytes that it holds.
 
-pub mod error;
-pub mod error_body;
-pub mod events;
-pub mod lease;
-pub mod memory;
-pub mod rows;
-pub mod value;
+pub(crate) mod error;
+pub(crate) mod error_body;
+pub(crate) mod events;
+pub(crate) mod lease;
+pub(crate) mod memory;
+pub(crate) mod rows;
+pub(crate) mod value;
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -22,21 +22,21 @@ use bellwether_base::types::{MemberName, Revision, Term};
 use bellwether_node::RoleStatus;
 use bellwether_node::session::Session;
 
-pub const REVISION: HeaderName = HeaderName::from_static("x-bellwether-revision");
+pub(crate) const REVISION: HeaderName = HeaderName::from_static("x-bellwether-revision");
 const TERM: HeaderName = HeaderName::from_static("x-bellwether-term");
 const LEADER: HeaderName = HeaderName::from_static("x-bellwether-leader");
-pub const MAY_BE_OLDER: HeaderName = HeaderName::from_static("x-bellwether-may-be-older");
+pub(crate) const MAY_BE_OLDER: HeaderName = HeaderName::from_static("x-bellwether-may-be-older");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-pub const OCTETS: &str = "application/octet-stream";
+pub(crate) const OCTETS: &str = "application/octet-stream";
 /// The capacity of a small reply's buffer, which then grows once at most.
 const SMALL_REPLY_BYTES: usize = 512;
 
-pub fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
+pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response<Body> {
     json_in(HeaderMap::new(), status, body, SMALL_REPLY_BYTES)
 }
 
 /// `size` is about the number of bytes that the body will have. `recycled` is explained at [`bytes_in`].
-pub fn json_in(
+pub(crate) fn json_in(
     recycled: HeaderMap,
     status: StatusCode,
     body: &impl Serialize,
@@ -48,23 +48,23 @@ pub fn json_in(
 }
 
 /// A reply whose JSON has already been written.
-pub fn json_text(status: StatusCode, text: Vec<u8>) -> Response<Body> {
+pub(crate) fn json_text(status: StatusCode, text: Vec<u8>) -> Response<Body> {
     bytes(status, JSON, text.into())
 }
 
 /// Appends a value as JSON.
-pub fn write_json(text: &mut Vec<u8>, value: &impl Serialize) {
+pub(crate) fn write_json(text: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(text, value).expect("replies have string keys only, and a Vec takes all bytes");
 }
 
-pub fn bytes(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Response<Body> {
+pub(crate) fn bytes(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Response<Body> {
     bytes_in(HeaderMap::new(), status, content_type, body)
 }
 
 /// `recycled` is a map that is no longer needed, such as the request's headers. The reply reuses its memory,
 /// because a new map is too large for an allocator's fast path. hyper in turn reuses the reply's map for the
 /// connection's next request.
-pub fn bytes_in(
+pub(crate) fn bytes_in(
     recycled: HeaderMap,
     status: StatusCode,
     content_type: HeaderValue,
@@ -81,18 +81,18 @@ pub fn bytes_in(
     response
 }
 
-pub fn text(status: StatusCode, body: String) -> Response<Body> {
+pub(crate) fn text(status: StatusCode, body: String) -> Response<Body> {
     bytes(status, HeaderValue::from_static("text/plain; charset=utf-8"), body.into())
 }
 
 /// The length of the body in bytes if the whole body is known, and 0 otherwise.
-pub fn length(response: &Response<Body>) -> usize {
+pub(crate) fn length(response: &Response<Body>) -> usize {
     use axum::body::HttpBody;
     response.body().size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or_default()
 }
 
 /// The reply to `HEAD`: the headers of a `GET`, with the length that its body would have.
-pub fn strip_body(response: &mut Response<Body>) {
+pub(crate) fn strip_body(response: &mut Response<Body>) {
     use axum::body::HttpBody;
     let length = response.body().size_hint().exact();
     *response.body_mut() = Body::empty();
@@ -101,7 +101,7 @@ pub fn strip_body(response: &mut Response<Body>) {
     }
 }
 
-pub fn etag(revision: Revision) -> HeaderValue {
+pub(crate) fn etag(revision: Revision) -> HeaderValue {
     // Every read and write of a key has one, and `format!` would take several times as long.
     let (mut buffer, mut tag) = (itoa::Buffer::new(), [b'"'; 22]);
     let digits = buffer.format(revision).as_bytes();
@@ -113,19 +113,19 @@ pub fn etag(revision: Revision) -> HeaderValue {
 const LAST_MS: u64 = 253_402_300_799_999;
 
 /// A time as JSON shows it, such as `2026-01-31T12:00:00Z`.
-pub fn time(ms: u64) -> String {
+pub(crate) fn time(ms: u64) -> String {
     bellwether_base::at::format_time(ms)
 }
 
 /// A time as a header shows it.
-pub fn date(ms: u64) -> HeaderValue {
+pub(crate) fn date(ms: u64) -> HeaderValue {
     let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS)));
     HeaderValue::from_bytes(date.as_bytes()).expect("a date is a valid header value")
 }
 
 /// Sets the headers of [`set_cluster_headers`] for the node that answers. Adds a warning if this node may show an
 /// older state than before its restart.
-pub fn set_node_headers(headers: &mut HeaderMap, leadership: &RoleStatus, revision: Revision) {
+pub(crate) fn set_node_headers(headers: &mut HeaderMap, leadership: &RoleStatus, revision: Revision) {
     set_cluster_headers(headers, revision, leadership.term, leadership.leader.as_ref());
     if !leadership.recovered {
         headers.insert(MAY_BE_OLDER, HeaderValue::from_static("true"));
@@ -134,7 +134,7 @@ pub fn set_node_headers(headers: &mut HeaderMap, leadership: &RoleStatus, revisi
 
 /// Sets the `X-Bellwether-*` headers. `revision` must not be older than what the reply shows: a client that
 /// passes the revision on as `min_revision` must never go back in time.
-pub fn set_cluster_headers(
+pub(crate) fn set_cluster_headers(
     headers: &mut HeaderMap,
     revision: Revision,
     term: Term,
@@ -148,26 +148,26 @@ pub fn set_cluster_headers(
 }
 
 /// Adds the headers that say which node answered, and in which state.
-pub fn with_node_headers(session: &Session, mut response: Response<Body>) -> Response<Body> {
+pub(crate) fn with_node_headers(session: &Session, mut response: Response<Body>) -> Response<Body> {
     set_node_headers(response.headers_mut(), &session.leadership(), session.revision());
     response
 }
 
 /// A success in JSON, with the headers of [`with_node_headers`].
-pub fn ok(session: &Session, body: &impl Serialize) -> Response<Body> {
+pub(crate) fn ok(session: &Session, body: &impl Serialize) -> Response<Body> {
     with_node_headers(session, json(StatusCode::OK, body))
 }
 
 /// Makes caches ask this node before they use the reply to a read again. Without the header, a proxy may choose a
 /// lifetime by itself (RFC 9111, section 4.2.2), and answer a linearizable read with an old value.
-pub fn require_revalidation(method: &Method, response: &mut Response<Body>) {
+pub(crate) fn require_revalidation(method: &Method, response: &mut Response<Body>) {
     if matches!(*method, Method::GET | Method::HEAD) {
         response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-cache"));
     }
 }
 
 #[cfg(test)]
-pub async fn body_of(response: Response<Body>) -> serde_json::Value {
+pub(crate) async fn body_of(response: Response<Body>) -> serde_json::Value {
     let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await.expect("a whole body");
     serde_json::from_slice(&bytes).expect("JSON")
 }

@@ -24,11 +24,11 @@ use bellwether_node::session::ops::{Change, KeyValue, Pace};
 /// Room for the fields before the rows: enough unless a key is very long.
 const HEAD_BYTES: usize = 256;
 /// Rows in a reply without `limit`.
-pub const DEFAULT_ROWS: usize = 100;
+pub(crate) const DEFAULT_ROWS: usize = 100;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Row<'a> {
+pub(crate) struct Row<'a> {
     /// The key.
     key: Cow<'a, str>,
     /// `base64` if the key is not UTF-8.
@@ -57,7 +57,7 @@ pub struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    pub fn bare(key: &'a [u8], revision: Revision) -> Self {
+    pub(crate) fn bare(key: &'a [u8], revision: Revision) -> Self {
         let (key, key_encoding) = value::show_key(key);
         Self {
             key,
@@ -72,11 +72,11 @@ impl<'a> Row<'a> {
         }
     }
 
-    pub fn with_excerpt(kv: &'a KeyValue) -> Self {
+    pub(crate) fn with_excerpt(kv: &'a KeyValue) -> Self {
         Self { excerpt: Some(value::excerpt(&kv.value)), ..Self::of(kv, true) }
     }
 
-    pub fn of(kv: &'a KeyValue, keys_only: bool) -> Self {
+    pub(crate) fn of(kv: &'a KeyValue, keys_only: bool) -> Self {
         let row = Self {
             create_revision: Some(kv.create_revision),
             version: Some(kv.version),
@@ -92,7 +92,7 @@ impl<'a> Row<'a> {
 }
 
 /// Rows as JSON, up to the size that a reply may have.
-pub struct Page<'a> {
+pub(crate) struct Page<'a> {
     /// The page ends after the row that exceeds this many bytes of keys and values.
     max_bytes: usize,
     /// The rows one after the other, with commas in between.
@@ -106,13 +106,13 @@ pub struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    pub fn new(memory: &Memory, replies: &Budget) -> Self {
+    pub(crate) fn new(memory: &Memory, replies: &Budget) -> Self {
         let held = replies.empty_reservation();
         Self { max_bytes: memory.page_bytes, rows: Vec::new(), bytes: 0, held, turn: None, left_out: false }
     }
 
     /// Waits until more rows may be read, or refuses the page if all replies together take too much memory.
-    pub async fn next_step(&mut self, long_reads: &'a LongReadQueue) -> Result<(), ApiError> {
+    pub(crate) async fn next_step(&mut self, long_reads: &'a LongReadQueue) -> Result<(), ApiError> {
         self.held.grow_to(self.rows.capacity())?;
         if self.turn.is_none() {
             self.turn = Some(long_reads.begin_page().await);
@@ -121,16 +121,16 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes >= self.max_bytes
     }
 
     /// Adds a row. Returns false if there is no room for it.
-    pub fn add(&mut self, row: &impl Serialize, bytes: usize) -> bool {
+    pub(crate) fn add(&mut self, row: &impl Serialize, bytes: usize) -> bool {
         if self.is_full() {
             self.left_out = true;
             return false;
@@ -139,7 +139,7 @@ impl<'a> Page<'a> {
         true
     }
 
-    pub fn write(&mut self, row: &impl Serialize, bytes: usize) {
+    pub(crate) fn write(&mut self, row: &impl Serialize, bytes: usize) {
         if !self.rows.is_empty() {
             self.rows.push(b',');
         }
@@ -148,7 +148,7 @@ impl<'a> Page<'a> {
     }
 
     /// Builds an object from the fields of `head`, with the rows as the last field.
-    pub fn reply(self, head: &impl Serialize, name: &str) -> Response<Body> {
+    pub(crate) fn reply(self, head: &impl Serialize, name: &str) -> Response<Body> {
         let mut json = Vec::with_capacity(self.rows.len() + HEAD_BYTES);
         reply::write_json(&mut json, head);
         json.pop();
@@ -160,7 +160,7 @@ impl<'a> Page<'a> {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ChangeRow<'a> {
+pub(crate) struct ChangeRow<'a> {
     /// `put` or `delete`. A deletion has only the key and the revision.
     r#type: &'static str,
     #[serde(flatten)]
@@ -168,7 +168,7 @@ pub struct ChangeRow<'a> {
 }
 
 impl<'a> ChangeRow<'a> {
-    pub fn of(change: &'a Change) -> Self {
+    pub(crate) fn of(change: &'a Change) -> Self {
         match change {
             Change::Put(kv) => Self { r#type: "put", row: Row::of(kv, false) },
             Change::Delete { key, revision } => Self { r#type: "delete", row: Row::bare(key, *revision) },

@@ -20,14 +20,14 @@ use bellwether_base::text::{decode, is_utf16};
 pub use bellwether_base::text::{excerpt, excerpts};
 
 /// How deep JSON may nest: as deep as most parsers allow, ours included.
-pub const MAX_JSON_DEPTH: usize = 128;
+pub(crate) const MAX_JSON_DEPTH: usize = 128;
 
 const INCOMPLETE_UTF16: &str =
     "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
 
 /// A body that should be JSON, as UTF-8 without a byte-order mark. A damaged one stays as it is, so that
 /// [`parse_json`] can name the cause.
-pub fn strip_bom(body: Bytes) -> Bytes {
+pub(crate) fn strip_bom(body: Bytes) -> Bytes {
     // JSON begins with an ASCII character, and no byte-order mark does.
     let begins_like_json = |bytes: &[u8]| bytes.first().is_none_or(u8::is_ascii);
     if begins_like_json(&body) {
@@ -84,7 +84,7 @@ fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
 /// The form in which a JSON request or reply has a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Encoding {
+pub(crate) enum Encoding {
     /// The value is this JSON.
     #[default]
     Json,
@@ -94,7 +94,7 @@ pub enum Encoding {
 }
 
 /// The bytes to store for a value in a JSON request.
-pub fn stored(value: &RawValue, encoding: Encoding) -> Result<Bytes, ApiError> {
+pub(crate) fn stored(value: &RawValue, encoding: Encoding) -> Result<Bytes, ApiError> {
     let string = || serde_json::from_str::<String>(value.get());
     let bytes = match encoding {
         Encoding::Json => Ok(Bytes::copy_from_slice(value.get().as_bytes())),
@@ -143,7 +143,7 @@ pub fn show(bytes: &[u8]) -> (ShownValue<'_>, Option<&'static str>) {
 
 /// Returns the key as a string, and its encoding if the key is not text. Only other protocols can write keys
 /// that are not UTF-8.
-pub fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+pub(crate) fn show_key(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), None),
         Err(_) => (Cow::Owned(STANDARD.encode(bytes)), Some("base64")),

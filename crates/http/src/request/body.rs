@@ -14,10 +14,10 @@ use bellwether_api::limits::MAX_BODY_BYTES;
 
 /// The time for a whole body. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
 /// concurrent requests that other clients could use.
-pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
-pub async fn read(
+pub(crate) async fn read(
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,

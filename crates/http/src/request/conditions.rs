@@ -16,10 +16,10 @@ use bellwether_base::types::Revision;
 use bellwether_node::session::ops::Condition;
 
 /// In a reply, the id of the cluster. In a request, the cluster that the client expects.
-pub const CLUSTER: HeaderName = HeaderName::from_static("x-bellwether-cluster");
+pub(crate) const CLUSTER: HeaderName = HeaderName::from_static("x-bellwether-cluster");
 
 /// Refuses a condition that a write would ignore, although its client relies on the condition.
-pub fn check(is_supported: bool, headers: &HeaderMap) -> Result<(), ApiError> {
+pub(crate) fn check(is_supported: bool, headers: &HeaderMap) -> Result<(), ApiError> {
     // Beside `If-Match`, a date is to be ignored (RFC 9110, section 13.1.4).
     if headers.contains_key(header::IF_UNMODIFIED_SINCE) && !headers.contains_key(header::IF_MATCH) {
         return Err(ApiError::invalid("a write cannot have If-Unmodified-Since")
@@ -35,7 +35,7 @@ pub fn check(is_supported: bool, headers: &HeaderMap) -> Result<(), ApiError> {
 }
 
 /// Refuses a request that is meant for another cluster than `own`, which is `None` before the node has one.
-pub fn check_cluster(headers: &HeaderMap, own: Option<&HeaderValue>) -> Result<(), ApiError> {
+pub(crate) fn check_cluster(headers: &HeaderMap, own: Option<&HeaderValue>) -> Result<(), ApiError> {
     for expected in headers.get_all(CLUSTER) {
         let no_cluster = || Error::NotReady { why: "this node has not found its cluster yet".to_owned() };
         let own = own.ok_or_else(no_cluster)?;
@@ -52,7 +52,7 @@ pub fn check_cluster(headers: &HeaderMap, own: Option<&HeaderValue>) -> Result<(
 }
 
 /// The condition that a write has for the key, if any.
-pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
+pub(crate) fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
     let if_match = single(headers, header::IF_MATCH)?;
     let if_none_match = single(headers, header::IF_NONE_MATCH)?;
     let condition = match (if_match, if_none_match) {
@@ -74,7 +74,7 @@ pub fn precondition(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> 
 
 /// Whether a read may be answered with 304, because one of the client's tags is the current one. Weak tags
 /// compare like strong tags here (RFC 9110, section 13.1.2). A tag of another server never matches.
-pub fn is_unmodified(
+pub(crate) fn is_unmodified(
     headers: &HeaderMap,
     current: Revision,
     written_ms: Option<u64>,

@@ -19,7 +19,7 @@ use bellwether_node::session::ops::{KeyRange, Pace, RangeQuery, RangeRead};
 
 impl Request<'_> {
     /// The cursor of a key that exists at one of these revisions.
-    pub async fn cursor_of(&self, key: &Bytes, revisions: &[Revision]) -> Result<String, ApiError> {
+    pub(crate) async fn cursor_of(&self, key: &Bytes, revisions: &[Revision]) -> Result<String, ApiError> {
         if key.len() <= MAX_KEY_BYTES {
             return Ok(BASE64.encode(key));
         }
@@ -35,7 +35,7 @@ impl Request<'_> {
     }
 
     /// The key of the parameter `cursor`, which must lie in the range.
-    pub async fn cursor_in(&self, range: &KeyRange) -> Result<Option<Bytes>, ApiError> {
+    pub(crate) async fn cursor_in(&self, range: &KeyRange) -> Result<Option<Bytes>, ApiError> {
         let Some(cursor) = self.query.text(CURSOR) else { return Ok(None) };
         let invalid = || ApiError::invalid("cursor must come from a reply about the same keys");
         let decoded = |text: &str| BASE64.decode(text).map(Bytes::from).map_err(|_| invalid());

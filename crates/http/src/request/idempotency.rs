@@ -13,7 +13,7 @@ const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const REPLAY: HeaderName = HeaderName::from_static("idempotent-replay");
 
 /// Refuses a key on a request that would ignore it, although its client relies on the key.
-pub fn check(idempotency: Idempotency, headers: &HeaderMap) -> Result<(), ApiError> {
+pub(crate) fn check(idempotency: Idempotency, headers: &HeaderMap) -> Result<(), ApiError> {
     if idempotency == Idempotency::Refused && headers.contains_key(KEY) {
         return Err(ApiError::invalid("this request cannot have an Idempotency-Key")
             .with_hint("only writes of keys, leases, locks and elections can"));
@@ -21,7 +21,7 @@ pub fn check(idempotency: Idempotency, headers: &HeaderMap) -> Result<(), ApiErr
     Ok(())
 }
 
-pub fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, ApiError> {
+pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, ApiError> {
     let mut keys = headers.get_all(KEY).iter();
     let Some(key) = keys.next() else { return Ok(None) };
     if keys.next().is_some() {
@@ -40,6 +40,6 @@ fn unquoted(key: &str) -> Cow<'_, str> {
 }
 
 /// Marks a response as the replay of an earlier request with the same key.
-pub fn set_replay_header(headers: &mut HeaderMap) {
+pub(crate) fn set_replay_header(headers: &mut HeaderMap) {
     headers.insert(REPLAY, HeaderValue::from_static("true"));
 }

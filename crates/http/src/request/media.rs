@@ -3,16 +3,16 @@
 use http::{HeaderMap, header};
 
 /// Whether `Accept` lists the media type. Wildcards do not count.
-pub fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
+pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
     quality(headers, media_type) > 0.0
 }
 
 /// How much the client wants the media type, from 0 to 1. Wildcards do not count.
-pub fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
+pub(crate) fn quality(headers: &HeaderMap, media_type: &str) -> f32 {
     quality_in(headers, header::ACCEPT, media_type)
 }
 
-pub fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     quality_in(headers, header::ACCEPT_ENCODING, "gzip") > 0.0
 }
 
@@ -28,7 +28,7 @@ fn quality_in(headers: &HeaderMap, name: header::HeaderName, wanted: &str) -> f3
 }
 
 /// Whether the body has this media type.
-pub fn has_type(headers: &HeaderMap, media_type: &str) -> bool {
+pub(crate) fn has_type(headers: &HeaderMap, media_type: &str) -> bool {
     let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     value.is_some_and(|value| is_type(value, media_type))
 }

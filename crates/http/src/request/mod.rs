@@ -4,15 +4,15 @@
 //! else, and [`Request::write`] applies what is supported. So a handler cannot ignore a condition or an idempotency key
 //! by forgetting it.
 
-pub mod body;
-pub mod conditions;
-pub mod cursor;
+pub(crate) mod body;
+pub(crate) mod conditions;
+pub(crate) mod cursor;
 mod idempotency;
-pub mod media;
+pub(crate) mod media;
 pub mod params;
-pub mod query;
-pub mod range;
-pub mod write;
+pub(crate) mod query;
+pub(crate) mod range;
+pub(crate) mod write;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use bellwether_node::session::FAIR_TIMEOUT;
 use bellwether_node::session::{ReadOptions, Session};
 
 /// The limits that all requests of a node share.
-pub struct Shared {
+pub(crate) struct Shared {
     pub long_calls: LongCalls,
     /// Counts the memory of request bodies that are still arriving.
     pub bodies: Budget,
@@ -50,7 +50,7 @@ pub struct Shared {
 }
 
 /// The part of a route's entry that concerns its requests.
-pub struct Contract {
+pub(crate) struct Contract {
     /// The length of the path before its parameter.
     pub prefix_bytes: usize,
     pub query: &'static [Param],
@@ -58,7 +58,7 @@ pub struct Contract {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Supports {
+pub(crate) struct Supports {
     /// Whether the request changes something. Only then do the next three fields matter.
     pub is_write: bool,
     /// `If-Match` and `If-None-Match`, about the key in the path.
@@ -72,7 +72,7 @@ pub struct Supports {
 
 /// The effect of an `Idempotency-Key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Idempotency {
+pub(crate) enum Idempotency {
     Refused,
     /// The write takes effect once, and a retry gets the first response.
     Replayed,
@@ -82,7 +82,7 @@ pub enum Idempotency {
 
 /// Whether a follower passes a write on to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Forwarding {
+pub(crate) enum Forwarding {
     Never,
     /// With `forward=true`, or with the setting `FORWARD`. Otherwise the refusal shows how the cluster works.
     OnRequest,
@@ -90,7 +90,7 @@ pub enum Forwarding {
     Always,
 }
 
-pub struct Request<'a> {
+pub(crate) struct Request<'a> {
     /// The node as the sender of this request sees it.
     pub session: &'a Session,
     pub shared: &'a Shared,
@@ -103,7 +103,7 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// Refuses a request that asks for anything that its contract does not have.
-    pub fn new(
+    pub(crate) fn new(
         session: &'a Session,
         shared: &'a Shared,
         contract: &'static Contract,
@@ -120,22 +120,22 @@ impl<'a> Request<'a> {
     }
 
     /// The rest of the path, as the client sent it.
-    pub fn raw_name(&self) -> &'a str {
+    pub(crate) fn raw_name(&self) -> &'a str {
         &self.uri.path()[self.contract.prefix_bytes..]
     }
 
     /// The lease, lock or member that the path names: the rest of the path, decoded once.
-    pub fn name(&self) -> Result<Cow<'a, str>, ApiError> {
+    pub(crate) fn name(&self) -> Result<Cow<'a, str>, ApiError> {
         percent::decode(self.raw_name(), false).map_err(|why| ApiError::invalid(format!("the path: {why}")))
     }
 
     /// The key that the path names.
-    pub fn key(&self) -> Result<Cow<'a, str>, ApiError> {
+    pub(crate) fn key(&self) -> Result<Cow<'a, str>, ApiError> {
         key_in(self.raw_name())
     }
 
     /// All values of a parameter of a route with any query. etcd's health checks have some several times.
-    pub fn all(&self, param: Param) -> Vec<&'a str> {
+    pub(crate) fn all(&self, param: Param) -> Vec<&'a str> {
         debug_assert!(self.contract.supports.any_query, "other queries have each parameter once");
         query::pairs(self.uri.query())
             .filter(|(name, _)| *name == param.name)
@@ -144,20 +144,20 @@ impl<'a> Request<'a> {
     }
 
     /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
-    pub async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Reservation), ApiError> {
+    pub(crate) async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Reservation), ApiError> {
         body::read(self.headers, body, &self.shared.bodies).await
     }
 
-    pub fn long_reads(&self) -> &'a LongReadQueue {
+    pub(crate) fn long_reads(&self) -> &'a LongReadQueue {
         &self.shared.long_reads
     }
 
     /// How long this request may wait.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.query.time(TIMEOUT).unwrap_or(self.session.config().request_timeout)
     }
 
-    pub fn read_options(&self) -> ReadOptions {
+    pub(crate) fn read_options(&self) -> ReadOptions {
         let consistency = match self.query.text(CONSISTENCY) {
             // The second names are those of the course. A node cannot tell whose writes are a client's own, so it
             // must show them all.
@@ -189,17 +189,17 @@ impl<'a> Request<'a> {
     }
 
     /// An empty page for the rows of the reply.
-    pub fn page(&self) -> Page<'a> {
+    pub(crate) fn page(&self) -> Page<'a> {
         Page::new(&self.session.config().memory, &self.shared.replies)
     }
 
     /// The reply to a read.
-    pub fn reply(&self, body: &impl Serialize) -> Response<Body> {
+    pub(crate) fn reply(&self, body: &impl Serialize) -> Response<Body> {
         reply::ok(self.session, body)
     }
 
     /// Tells a refused client how to reach the leader, with a hint or a redirect.
-    pub fn refusal(&self, error: ApiError) -> ApiError {
+    pub(crate) fn refusal(&self, error: ApiError) -> ApiError {
         let Supports { is_write, forwarding, .. } = self.contract.supports;
         let error = match forwarding {
             Forwarding::Never if is_write => {

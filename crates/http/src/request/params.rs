@@ -37,12 +37,12 @@ pub enum ParamType {
 }
 
 /// Milliseconds that a request may wait at most for its answer. A waiting request holds memory and a slot in a queue.
-pub const MAX_TIMEOUT_MS: u64 = 60_000;
+pub(crate) const MAX_TIMEOUT_MS: u64 = 60_000;
 /// Milliseconds that a request may wait at most for a change, a lock or an election. Most proxies cut longer
 /// ones, and a client can repeat the request.
 pub const MAX_WAIT_MS: u64 = 600_000;
 /// Keys in the reply of `/status` at most.
-pub const MAX_STATUS_KEYS: u64 = 1000;
+pub(crate) const MAX_STATUS_KEYS: u64 = 1000;
 
 impl Param {
     /// Replaces the description, for a route on which the parameter means something more specific.
@@ -82,42 +82,44 @@ pub const ACK: Param = param(
 pub const AFTER: Param =
     param("after", REVISIONS, "the fencing token of a leader: the response waits for another one");
 pub const ALL: Param = param("all", ParamType::Flag, "confirms that you mean all keys");
-pub const AT: Param =
+pub(crate) const AT: Param =
     param("at", ParamType::Text, "a revision, a time with its zone, or one such as `10m ago`");
-pub const BEFORE: Param =
+pub(crate) const BEFORE: Param =
     param("before", ParamType::Number(1, u64::MAX), "only versions before this revision");
-pub const BY: Param = param("by", ParamType::Integer, "the number to add, by default 1");
+pub(crate) const BY: Param = param("by", ParamType::Integer, "the number to add, by default 1");
 pub const CONSISTENCY: Param = param(
     "consistency",
     ParamType::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
     "`local`, the usual default, may be stale; `linearizable` never is",
 );
-pub const CURSOR: Param = param("cursor", ParamType::Text, "continue where the previous response ended");
+pub(crate) const CURSOR: Param =
+    param("cursor", ParamType::Text, "continue where the previous response ended");
 pub const END: Param = param("end", ParamType::Text, "the first key after the range");
-pub const CONTENT_HASH: Param =
+pub(crate) const CONTENT_HASH: Param =
     param("v", ParamType::Text, "the hash of the file, with which browsers may cache it");
 pub const ENDPOINT: Param = param("endpoint", ParamType::Text, "the `--endpoint` of the suggested commands");
-pub const EXCERPTS: Param = param("excerpts", ParamType::Flag, "only the beginning of each value, as text");
-pub const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
+pub(crate) const EXCERPTS: Param =
+    param("excerpts", ParamType::Flag, "only the beginning of each value, as text");
+pub(crate) const EXCLUDE: Param = param("exclude", ParamType::Text, "a check to leave out");
 pub const FORWARD: Param = param("forward", ParamType::Flag, "a follower sends the request to the leader");
 pub(crate) const GROUP: Param = param(
     "group",
     ParamType::Flag,
     "with `prefix`, list three changes of each revision and count the others; `limit` then counts revisions",
 );
-pub const INITIAL: Param = param("initial", ParamType::Flag, "send the existing keys first");
+pub(crate) const INITIAL: Param = param("initial", ParamType::Flag, "send the existing keys first");
 pub(crate) const IS_PREFIX: Param =
     param("prefix", ParamType::Flag, "the changes of all keys that begin with the key, which may be empty");
-pub const KEEP: Param = param("keep", ParamType::Text, "the name of the node whose data is kept");
+pub(crate) const KEEP: Param = param("keep", ParamType::Text, "the name of the node whose data is kept");
 pub const KEY: Param = param("key", ParamType::Text, "one key");
-pub const KEYS_ONLY: Param = param("keys_only", ParamType::Flag, "leave out the values");
+pub(crate) const KEYS_ONLY: Param = param("keys_only", ParamType::Flag, "leave out the values");
 pub const LEARNER: Param = param("learner", ParamType::Flag, "the member does not vote");
 pub const LEASE: Param = param("lease", ParamType::Lease, "the id of an existing lease to use");
 pub const LIMIT: Param =
     param("limit", ParamType::Number(1, MAX_ROWS), "the maximum number of results, by default 100");
-pub const MEMBERS: Param =
+pub(crate) const MEMBERS: Param =
     param("members", ParamType::OneOf(&["self", "all"]), "the nodes whose events are sent");
-pub const MIN_REVISION: Param =
+pub(crate) const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub(crate) const ONLY: Param = param(
     "only",
@@ -128,27 +130,28 @@ pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin 
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
 pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
-pub const REDIRECT: Param =
+pub(crate) const REDIRECT: Param =
     param("redirect", ParamType::Flag, "a follower that would refuse the request redirects it to the leader");
-pub const REPLACES: Param = param("replaces", ParamType::Text, "the member that the new one replaces");
+pub(crate) const REPLACES: Param = param("replaces", ParamType::Text, "the member that the new one replaces");
 pub const REVISION: Param =
     param("revision", ParamType::Number(1, u64::MAX), "read the data as of this revision");
-pub const SERIALIZABLE: Param =
+pub(crate) const SERIALIZABLE: Param =
     param("serializable", ParamType::Text, "with `true`, the node only has to read its own data");
-pub const SINCE: Param = param("since", REVISIONS, "only changes after this revision");
+pub(crate) const SINCE: Param = param("since", REVISIONS, "only changes after this revision");
 pub(crate) const SKIP_LEASED: Param =
     param("skip_leased", ParamType::Flag, "with `prefix`, leave out locks and other keys with a lease");
 pub const START: Param = param("start", ParamType::Text, "the first key of the range");
-pub const STATUS_LIMIT: Param =
+pub(crate) const STATUS_LIMIT: Param =
     param("limit", ParamType::Number(0, MAX_STATUS_KEYS), "the maximum number of keys, by default 100");
 pub const TIMEOUT: Param =
     param("timeout", ParamType::Time(1, MAX_TIMEOUT_MS), "how long the request may wait for its response");
-pub const TO: Param = param("to", ParamType::Text, "the name of the next leader");
+pub(crate) const TO: Param = param("to", ParamType::Text, "the name of the next leader");
 pub const TTL: Param =
     param("ttl", ParamType::TimeToLive, "how long the lease lives without a renewal, by default a minute");
-pub const TTL_OR_KEEP: Param =
+pub(crate) const TTL_OR_KEEP: Param =
     param("ttl", ParamType::TimeToLiveOrKeep, "how long the key lives, or `keep` for the lease that it has");
 pub const URL: Param = param("url", ParamType::Text, "the address of the member");
-pub const VERBOSE: Param = param("verbose", ParamType::Text, "list the checks");
-pub const VOTER: Param = param("voter", ParamType::Flag, "promote the learner to a voter");
-pub const WAIT: Param = param("wait", ParamType::Time(0, MAX_WAIT_MS), "how long to wait for a change");
+pub(crate) const VERBOSE: Param = param("verbose", ParamType::Text, "list the checks");
+pub(crate) const VOTER: Param = param("voter", ParamType::Flag, "promote the learner to a voter");
+pub(crate) const WAIT: Param =
+    param("wait", ParamType::Time(0, MAX_WAIT_MS), "how long to wait for a change");

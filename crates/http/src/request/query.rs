@@ -16,7 +16,7 @@ const DEFAULT_TTL_S: i64 = 60;
 
 /// The time to live that a write asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeToLive {
+pub(crate) enum TimeToLive {
     Seconds(i64),
     /// The key keeps the lease that it has.
     Keep,
@@ -36,7 +36,7 @@ enum Value<'a> {
 
 /// The parameters that a request has, each with a valid value.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Query<'a> {
+pub(crate) struct Query<'a> {
     values: Vec<(&'static str, Value<'a>)>,
     warning: Option<String>,
 }
@@ -53,7 +53,7 @@ macro_rules! value {
 
 impl<'a> Query<'a> {
     /// Parses `query`, which may have each parameter of `known` once, and no others.
-    pub fn parse(query: Option<&'a str>, known: &[Param]) -> Result<Self, ApiError> {
+    pub(crate) fn parse(query: Option<&'a str>, known: &[Param]) -> Result<Self, ApiError> {
         let mut parsed = Self::default();
         for (name, value) in pairs(query) {
             let param = known.iter().find(|param| param.name == name).ok_or_else(|| unknown(name, known))?;
@@ -70,7 +70,7 @@ impl<'a> Query<'a> {
     }
 
     /// Says that a valid value probably does not mean what the client intended.
-    pub fn warning(&self) -> Option<&str> {
+    pub(crate) fn warning(&self) -> Option<&str> {
         self.warning.as_deref()
     }
 
@@ -78,55 +78,55 @@ impl<'a> Query<'a> {
         self.values.iter().any(|(name, _)| *name == param.name)
     }
 
-    pub fn text(&self, param: Param) -> Option<&str> {
+    pub(crate) fn text(&self, param: Param) -> Option<&str> {
         value!(self, param, Text).map(|text| &**text)
     }
 
     /// False if the request does not have it.
-    pub fn flag(&self, param: Param) -> bool {
+    pub(crate) fn flag(&self, param: Param) -> bool {
         self.chosen_flag(param).unwrap_or(false)
     }
 
-    pub fn chosen_flag(&self, param: Param) -> Option<bool> {
+    pub(crate) fn chosen_flag(&self, param: Param) -> Option<bool> {
         value!(self, param, Flag).copied()
     }
 
-    pub fn number(&self, param: Param) -> Option<u64> {
+    pub(crate) fn number(&self, param: Param) -> Option<u64> {
         value!(self, param, Number).copied()
     }
 
-    pub fn integer(&self, param: Param) -> Option<i64> {
+    pub(crate) fn integer(&self, param: Param) -> Option<i64> {
         value!(self, param, Integer).copied()
     }
 
-    pub fn time(&self, param: Param) -> Option<Duration> {
+    pub(crate) fn time(&self, param: Param) -> Option<Duration> {
         value!(self, param, Time).copied()
     }
 
-    pub fn lease(&self) -> Option<LeaseId> {
+    pub(crate) fn lease(&self) -> Option<LeaseId> {
         value!(self, LEASE, Lease).copied()
     }
 
-    pub fn ttl(&self) -> Option<TimeToLive> {
+    pub(crate) fn ttl(&self) -> Option<TimeToLive> {
         value!(self, TTL, TimeToLive).copied()
     }
 
     /// The seconds for a new lease.
-    pub fn ttl_s(&self) -> i64 {
+    pub(crate) fn ttl_s(&self) -> i64 {
         match self.ttl() {
             Some(TimeToLive::Seconds(ttl_s)) => ttl_s,
             Some(TimeToLive::Keep) | None => DEFAULT_TTL_S,
         }
     }
 
-    pub fn limit_or(&self, default: usize) -> usize {
+    pub(crate) fn limit_or(&self, default: usize) -> usize {
         // The bounds of every limit fit any machine.
         self.number(LIMIT).map_or(default, |limit| limit as usize)
     }
 }
 
 /// The names and values of a query, still percent-encoded.
-pub fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
+pub(crate) fn pairs(query: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
     let pairs = query.into_iter().flat_map(|query| query.split('&')).filter(|pair| !pair.is_empty());
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
@@ -169,7 +169,7 @@ fn not_an_integer(param: &Param) -> ApiError {
 }
 
 /// Accepts digits only: no sign, no space.
-pub fn digits(value: &str) -> Option<u64> {
+pub(crate) fn digits(value: &str) -> Option<u64> {
     if value.bytes().all(|byte| byte.is_ascii_digit()) { value.parse().ok() } else { None }
 }
 
@@ -223,7 +223,7 @@ fn warning_about(param: &Param, value: &str) -> Option<String> {
 }
 
 /// Parses the time to live in a transaction, in seconds.
-pub fn seconds_to_live(value: &str) -> Result<i64, ApiError> {
+pub(crate) fn seconds_to_live(value: &str) -> Result<i64, ApiError> {
     if digits(value).is_some() {
         return Err(ApiError::invalid(format!("ttl needs a unit, as in \"{value}s\"")));
     }

@@ -8,7 +8,7 @@ use crate::reply::error::ApiError;
 use bellwether_node::session::ops::KeyRange;
 
 /// The range of a request. Without any of these parameters, it is all keys.
-pub fn of(query: &Query<'_>) -> Result<KeyRange, ApiError> {
+pub(crate) fn of(query: &Query<'_>) -> Result<KeyRange, ApiError> {
     let bytes = |param| query.text(param).map(|text| Bytes::copy_from_slice(text.as_bytes()));
     let (start, end) = (bytes(START), bytes(END));
     if let Some(key) = bytes(KEY) {
@@ -29,7 +29,7 @@ pub fn of(query: &Query<'_>) -> Result<KeyRange, ApiError> {
     Ok(from(start.max(prefix.clone()), &prefix))
 }
 
-pub fn of_prefix(prefix: Bytes) -> KeyRange {
+pub(crate) fn of_prefix(prefix: Bytes) -> KeyRange {
     from(prefix.clone(), &prefix)
 }
 

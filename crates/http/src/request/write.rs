@@ -14,7 +14,7 @@ use bellwether_node::session::ops::Condition;
 use bellwether_node::session::{self, Session, WriteOptions};
 
 /// A change that a handler wants to make.
-pub trait Write: Send {
+pub(crate) trait Write: Send {
     type Result;
 
     /// Whether [`Write::submit`] passes on the condition.
@@ -26,7 +26,7 @@ pub trait Write: Send {
 }
 
 /// Everything that the request says about how its write is made.
-pub struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     /// For the parts of a write that every retry must repeat, such as a renewal.
     pub unkeyed: &'a Session,
     /// The session with the request's idempotency key, if it has one.
@@ -36,13 +36,13 @@ pub struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub fn session(&self) -> &Session {
+    pub(crate) fn session(&self) -> &Session {
         self.keyed.as_ref().unwrap_or(self.unkeyed)
     }
 }
 
 /// The result of a write, and what the headers of its reply say.
-pub struct WriteOutcome<T> {
+pub(crate) struct WriteOutcome<T> {
     result: T,
     metadata: WriteMetadata,
 }
@@ -57,24 +57,27 @@ struct WriteMetadata {
 
 impl<T> WriteOutcome<T> {
     /// For a write of several steps, or of none that makes a revision.
-    pub fn at(revision: Revision, result: T) -> Self {
+    pub(crate) fn at(revision: Revision, result: T) -> Self {
         Self { result, metadata: WriteMetadata { revision, leader: None, is_replay: false } }
     }
 
     /// For one entry of the log whose result is needed.
-    pub fn applied(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Result<Self> {
+    pub(crate) fn applied(
+        written: session::Written<T>,
+        revision: impl FnOnce(&T) -> Revision,
+    ) -> Result<Self> {
         let WriteOutcome { result, metadata } = WriteOutcome::acknowledged(written, revision);
         Ok(Self { result: result.applied()?.0, metadata })
     }
 
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> WriteOutcome<U> {
+    pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U) -> WriteOutcome<U> {
         WriteOutcome { result: change(self.result), metadata: self.metadata }
     }
 }
 
 impl<T> WriteOutcome<session::Written<T>> {
     /// For one entry of the log, which may not be applied yet.
-    pub fn acknowledged(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Self {
+    pub(crate) fn acknowledged(written: session::Written<T>, revision: impl FnOnce(&T) -> Revision) -> Self {
         let revision = written.reply.as_ref().map_or(0, revision);
         let leader = Some((written.at.term, written.leader.clone()));
         Self { metadata: WriteMetadata { revision, leader, is_replay: written.replayed }, result: written }
@@ -82,7 +85,7 @@ impl<T> WriteOutcome<session::Written<T>> {
 }
 
 /// A write that was made, and is ready to be answered.
-pub struct CompletedWrite<'a, T> {
+pub(crate) struct CompletedWrite<'a, T> {
     pub result: T,
     /// The acknowledgement for which it has waited.
     pub ack: Ack,
@@ -91,12 +94,12 @@ pub struct CompletedWrite<'a, T> {
 }
 
 impl<T> CompletedWrite<'_, T> {
-    pub fn reply(&self, body: &impl Serialize) -> Response<Body> {
+    pub(crate) fn reply(&self, body: &impl Serialize) -> Response<Body> {
         self.with_write_headers(reply::json(StatusCode::OK, body))
     }
 
     /// Adds the headers of a write to a reply that the handler has built.
-    pub fn with_write_headers(&self, mut response: Response<Body>) -> Response<Body> {
+    pub(crate) fn with_write_headers(&self, mut response: Response<Body>) -> Response<Body> {
         // This node may apply a forwarded write slightly later than it replies.
         let revision = self.session.revision().max(self.metadata.revision);
         match &self.metadata.leader {
@@ -114,7 +117,7 @@ impl<T> CompletedWrite<'_, T> {
 
 impl<'a> Request<'a> {
     /// Makes a write with the condition, the idempotency key and the forwarding that this request asks for.
-    pub async fn write<W: Write>(&self, write: W) -> Result<CompletedWrite<'a, W::Result>, ApiError> {
+    pub(crate) async fn write<W: Write>(&self, write: W) -> Result<CompletedWrite<'a, W::Result>, ApiError> {
         let writer = self.writer::<W>()?;
         let WriteOutcome { result, metadata } = write.submit(&writer).await.map_err(|error| {
             let lacked = writer.keyed.as_ref().and_then(Session::missing_permission);

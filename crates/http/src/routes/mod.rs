@@ -33,7 +33,7 @@ pub const KEY_PREFIX: &str = "/key/";
 /// The prefix of every path of the lab.
 pub const LAB_PREFIX: &str = "/v1/lab/";
 /// The result of looking up a method and a path of plain HTTP.
-pub enum RouteMatch {
+pub(crate) enum RouteMatch {
     Surface(&'static RouteSpec),
     /// A browser asks which requests it may send. Every path answers that.
     Preflight,
@@ -55,7 +55,7 @@ impl RouteSpec {
 
     /// Whether the request changes the cluster: its data, its members or its leader. Then a refusal says what
     /// became of the change.
-    pub fn changes_cluster(&self) -> bool {
+    pub(crate) fn changes_cluster(&self) -> bool {
         !self.method.is_safe() && !self.path.starts_with(LAB_PREFIX) && self.route != Route::Diagnosis
     }
 
@@ -66,7 +66,7 @@ impl RouteSpec {
 }
 
 /// Expects `path` as the client sent it, still percent-encoded.
-pub fn find_http(method: &Method, path: &str) -> RouteMatch {
+pub(crate) fn find_http(method: &Method, path: &str) -> RouteMatch {
     let method = match *method {
         Method::OPTIONS => return RouteMatch::Preflight,
         Method::HEAD => &Method::GET,
@@ -80,7 +80,7 @@ pub fn find_http(method: &Method, path: &str) -> RouteMatch {
 }
 
 /// The methods of a path, for the header `Allow`.
-pub fn methods_of(path: &str) -> String {
+pub(crate) fn methods_of(path: &str) -> String {
     let mut methods = String::new();
     for spec in HTTP.iter().filter(|spec| spec.is_at(path)) {
         methods.push_str(spec.method.as_str());

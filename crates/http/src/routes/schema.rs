@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 use crate::reply::OCTETS;
 use crate::request::params::Param;
 
-pub const JSON: &str = "application/json";
-pub const TEXT: &str = "text/plain";
-pub const EVENTS: &str = "text/event-stream";
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const TEXT: &str = "text/plain";
+pub(crate) const EVENTS: &str = "text/event-stream";
 
 /// The status of an error, and what it means on a route.
 pub(crate) type Failure = (StatusCode, &'static str);
@@ -34,17 +34,17 @@ pub struct Schema {
 }
 
 /// Makes the schemas of replies.
-pub fn generator() -> SchemaGenerator {
+pub(crate) fn generator() -> SchemaGenerator {
     SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true).for_serialize().into()
 }
 
 /// A reply that is this type as JSON.
-pub fn json<T: JsonSchema>() -> Schema {
+pub(crate) fn json<T: JsonSchema>() -> Schema {
     Schema::default().or(JSON, generator().subschema_for::<T>().into())
 }
 
 /// A page of rows, which are the last field of `Head`.
-pub fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str, about: &str) -> Schema {
+pub(crate) fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str, about: &str) -> Schema {
     let mut page = Value::from(generator().subschema_for::<Head>());
     page["properties"][field] =
         json!({"description": about, "type": "array", "items": generator().subschema_for::<Row>()});
@@ -55,16 +55,16 @@ pub fn rows<Head: JsonSchema, Row: JsonSchema>(field: &str, about: &str) -> Sche
 }
 
 /// A reply that is a JSON object whose fields are not described.
-pub fn untyped() -> Schema {
+pub(crate) fn untyped() -> Schema {
     Schema::default().or(JSON, any_object())
 }
 
-pub fn any_object() -> Value {
+pub(crate) fn any_object() -> Value {
     json!({"type": "object"})
 }
 
 /// A reply that is text of one of these media types.
-pub fn text(media_types: &[&str]) -> Schema {
+pub(crate) fn text(media_types: &[&str]) -> Schema {
     Schema::default().or_text(media_types)
 }
 

@@ -19,7 +19,7 @@ pub enum Api {
 }
 
 /// A request as it is sent.
-pub struct Route {
+pub(crate) struct Route {
     pub method: Method,
     pub path: String,
     pub body: String,

@@ -17,7 +17,10 @@ use super::process::{Process, explain_spawn};
 const BUILD_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The outer error is the grader's own.
-pub async fn run(command: &[OsString], limit: Option<Duration>) -> io::Result<Result<(), Box<Finding>>> {
+pub(crate) async fn run(
+    command: &[OsString],
+    limit: Option<Duration>,
+) -> io::Result<Result<(), Box<Finding>>> {
     let (directory, limit) = (std::env::current_dir()?, limit.unwrap_or(BUILD_TIMEOUT));
     let output = Output::default();
     let (happened, hint) = match Process::start(command, &directory, &[], &output) {

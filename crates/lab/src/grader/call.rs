@@ -11,7 +11,7 @@ use super::{excerpt, name};
 const REPLY_CHARS: usize = 110;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     Status,
     /// Reads the node's own copy, which may be stale.
     Read(String),
@@ -30,11 +30,11 @@ pub enum Request {
 
 impl Request {
     /// Stages write only strings, because the Raft chapters store nothing else.
-    pub fn put(key: &str, value: &str) -> Self {
+    pub(crate) fn put(key: &str, value: &str) -> Self {
         Self::Put { key: key.to_owned(), body: Value::from(value).to_string() }
     }
 
-    pub fn key(&self) -> Option<&str> {
+    pub(crate) fn key(&self) -> Option<&str> {
         match self {
             Self::Status => None,
             Self::Read(key) | Self::Delete(key) | Self::ReadNewest { key, .. } | Self::Put { key, .. } => {
@@ -46,20 +46,20 @@ impl Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub(crate) enum Role {
     Follower,
     Candidate,
     Leader,
 }
 
 impl Role {
-    pub fn parse(word: &str) -> Option<Self> {
+    pub(crate) fn parse(word: &str) -> Option<Self> {
         [Self::Follower, Self::Candidate, Self::Leader]
             .into_iter()
             .find(|it| it.word().eq_ignore_ascii_case(word))
     }
 
-    pub fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Follower => "follower",
             Self::Candidate => "candidate",
@@ -70,7 +70,7 @@ impl Role {
 
 /// The fields parsed from a reply. Each field is `None` if the reply does not have it.
 #[derive(Clone, Debug, Default)]
-pub struct ParsedReply {
+pub(crate) struct ParsedReply {
     pub node_id: Option<String>,
     /// The role in a status reply, or next to a value.
     pub role: Option<Role>,
@@ -84,7 +84,7 @@ pub struct ParsedReply {
 
 /// All times count from the start of the cluster.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub(crate) struct Call {
     pub node: usize,
     pub request: Request,
     /// The method, the path and the body.
@@ -97,38 +97,38 @@ pub struct Call {
 }
 
 impl Call {
-    pub fn status(&self) -> Option<u16> {
+    pub(crate) fn status(&self) -> Option<u16> {
         self.reply.as_ref().ok().map(|(status, _)| *status)
     }
 
-    pub fn is_success(&self) -> bool {
+    pub(crate) fn is_success(&self) -> bool {
         self.status().is_some_and(|status| (200..300).contains(&status))
     }
 
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.parsed.role == Some(Role::Leader)
     }
 
     /// Whether this status shows that some node has begun an election. A first term may be 0 or 1.
-    pub fn has_campaigned(&self) -> bool {
+    pub(crate) fn has_campaigned(&self) -> bool {
         self.term() > Some(1) || self.parsed.role.is_some_and(|role| role != Role::Follower)
     }
 
-    pub fn term(&self) -> Option<u64> {
+    pub(crate) fn term(&self) -> Option<u64> {
         self.parsed.term
     }
 
     /// For statuses: whether this node is in a later term than that one.
-    pub fn is_ahead_of(&self, other: &Call) -> bool {
+    pub(crate) fn is_ahead_of(&self, other: &Call) -> bool {
         self.term().zip(other.term()).is_some_and(|(own, its)| own > its)
     }
 
-    pub fn value(&self) -> Option<Option<&Value>> {
+    pub(crate) fn value(&self) -> Option<Option<&Value>> {
         self.parsed.value.as_ref().map(Option::as_ref)
     }
 
     /// The value that the key has after this call, as far as the call shows. `None` for a missing key.
-    pub fn resulting_value(&self) -> Option<Value> {
+    pub(crate) fn resulting_value(&self) -> Option<Value> {
         match &self.request {
             Request::Put { body, .. } => serde_json::from_str(body).ok(),
             _ => self.parsed.value.clone().flatten(),
@@ -136,12 +136,12 @@ impl Call {
     }
 
     /// The key of any request but a status.
-    pub fn key(&self) -> &str {
+    pub(crate) fn key(&self) -> &str {
         self.request.key().expect("a request for a key")
     }
 
     /// The status and the beginning of the body.
-    pub fn reply_text(&self) -> String {
+    pub(crate) fn reply_text(&self) -> String {
         match &self.reply {
             Ok((status, body)) => {
                 let words: Vec<&str> = body.split_whitespace().collect();
@@ -152,7 +152,7 @@ impl Call {
     }
 
     /// The part of the reply that matters.
-    pub fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         match (&self.request, self.status(), &self.parsed) {
             (Request::Status, _, ParsedReply { role: Some(role), term: Some(term), leader_id, .. }) => {
                 format!("{} in term {term}, leader {}", role.word(), leader_id.as_deref().unwrap_or("none"))

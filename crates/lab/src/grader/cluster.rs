@@ -28,7 +28,7 @@ use crate::cluster::{BLOCK, reserve_block};
 /// The time between two checks of the processes, or of a port that is not open yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time for the last output of a process to pass through its pipe.
-pub const OUTPUT_DELAY: Duration = Duration::from_millis(200);
+pub(crate) const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 /// A command such as `go run` or `cargo run` first compiles the node.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The time between two searches for a port on which a node listens instead of its own. A search is slow.
@@ -37,7 +37,7 @@ const WRONG_PORT_INTERVAL: Duration = Duration::from_secs(4);
 const USUAL_PORTS: [u16; 6] = [4000, 4001, 3000, 5000, 8000, 8080];
 const MAX_GUESSED_PORTS: usize = 10;
 
-pub const LINE_CHARS: usize = 200;
+pub(crate) const LINE_CHARS: usize = 200;
 
 #[derive(Default)]
 struct Node {
@@ -52,7 +52,7 @@ struct Node {
     is_frozen: Cell<bool>,
 }
 
-pub struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     pub program: &'a Program,
     // The processes must end before their directories are removed, and fields are dropped in their order.
     nodes: Vec<Node>,
@@ -70,7 +70,7 @@ pub struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// The nodes get the ports from `first_port` on, or else free ones.
-    pub fn new(
+    pub(crate) fn new(
         size: usize,
         program: &'a Program,
         workspace: &Workspace,
@@ -97,28 +97,28 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    pub fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.nodes.len()
     }
 
-    pub fn all(&self) -> Vec<usize> {
+    pub(crate) fn all(&self) -> Vec<usize> {
         (0..self.size()).collect()
     }
 
-    pub fn others(&self, node: usize) -> Vec<usize> {
+    pub(crate) fn others(&self, node: usize) -> Vec<usize> {
         (0..self.size()).filter(|other| *other != node).collect()
     }
 
-    pub fn timeline(&self) -> &Timeline {
+    pub(crate) fn timeline(&self) -> &Timeline {
         &self.timeline
     }
 
-    pub fn port(&self, node: usize) -> u16 {
+    pub(crate) fn port(&self, node: usize) -> u16 {
         self.nodes[node].port
     }
 
     /// The lines of its output that best explain its state.
-    pub fn last_lines(&self, node: usize) -> Vec<String> {
+    pub(crate) fn last_lines(&self, node: usize) -> Vec<String> {
         let Node { output, has_listened, .. } = &self.nodes[node];
         let lines = match self.exit_status(node) {
             Some(_) => output.lines_of_failure(has_listened.get()),
@@ -129,11 +129,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// The output of each node from this time of the timeline on.
-    pub fn logs_since(&self, since: Duration) -> Vec<Log> {
+    pub(crate) fn logs_since(&self, since: Duration) -> Vec<Log> {
         self.all().into_iter().map(|node| self.log_since(node, since)).collect()
     }
 
-    pub fn log_since(&self, node: usize, since: Duration) -> Log {
+    pub(crate) fn log_since(&self, node: usize, since: Duration) -> Log {
         let mut log = self.nodes[node].output.log(self.timeline.origin(), since);
         let mirror = self.mirror(node);
         log.lines.iter_mut().for_each(|(_, line)| *line = line.replace(&mirror, "."));
@@ -146,59 +146,59 @@ impl<'a> Cluster<'a> {
     }
 
     /// The student's files that a node has changed or deleted in its mirror.
-    pub fn changed_files(&self) -> BTreeSet<PathBuf> {
+    pub(crate) fn changed_files(&self) -> BTreeSet<PathBuf> {
         self.directories.changed_files()
     }
 
     /// The student's files that a node has read, and that may be its state.
-    pub fn read_data_files(&self) -> BTreeSet<PathBuf> {
+    pub(crate) fn read_data_files(&self) -> BTreeSet<PathBuf> {
         self.directories.read_data_files()
     }
 
     /// Gives a node that is down the present version of the student's files.
-    pub fn refresh_files(&self, workspace: &Workspace, node: usize) -> io::Result<()> {
+    pub(crate) fn refresh_files(&self, workspace: &Workspace, node: usize) -> io::Result<()> {
         assert!(!self.runs(node), "a running node may be reading them");
         workspace.refresh(&self.directories, node)
     }
 
     /// Whether any node has opened its port.
-    pub fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         self.nodes.iter().any(|node| node.has_listened.get())
     }
 
     /// Whether the grader has started the node, and not killed it since.
-    pub fn runs(&self, node: usize) -> bool {
+    pub(crate) fn runs(&self, node: usize) -> bool {
         self.nodes[node].process.borrow().is_some()
     }
 
     /// The time on the timeline at which the node's latest process was started.
-    pub fn started_at(&self, node: usize) -> Duration {
+    pub(crate) fn started_at(&self, node: usize) -> Duration {
         self.nodes[node].started_at.get()
     }
 
-    pub fn is_frozen(&self, node: usize) -> bool {
+    pub(crate) fn is_frozen(&self, node: usize) -> bool {
         self.nodes[node].is_frozen.get()
     }
 
     /// Present if the node has exited by itself.
-    pub fn exit_status(&self, node: usize) -> Option<ExitStatus> {
+    pub(crate) fn exit_status(&self, node: usize) -> Option<ExitStatus> {
         self.nodes[node].process.borrow().as_ref()?.ended()
     }
 
     /// Ends the stage with an error of the grader.
-    pub fn give_up(&self, error: io::Error) -> Box<Flaw> {
+    pub(crate) fn give_up(&self, error: io::Error) -> Box<Flaw> {
         let flaw = Flaw::new("the grader works", error.to_string(), "");
         self.own_error.replace(Some(error));
         flaw
     }
 
     /// Starts the nodes that do not run, and waits until they listen.
-    pub async fn start_all(&self) -> Graded {
+    pub(crate) async fn start_all(&self) -> Graded {
         let down = self.all().into_iter().filter(|node| !self.runs(*node));
         try_join_all(down.map(|node| self.start(node))).await.map(drop)
     }
 
-    pub async fn start(&self, node: usize) -> Graded {
+    pub(crate) async fn start(&self, node: usize) -> Graded {
         let this = &self.nodes[node];
         let starting = async {
             self.spawn(node).await?;
@@ -209,7 +209,7 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    pub async fn spawn(&self, node: usize) -> Graded {
+    pub(crate) async fn spawn(&self, node: usize) -> Graded {
         let this = &self.nodes[node];
         assert!(!self.runs(node), "a node is started once");
         self.timeline.note_fault(format!("{} starts", name(node)));
@@ -325,7 +325,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns when a node has ended by itself.
-    pub async fn until_crash(&self) -> usize {
+    pub(crate) async fn until_crash(&self) -> usize {
         loop {
             if let Some(node) = self.all().into_iter().find(|node| self.exit_status(*node).is_some()) {
                 return node;
@@ -334,7 +334,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    pub async fn explain_crash(&self, node: usize) -> Box<Flaw> {
+    pub(crate) async fn explain_crash(&self, node: usize) -> Box<Flaw> {
         let status = self.exit_status(node).expect("it has ended");
         self.timeline.note_fault(format!("{} ends by itself", name(node)));
         self.timeline.note_phase(node, Phase::Down);
@@ -347,7 +347,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Kills a node as a crash would.
-    pub fn kill(&self, node: usize) {
+    pub(crate) fn kill(&self, node: usize) {
         let this = &self.nodes[node];
         drop(this.process.take());
         this.is_frozen.set(false);
@@ -357,14 +357,14 @@ impl<'a> Cluster<'a> {
         self.timeline.note_phase(node, Phase::Down);
     }
 
-    pub fn freeze(&self, node: usize) {
+    pub(crate) fn freeze(&self, node: usize) {
         self.signal(node, Signal::STOP);
         if self.is_frozen(node) {
             self.timeline.note_phase(node, Phase::Frozen);
         }
     }
 
-    pub fn thaw(&self, node: usize) {
+    pub(crate) fn thaw(&self, node: usize) {
         if self.is_frozen(node) {
             let role =
                 self.timeline.last_status(node).and_then(|status| status.parsed.role.zip(status.term()));

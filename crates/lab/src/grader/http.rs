@@ -19,7 +19,7 @@ use super::shortage;
 const MAX_REPLY_BYTES: usize = 256 * 1024;
 
 /// A server that listens on `localhost` may have either address.
-pub async fn connect(port: u16) -> io::Result<TcpStream> {
+pub(crate) async fn connect(port: u16) -> io::Result<TcpStream> {
     let stream = match TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.inspect_err(shortage::note) {
         Ok(stream) => stream,
         Err(error) => TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.map_err(|_| error)?,
@@ -29,7 +29,12 @@ pub async fn connect(port: u16) -> io::Result<TcpStream> {
 }
 
 /// Returns the status and the body. The caller sets a deadline.
-pub async fn exchange(port: u16, method: Method, path: &str, body: &str) -> Result<(u16, String), String> {
+pub(crate) async fn exchange(
+    port: u16,
+    method: Method,
+    path: &str,
+    body: &str,
+) -> Result<(u16, String), String> {
     let stream = connect(port).await.map_err(|error| error.kind().to_string())?;
     let opened = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = opened.map_err(|error| error.to_string())?;

@@ -43,7 +43,8 @@ use bellwether_base::types::ElectionPolicy;
 pub use self::api::Api;
 pub use self::grading::{Grading, Rules};
 pub use self::report::{Finding, Level, Outcome, Report, StageReport};
-pub use self::stages::{Part, STAGES, Stage};
+use self::stages::STAGES;
+pub use self::stages::{Part, Stage};
 
 /// A student's node.
 pub struct Program {

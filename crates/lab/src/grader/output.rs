@@ -12,14 +12,14 @@ const KEPT_BYTES: usize = 256 * 1024;
 /// The bytes that are searched for an error, at the start of the current process's output and at the end.
 const SEARCHED_BYTES: usize = 16 * 1024;
 /// The line that the grader adds when it kills a node.
-pub const KILLED: &str = "[killed]";
+pub(crate) const KILLED: &str = "[killed]";
 const LAST_LINES: usize = 8;
 /// A compiler or an interpreter quotes the faulty line before or after its message.
 const CONTEXT_LINES: usize = 3;
 
 /// Standard output and standard error. Clones share them.
 #[derive(Clone, Default)]
-pub struct Output(Arc<Mutex<Buffers>>);
+pub(crate) struct Output(Arc<Mutex<Buffers>>);
 
 #[derive(Default)]
 struct Buffers {
@@ -32,7 +32,7 @@ struct Buffers {
 }
 
 /// The output of a node since some time.
-pub struct Log {
+pub(crate) struct Log {
     pub lines: Vec<(Duration, String)>,
     /// False if its beginning has been dropped.
     pub is_whole: bool,
@@ -40,7 +40,7 @@ pub struct Log {
 
 impl Log {
     /// All lines, each after its time.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let note = format!("[Only the last {} KiB are kept.]\n", KEPT_BYTES / 1024);
         let lines = self.lines.iter().map(|(at, line)| format!("{:6.2} s  {line}\n", at.as_secs_f64()));
         (!self.is_whole).then_some(note).into_iter().chain(lines).collect()
@@ -48,11 +48,11 @@ impl Log {
 }
 
 impl Output {
-    pub fn begin_run(&self) {
+    pub(crate) fn begin_run(&self) {
         self.0.lock().head.clear();
     }
 
-    pub fn add(&self, bytes: &[u8]) {
+    pub(crate) fn add(&self, bytes: &[u8]) {
         let now = Instant::now();
         let Buffers { head, tail, times, dropped_until } = &mut *self.0.lock();
         head.extend(bytes.iter().take(SEARCHED_BYTES - head.len()));
@@ -76,7 +76,7 @@ impl Output {
     }
 
     /// The lines from the time `since` on. All times count from `origin`.
-    pub fn log(&self, origin: Instant, since: Duration) -> Log {
+    pub(crate) fn log(&self, origin: Instant, since: Duration) -> Log {
         let Buffers { tail, times, dropped_until, .. } = &mut *self.0.lock();
         let lines =
             times.iter().map(|at| *at - origin).zip(tail.make_contiguous().split(|byte| *byte == b'\n'));
@@ -90,7 +90,7 @@ impl Output {
     }
 
     /// The head and the tail, which may overlap.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         self.head() + &self.tail()
     }
 
@@ -110,7 +110,7 @@ impl Output {
     }
 
     /// Equal lines count as one, so that a chatty node does not push out the lines that matter.
-    pub fn last_lines(&self) -> Vec<String> {
+    pub(crate) fn last_lines(&self) -> Vec<String> {
         let text = self.tail();
         let mut seen = BTreeSet::new();
         let last = relevant_lines(&text).into_iter().rev().filter(|line| seen.insert(*line)).take(LAST_LINES);
@@ -121,7 +121,7 @@ impl Output {
 
     /// For a node that has ended by itself: its last lines, after the error that a long stack trace or further errors
     /// have pushed out of them. Before a node `has_listened`, the first error counts, and otherwise the last one.
-    pub fn lines_of_failure(&self, has_listened: bool) -> Vec<String> {
+    pub(crate) fn lines_of_failure(&self, has_listened: bool) -> Vec<String> {
         let text = if has_listened { self.tail() } else { self.head() };
         let lines = relevant_lines(&text);
         let mut errors = lines.iter().enumerate().filter(|(_, line)| is_error(line)).map(|(place, _)| place);
@@ -145,7 +145,7 @@ fn relevant_lines(text: &str) -> Vec<&str> {
     text.lines().map(str::trim_end).filter(|line| !line.is_empty() && !is_frame(line)).collect()
 }
 
-pub fn is_error(line: &str) -> bool {
+pub(crate) fn is_error(line: &str) -> bool {
     let line = line.to_lowercase();
     ["error:", "error[", "error ts", "exception", "panic:", "panicked"].iter().any(|word| line.contains(word))
 }

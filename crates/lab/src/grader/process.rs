@@ -22,13 +22,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_BYTES_PER_MS: u64 = 4096;
 
 /// The command and everything that it starts are killed when this is dropped, or when the grader is killed.
-pub struct Process {
+pub(crate) struct Process {
     child: Child,
     guard: Option<Guard>,
 }
 
 impl Process {
-    pub fn start(
+    pub(crate) fn start(
         command: &[OsString],
         directory: &Path,
         env: &[(&str, OsString)],
@@ -63,7 +63,7 @@ impl Process {
             .collect()
     }
 
-    pub fn signal(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         // The search for other groups takes a while, and the node should not run on meanwhile.
         let own = Pid::from_child(&self.child);
         let _ = kill_process_group(own, signal);
@@ -74,11 +74,11 @@ impl Process {
     }
 
     /// The TCP ports on which the command and its descendants listen, if the system tells.
-    pub fn listening_ports(&self) -> Option<BTreeSet<u16>> {
+    pub(crate) fn listening_ports(&self) -> Option<BTreeSet<u16>> {
         platform::listening_ports(&self.groups())
     }
 
-    pub async fn wait(&self) -> ExitStatus {
+    pub(crate) async fn wait(&self) -> ExitStatus {
         loop {
             match self.ended() {
                 Some(status) => return status,
@@ -88,7 +88,7 @@ impl Process {
     }
 
     /// How the command has ended, if it has. It is not reaped, so its group's number stays reserved until the drop.
-    pub fn ended(&self) -> Option<ExitStatus> {
+    pub(crate) fn ended(&self) -> Option<ExitStatus> {
         let flags = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), flags).ok()??;
         Some(ExitStatus::from_raw(
@@ -116,7 +116,7 @@ async fn collect(mut pipe: Receiver, output: Output) {
 }
 
 /// The hint for a command that the system could not start.
-pub fn explain_spawn(program: &str, error: &io::Error) -> String {
+pub(crate) fn explain_spawn(program: &str, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::NotFound if program == "python" => {
             "The interpreter python is missing. Many systems call it python3.".to_owned()
@@ -134,7 +134,7 @@ pub fn explain_spawn(program: &str, error: &io::Error) -> String {
 }
 
 /// The hint for a command that has ended by itself with this output.
-pub fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'static str {
+pub(crate) fn explain_end(status: ExitStatus, output: &str, has_listened: bool) -> &'static str {
     let output = output.to_lowercase();
     if output.contains("address already in use") || output.contains("eaddrinuse") {
         return "Its port is in use. Listen on the port in the variable PORT, which differs for each node, and on no fixed one. To listen there again right after a restart, set SO_REUSEADDR (allow_reuse_address in Python).";

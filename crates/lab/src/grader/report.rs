@@ -22,7 +22,7 @@ pub(super) enum Skip {
 }
 
 impl Skip {
-    pub fn reason(self) -> &'static str {
+    pub(crate) fn reason(self) -> &'static str {
         match self {
             Self::EarlierFailure => "an earlier stage has failed",
             Self::TimeLimit => "the time limit was over",
@@ -165,7 +165,7 @@ impl fmt::Display for Finding {
 
 impl StageReport {
     /// The remark on a stage that [`StageReport::is_untested`].
-    pub const UNTESTED: &str =
+    pub(crate) const UNTESTED: &str =
         "The grader could not get these nodes into this situation, so the pass shows little.";
 
     pub(super) fn not_run(stage: &Stage, options: &Options, rules: &Rules) -> Self {

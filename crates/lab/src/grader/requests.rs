@@ -12,32 +12,32 @@ use super::cluster::Cluster;
 use super::http::exchange;
 
 /// A server with one thread may first wait a second for each of two peers.
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Cluster<'_> {
     /// Sends a request, and shows it in the diagram.
-    pub async fn call(&self, node: usize, request: Request) -> Call {
+    pub(crate) async fn call(&self, node: usize, request: Request) -> Call {
         self.call_within(REPLY_TIMEOUT, node, request).await
     }
 
-    pub async fn call_within(&self, limit: Duration, node: usize, request: Request) -> Call {
+    pub(crate) async fn call_within(&self, limit: Duration, node: usize, request: Request) -> Call {
         let call = self.ask_until(sleep(limit), node, request).await;
         self.timeline().show(&call);
         call
     }
 
     /// Sends a request that the grader repeats while it waits, and that would only fill the diagram.
-    pub async fn ask(&self, node: usize, request: Request) -> Call {
+    pub(crate) async fn ask(&self, node: usize, request: Request) -> Call {
         self.ask_until(sleep(REPLY_TIMEOUT), node, request).await
     }
 
     /// Asks these nodes at the same time.
-    pub async fn poll(&self, nodes: &[usize], request: &Request) -> Vec<Call> {
+    pub(crate) async fn poll(&self, nodes: &[usize], request: &Request) -> Vec<Call> {
         join_all(nodes.iter().map(|node| self.ask(*node, request.clone()))).await
     }
 
     /// Waits for the reply until `giving_up` is ready.
-    pub async fn ask_until(
+    pub(crate) async fn ask_until(
         &self,
         giving_up: impl Future<Output = ()>,
         node: usize,
@@ -74,7 +74,7 @@ impl Cluster<'_> {
     }
 
     /// Whether a node's status is served on this port.
-    pub async fn serves_status(&self, port: u16) -> bool {
+    pub(crate) async fn serves_status(&self, port: u16) -> bool {
         let api = self.program.api;
         let Route { method, path, body } = api.route(&Request::Status);
         let reply = timeout(Duration::from_secs(1), exchange(port, method, &path, &body)).await;
@@ -82,7 +82,7 @@ impl Cluster<'_> {
     }
 
     /// Keeps asking each node for its status, so that the timeline has every role.
-    pub async fn watch_roles(&self) -> Infallible {
+    pub(crate) async fn watch_roles(&self) -> Infallible {
         let interval =
             (self.program.timeout / 3).clamp(Duration::from_millis(50), Duration::from_millis(250));
         let watch = async |node: usize| {

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 static SHORTAGE: Mutex<Option<Errno>> = Mutex::new(None);
 
 /// Ignores any other error.
-pub fn note(error: &io::Error) {
+pub(crate) fn note(error: &io::Error) {
     if let Some(errno @ (Errno::MFILE | Errno::NFILE | Errno::AGAIN | Errno::NOMEM)) =
         Errno::from_io_error(error)
     {
@@ -19,6 +19,6 @@ pub fn note(error: &io::Error) {
 }
 
 /// Returns a shortage since the last call.
-pub fn take() -> Option<io::Error> {
+pub(crate) fn take() -> Option<io::Error> {
     SHORTAGE.lock().take().map(io::Error::from)
 }

@@ -15,7 +15,7 @@ const MAX_EVENTS: usize = 20_000;
 
 /// Bytes that one node has sent to another at once.
 #[derive(Clone, Debug)]
-pub struct Message {
+pub(crate) struct Message {
     pub sent: Duration,
     /// `None` while it is under way, or if it is lost.
     pub arrived: Option<Duration>,
@@ -25,7 +25,7 @@ pub struct Message {
 
 /// A message, and the next one in the other direction of its connection.
 #[derive(Clone, Debug)]
-pub struct Exchange {
+pub(crate) struct Exchange {
     /// Counts from 0.
     pub id: u64,
     pub from: usize,
@@ -36,7 +36,7 @@ pub struct Exchange {
 
 /// The state of a node, as far as the grader has seen it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub(crate) enum Phase {
     Down,
     /// It runs, but has not reported a role since.
     Started,
@@ -48,7 +48,7 @@ pub enum Phase {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Change {
+pub(crate) struct Change {
     /// The time at which the grader saw it.
     pub at: Duration,
     /// The last time at which the node is known to have been in its previous phase.
@@ -58,7 +58,7 @@ pub struct Change {
 }
 
 #[derive(Default)]
-pub struct Events {
+pub(crate) struct Events {
     /// The time from which they were recorded.
     pub since: Duration,
     pub calls: VecDeque<Call>,
@@ -85,7 +85,7 @@ struct State {
 
 /// Clones share the events.
 #[derive(Clone)]
-pub struct Timeline {
+pub(crate) struct Timeline {
     began: Instant,
     state: Arc<Mutex<State>>,
 }
@@ -98,26 +98,26 @@ fn push<T>(events: &mut VecDeque<T>, event: T) {
 }
 
 impl Timeline {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { began: Instant::now(), state: Arc::default() }
     }
 
-    pub fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
     /// The instant from which its times count.
-    pub fn origin(&self) -> Instant {
+    pub(crate) fn origin(&self) -> Instant {
         self.began
     }
 
     /// Shows a call in the diagram.
-    pub fn show(&self, call: &Call) {
+    pub(crate) fn show(&self, call: &Call) {
         push(&mut self.state.lock().events.calls, call.clone());
     }
 
     /// Records the keys, roles and leaders in a call, whether the diagram shows it or not.
-    pub fn observe(&self, call: &Call) {
+    pub(crate) fn observe(&self, call: &Call) {
         let state = &mut *self.state.lock();
         if let Request::Put { key, .. } = &call.request {
             state.events.keys.insert(key.clone());
@@ -152,17 +152,17 @@ impl Timeline {
         }
     }
 
-    pub fn note_phase(&self, node: usize, phase: Phase) {
+    pub(crate) fn note_phase(&self, node: usize, phase: Phase) {
         let now = self.now();
         self.state.lock().change(Change { at: now, not_before: now, node, phase });
     }
 
-    pub fn note_fault(&self, text: String) {
+    pub(crate) fn note_fault(&self, text: String) {
         push(&mut self.state.lock().events.faults, (self.now(), text));
     }
 
     /// Returns the id of the new exchange.
-    pub fn note_request(&self, from: usize, to: usize, request: Message) -> u64 {
+    pub(crate) fn note_request(&self, from: usize, to: usize, request: Message) -> u64 {
         let state = &mut *self.state.lock();
         let id = state.exchanges;
         state.exchanges += 1;
@@ -171,19 +171,19 @@ impl Timeline {
     }
 
     /// Changes an exchange, unless it has been dropped from the timeline.
-    pub fn update(&self, id: u64, change: impl FnOnce(&mut Exchange)) {
+    pub(crate) fn update(&self, id: u64, change: impl FnOnce(&mut Exchange)) {
         let exchanges = &mut self.state.lock().events.exchanges;
         if let Ok(place) = exchanges.binary_search_by_key(&id, |exchange| exchange.id) {
             change(&mut exchanges[place]);
         }
     }
 
-    pub fn read<T>(&self, reader: impl FnOnce(&Events) -> T) -> T {
+    pub(crate) fn read<T>(&self, reader: impl FnOnce(&Events) -> T) -> T {
         reader(&self.state.lock().events)
     }
 
     /// The first arrival of anything that one node has sent to another in this span, as a request or as a reply.
-    pub fn first_arrival(&self, from: usize, to: usize, sent: Range<Duration>) -> Option<Duration> {
+    pub(crate) fn first_arrival(&self, from: usize, to: usize, sent: Range<Duration>) -> Option<Duration> {
         let state = self.state.lock();
         let calls = |way| state.events.exchanges.iter().filter(move |it| (it.from, it.to) == way);
         let replies = calls((to, from)).filter_map(|it| it.reply.as_ref());
@@ -191,32 +191,32 @@ impl Timeline {
         messages.filter(|it| sent.contains(&it.sent)).filter_map(|it| it.arrived).min()
     }
 
-    pub fn last_status(&self, node: usize) -> Option<Call> {
+    pub(crate) fn last_status(&self, node: usize) -> Option<Call> {
         self.state.lock().statuses.get(&node).cloned()
     }
 
     /// The time at which any node first reported its role.
-    pub fn first_status(&self) -> Option<Duration> {
+    pub(crate) fn first_status(&self) -> Option<Duration> {
         self.state.lock().first_status
     }
 
     /// The time at which the grader first saw the leader of the oldest term.
-    pub fn first_election(&self) -> Option<Duration> {
+    pub(crate) fn first_election(&self) -> Option<Duration> {
         self.state.lock().leaders.first_key_value().map(|(_, status)| status.ended)
     }
 
     /// The time at which the grader first saw the leader of the newest term.
-    pub fn last_election(&self) -> Option<Duration> {
+    pub(crate) fn last_election(&self) -> Option<Duration> {
         self.state.lock().leaders.last_key_value().map(|(_, status)| status.ended)
     }
 
     /// The statuses of two nodes that have led the same term, which is the newest such term.
-    pub fn two_leaders(&self) -> Option<[Call; 2]> {
+    pub(crate) fn two_leaders(&self) -> Option<[Call; 2]> {
         self.state.lock().two_leaders.clone()
     }
 
     /// Returns the events since the last call. The next ones begin with the present phase of each node.
-    pub fn take(&self) -> Events {
+    pub(crate) fn take(&self) -> Events {
         let state = &mut *self.state.lock();
         let since = self.now();
         let changes =

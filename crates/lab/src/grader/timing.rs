@@ -9,7 +9,7 @@ use super::{Part, Stage};
 const SLACK: Duration = Duration::from_millis(300);
 
 /// The times that the nodes have taken for their elections, in all stages so far.
-pub struct Elections {
+pub(crate) struct Elections {
     assumed_timeout: Duration,
     /// Each took at least and at most this long.
     times: Vec<(Duration, Duration)>,
@@ -18,11 +18,11 @@ pub struct Elections {
 }
 
 impl Elections {
-    pub fn new(assumed_timeout: Duration) -> Self {
+    pub(crate) fn new(assumed_timeout: Duration) -> Self {
         Self { assumed_timeout, times: Vec::new(), has_waited_in_vain: false }
     }
 
-    pub fn observe(&mut self, cluster: &Cluster<'_>) {
+    pub(crate) fn observe(&mut self, cluster: &Cluster<'_>) {
         let timeline = cluster.timeline();
         let is_waiting = |node| timeline.last_status(node).is_none_or(|status| !status.has_campaigned());
         let has_waited =
@@ -44,7 +44,7 @@ impl Elections {
     }
 
     /// A sentence that names `--timeout`, if a wrong one may explain the result of this stage.
-    pub fn doubt(&self, stage: &Stage) -> Option<String> {
+    pub(crate) fn doubt(&self, stage: &Stage) -> Option<String> {
         let timeout = self.assumed_timeout;
         let (fastest, slowest) =
             (self.times.iter().map(|it| it.0).min(), self.times.iter().map(|it| it.1).max());

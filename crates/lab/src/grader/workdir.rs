@@ -45,7 +45,7 @@ enum Kind {
     Link,
 }
 
-pub struct Workspace {
+pub(crate) struct Workspace {
     root: TempDir,
     guard: Option<Guard>,
     source: PathBuf,
@@ -60,7 +60,7 @@ pub struct Workspace {
 type Stamps = BTreeMap<PathBuf, SystemTime>;
 
 impl Workspace {
-    pub fn of_current_directory() -> io::Result<Self> {
+    pub(crate) fn of_current_directory() -> io::Result<Self> {
         Self::of(&std::env::current_dir()?)
     }
 
@@ -74,12 +74,12 @@ impl Workspace {
     }
 
     /// Leaves these files, and no others, out of the next clusters.
-    pub fn leave_out(&self, files: BTreeSet<PathBuf>) {
+    pub(crate) fn leave_out(&self, files: BTreeSet<PathBuf>) {
         self.left_out.replace(files);
     }
 
     /// Brings a node's mirror up to date with the source, but keeps all that the node has written.
-    pub fn refresh(&self, directories: &Directories, node: usize) -> io::Result<()> {
+    pub(crate) fn refresh(&self, directories: &Directories, node: usize) -> io::Result<()> {
         let (work, stamps) = (directories.work(node), &mut directories.stamps.borrow_mut()[node]);
         for (path, _) in stamps.extract_if(.., |path, stamp| is_unchanged(&work.join(path), *stamp)) {
             fs::remove_file(work.join(path))?;
@@ -88,7 +88,7 @@ impl Workspace {
     }
 
     /// Makes the directories of a new cluster.
-    pub fn add_cluster(&self, nodes: usize) -> io::Result<Directories> {
+    pub(crate) fn add_cluster(&self, nodes: usize) -> io::Result<Directories> {
         self.clusters.update(|count| count + 1);
         let root = self.root.path().join(self.clusters.get().to_string());
         fs::create_dir(&root)?;
@@ -154,7 +154,7 @@ impl Drop for Workspace {
 }
 
 /// The directories of one cluster. They are removed when this is dropped, which follows no link.
-pub struct Directories {
+pub(crate) struct Directories {
     root: PathBuf,
     parent: PathBuf,
     /// For each node.
@@ -163,7 +163,7 @@ pub struct Directories {
 
 impl Directories {
     /// The copies that any node has changed or deleted, relative to the source.
-    pub fn changed_files(&self) -> BTreeSet<PathBuf> {
+    pub(crate) fn changed_files(&self) -> BTreeSet<PathBuf> {
         let mut changed = BTreeSet::new();
         for (node, stamps) in self.stamps.borrow().iter().enumerate() {
             let work = self.work(node);
@@ -176,7 +176,7 @@ impl Directories {
     }
 
     /// The copies that any node has read, and that look like its data rather than like its program or its settings.
-    pub fn read_data_files(&self) -> BTreeSet<PathBuf> {
+    pub(crate) fn read_data_files(&self) -> BTreeSet<PathBuf> {
         let stamps = self.stamps.borrow();
         let copies = stamps.iter().enumerate().flat_map(|(node, it)| it.keys().map(move |path| (node, path)));
         let is_read = |copy: PathBuf| {
@@ -192,11 +192,11 @@ impl Directories {
         data.map(|(_, path)| path.clone()).collect()
     }
 
-    pub fn work(&self, node: usize) -> PathBuf {
+    pub(crate) fn work(&self, node: usize) -> PathBuf {
         self.parent.join(format!("bellwether-{}", name(node)))
     }
 
-    pub fn data(&self, node: usize) -> PathBuf {
+    pub(crate) fn data(&self, node: usize) -> PathBuf {
         self.root.join(name(node))
     }
 }
@@ -210,7 +210,7 @@ impl Drop for Directories {
 
 /// Keeps the time of the last change, by which build tools tell whether their output is current. Returns that time as
 /// the copy's file system has stored it.
-pub fn copy(original: &Path, mirror: &Path) -> io::Result<SystemTime> {
+pub(crate) fn copy(original: &Path, mirror: &Path) -> io::Result<SystemTime> {
     fs::copy(original, mirror)?;
     let copy = File::open(mirror)?;
     // Most file systems record only an access that follows a change.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-pub use bellwether_base::env::dial::Stream;
+pub(crate) use bellwether_base::env::dial::Stream;
 use bellwether_base::env::dial::dial;
 use http::Uri;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
@@ -40,7 +40,7 @@ impl Address {
         Self::parse_for(url, &Access::default())
     }
 
-    pub fn parse_for(url: &str, access: &Access) -> Result<Self> {
+    pub(crate) fn parse_for(url: &str, access: &Access) -> Result<Self> {
         let uri: Uri = url.trim().parse().with_context(|| {
             format!("{url:?} is not a URL; write it as http://host:port, such as http://localhost:4001")
         })?;

@@ -11,7 +11,7 @@ use super::address::Stream;
 /// Reports that it cannot write from several buffers at once. Otherwise h2 would write every part of more
 /// than 255 bytes separately. Now h2 copies parts of up to 1,023 bytes into its buffer, and one write sends
 /// the requests of many clients.
-pub struct Coalescing(pub Stream);
+pub(crate) struct Coalescing(pub Stream);
 
 impl AsyncRead for Coalescing {
     fn poll_read(

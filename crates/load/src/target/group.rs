@@ -19,7 +19,7 @@ pub struct Group<S> {
 
 /// Runs the future that `work` makes for each session and its number, together with the session's connection.
 /// Everything runs in `tasks`.
-pub fn spawn_each<S, F: Future<Output: 'static> + 'static>(
+pub(crate) fn spawn_each<S, F: Future<Output: 'static> + 'static>(
     groups: Vec<Group<S>>,
     tasks: &LocalSet,
     mut work: impl FnMut(S, usize) -> Result<F>,

@@ -19,7 +19,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 
 pub use address::{Access, Address};
-pub use group::{Driver, Group, spawn_each};
+pub(crate) use group::spawn_each;
+pub use group::{Driver, Group};
 
 /// The destination of a session's requests.
 #[derive(Clone, Copy, Debug)]

@@ -13,7 +13,7 @@ const FILE: &str = "AT_REST";
 
 /// Returns whether the last boot left the marker, and removes it. The removal is on disk before this boot serves
 /// anything newer.
-pub fn take(disk: &dyn Disk) -> io::Result<bool> {
+pub(crate) fn take(disk: &dyn Disk) -> io::Result<bool> {
     if !disk.list("")?.iter().any(|name| name == FILE) {
         return Ok(false);
     }
@@ -24,7 +24,7 @@ pub fn take(disk: &dyn Disk) -> io::Result<bool> {
 
 /// Leaves the marker. Call this only when no client is served any more and the database has everything
 /// that is applied.
-pub fn leave(disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn leave(disk: &dyn Disk) -> io::Result<()> {
     disk.open(FILE, true)?.sync()?;
     disk.sync_dir("")
 }

@@ -11,7 +11,7 @@
 //! A new leader logs its lines at once, the other members log theirs a moment later. So a leader
 //! says that it leads before the others say that they follow it.
 
-pub mod writes;
+pub(crate) mod writes;
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -75,7 +75,7 @@ struct EventLogger {
 }
 
 /// Runs until the engine stops.
-pub async fn run(consensus: Consensus) {
+pub(crate) async fn run(consensus: Consensus) {
     let now = Instant::now();
     let mut logger = EventLogger {
         consensus: consensus.clone(),

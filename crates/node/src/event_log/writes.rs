@@ -42,15 +42,15 @@ struct PendingWrites {
 
 /// Shared by the writers and the task that logs the lines.
 #[derive(Clone, Default)]
-pub struct WriteLog(Arc<(Mutex<PendingWrites>, Notify)>);
+pub(crate) struct WriteLog(Arc<(Mutex<PendingWrites>, Notify)>);
 
 /// The descriptions of the commands of one batch, in their order. Only commands that change something are
 /// logged.
-pub struct Descriptions(Vec<String>);
+pub(crate) struct Descriptions(Vec<String>);
 
 impl WriteLog {
     /// Describes the commands before they are proposed. `None`: this log level is off.
-    pub fn descriptions(&self, commands: &[Command]) -> Option<Descriptions> {
+    pub(crate) fn descriptions(&self, commands: &[Command]) -> Option<Descriptions> {
         if !tracing::enabled!(target: TARGET, tracing::Level::DEBUG) {
             return None;
         }
@@ -59,7 +59,7 @@ impl WriteLog {
     }
 
     /// Records that the commands are committed at `at`.
-    pub fn note(&self, descriptions: Descriptions, at: LogId, replies: &[Reply]) {
+    pub(crate) fn note(&self, descriptions: Descriptions, at: LogId, replies: &[Reply]) {
         let changes = || replies.iter().enumerate().filter_map(|(i, reply)| Some((i, changed(reply)?)));
         let Some((_, revision)) = changes().last() else { return };
         let (pending, notify) = &*self.0;
@@ -75,7 +75,7 @@ impl WriteLog {
     }
 
     /// Runs until the engine stops.
-    pub async fn run(self, consensus: Consensus) {
+    pub(crate) async fn run(self, consensus: Consensus) {
         let (pending, notify) = &*self.0;
         loop {
             notify.notified().await;

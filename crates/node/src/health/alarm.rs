@@ -32,14 +32,14 @@ impl Alarm {
 
     /// The other members have lost entries that were committed. Clients may have been told that
     /// these writes are done.
-    pub fn committed_is_missing(MissingEntries { committed, leader_has }: MissingEntries) -> Self {
+    pub(crate) fn committed_is_missing(MissingEntries { committed, leader_has }: MissingEntries) -> Self {
         let why = format!(
             "this node holds log entries up to {committed} that were committed and are missing in the cluster: the leader has {leader_has} in their place. Acknowledged writes are lost there"
         );
         Self { at: committed, why, certain: true, others_lost_it: true }
     }
 
-    pub fn differs_from_leader(at: LogId, leader: &MemberName) -> Self {
+    pub(crate) fn differs_from_leader(at: LogId, leader: &MemberName) -> Self {
         let why = format!(
             "after log entry {at} this node's state differs from that of the leader, {leader}, and no majority tells which of the two is right"
         );
@@ -74,7 +74,7 @@ impl fmt::Display for Alarm {
     }
 }
 
-pub fn list(names: &[MemberName]) -> String {
+pub(crate) fn list(names: &[MemberName]) -> String {
     let names: Vec<&str> = names.iter().map(MemberName::as_str).collect();
     names.join(" and ")
 }

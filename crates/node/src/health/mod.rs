@@ -25,7 +25,7 @@ use bellwether_base::types::Role;
 use bellwether_raft::Consensus;
 use bellwether_raft::view::View;
 
-pub use self::alarm::{Alarm, list};
+pub(crate) use self::alarm::{Alarm, list};
 
 /// The reason why a node ended by itself.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Exit {
 
 /// Whether the arbiter lets this node serve clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub(crate) enum Gate {
     /// Only local reads, as without a leader.
     Checking,
     Open,
@@ -53,9 +53,9 @@ pub enum Gate {
     Held(String),
 }
 
-pub const CHECKING: &str = "no quorum: this node still compares its data with that of the other nodes";
+pub(crate) const CHECKING: &str = "no quorum: this node still compares its data with that of the other nodes";
 
-pub struct Health {
+pub(crate) struct Health {
     gate: watch::Sender<Gate>,
     /// The event that a node without a cluster waits for.
     waits_for: Mutex<String>,
@@ -70,7 +70,7 @@ pub struct Health {
 
 impl Health {
     /// `alarm`: the alarm that the data directory remembers.
-    pub fn new(alarm: Option<Alarm>) -> Self {
+    pub(crate) fn new(alarm: Option<Alarm>) -> Self {
         Self {
             gate: watch::Sender::new(Gate::Checking),
             waits_for: Mutex::new("starting".to_owned()),
@@ -83,46 +83,46 @@ impl Health {
         }
     }
 
-    pub fn wait_for(&self, what: String) {
+    pub(crate) fn wait_for(&self, what: String) {
         *self.waits_for.lock() = bellwether_base::advice::for_this_command(what);
     }
 
     /// The event that this node waits for, or waited for before it had a cluster.
-    pub fn waits_for(&self) -> String {
+    pub(crate) fn waits_for(&self) -> String {
         self.why_held().unwrap_or_else(|| self.waits_for.lock().clone())
     }
 
-    pub fn set_gate(&self, gate: Gate) {
+    pub(crate) fn set_gate(&self, gate: Gate) {
         self.gate.send_replace(gate);
     }
 
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         *self.gate.borrow() == Gate::Open
     }
 
-    pub async fn until_open(&self) {
+    pub(crate) async fn until_open(&self) {
         let opened = self.gate.subscribe().wait_for(|gate| *gate == Gate::Open).await.map(drop);
         opened.expect("this has the sender");
     }
 
-    pub fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         matches!(*self.gate.borrow(), Gate::Held(_))
     }
 
-    pub fn why_held(&self) -> Option<String> {
+    pub(crate) fn why_held(&self) -> Option<String> {
         match &*self.gate.borrow() {
             Gate::Held(why) => Some(why.clone()),
             Gate::Checking | Gate::Open => None,
         }
     }
 
-    pub fn require_not_held(&self) -> Result<()> {
+    pub(crate) fn require_not_held(&self) -> Result<()> {
         self.why_held().map_or(Ok(()), |why| Err(Error::NotReady { why }))
     }
 
     /// Returns an error unless this node may answer for its whole cluster. A caller that waits for a leader also
     /// waits for the first comparison.
-    pub fn require_open(&self, role: Role) -> Result<()> {
+    pub(crate) fn require_open(&self, role: Role) -> Result<()> {
         match &*self.gate.borrow() {
             Gate::Open => Ok(()),
             Gate::Checking => Err(Error::NoQuorum { role, why: CHECKING.to_owned() }),
@@ -131,41 +131,41 @@ impl Health {
     }
 
     /// The error for a request that needs a cluster.
-    pub fn no_cluster(&self) -> Error {
+    pub(crate) fn no_cluster(&self) -> Error {
         Error::NotReady { why: self.waits_for() }
     }
 
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    pub fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }
 
     /// Ends this node soon. `why` says how to fix it.
-    pub fn fail(&self, why: String) {
+    pub(crate) fn fail(&self, why: String) {
         *self.failure.lock() = Some(why);
     }
 
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         self.failure.lock().clone()
     }
 
-    pub fn set_alarm(&self, alarm: Option<Alarm>) {
+    pub(crate) fn set_alarm(&self, alarm: Option<Alarm>) {
         *self.alarm.write() = alarm;
     }
 
-    pub fn alarm(&self) -> Option<Alarm> {
+    pub(crate) fn alarm(&self) -> Option<Alarm> {
         self.alarm.read().clone()
     }
 
-    pub fn is_in_alarm(&self) -> bool {
+    pub(crate) fn is_in_alarm(&self) -> bool {
         self.alarm.read().is_some()
     }
 
     /// Returns an error if this node is in alarm, so that wrong data is not served.
-    pub fn require_no_alarm(&self) -> Result<()> {
+    pub(crate) fn require_no_alarm(&self) -> Result<()> {
         match &*self.alarm.read() {
             None => Ok(()),
             Some(alarm) => Err(Error::StateDiffers { why: alarm.to_string() }),
@@ -173,36 +173,36 @@ impl Health {
     }
 
     /// Returns the previous value.
-    pub fn set_stopped_applying(&self, has_stopped: bool) -> bool {
+    pub(crate) fn set_stopped_applying(&self, has_stopped: bool) -> bool {
         self.stopped_applying.swap(has_stopped, Ordering::Relaxed)
     }
 
-    pub fn has_stopped_applying(&self) -> bool {
+    pub(crate) fn has_stopped_applying(&self) -> bool {
         self.stopped_applying.load(Ordering::Relaxed)
     }
 
-    pub fn set_space(&self, no_space: bool, quota_left_bytes: u64) {
+    pub(crate) fn set_space(&self, no_space: bool, quota_left_bytes: u64) {
         self.no_space.store(no_space, Ordering::Relaxed);
         self.quota_left_bytes.store(quota_left_bytes, Ordering::Relaxed);
     }
 
     /// Whether all writes that grow the store are refused.
-    pub fn has_no_space(&self) -> bool {
+    pub(crate) fn has_no_space(&self) -> bool {
         self.no_space.load(Ordering::Relaxed)
     }
 
     /// Whether the quota allows a write of this size.
-    pub fn quota_allows(&self, bytes: usize) -> bool {
+    pub(crate) fn quota_allows(&self, bytes: usize) -> bool {
         bytes as u64 <= self.quota_left_bytes()
     }
 
-    pub fn quota_left_bytes(&self) -> u64 {
+    pub(crate) fn quota_left_bytes(&self) -> u64 {
         self.quota_left_bytes.load(Ordering::Relaxed)
     }
 }
 
 /// The error for a write on a node that is not the leader.
-pub fn not_leader(consensus: &Consensus) -> Error {
+pub(crate) fn not_leader(consensus: &Consensus) -> Error {
     let view = consensus.view();
     match view.leading_member().filter(|leader| leader.id != consensus.me()) {
         Some(leader) => Error::NotLeader {
@@ -214,7 +214,7 @@ pub fn not_leader(consensus: &Consensus) -> Error {
 }
 
 /// Says why this node knows no leader: for how long there has been none, and how many voters a majority needs.
-pub fn no_leader(view: &View) -> String {
+pub(crate) fn no_leader(view: &View) -> String {
     if view.disk_stalled {
         return "this node's disk does not finish its writes, so the node follows no leader".to_owned();
     }

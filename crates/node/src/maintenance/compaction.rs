@@ -13,7 +13,7 @@
 //! store is about to fill its quota, its disk or the [`memory`], even younger changes go, because refusing writes would
 //! be worse.
 
-pub mod memory;
+pub(crate) mod memory;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -195,7 +195,7 @@ async fn frees_more_than(space: &DiskSpace, replaced: &mut ReplacedBytes, bytes:
 }
 
 /// Compacts the history while this node is the leader. Only the leader's settings count.
-pub async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
+pub(crate) async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
     let DiskSpace { config, store, consensus, .. } = &*space;
     let retention = Retention::new(config);
     if retention.is_unlimited() {

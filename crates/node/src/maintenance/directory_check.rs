@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The next start needs these paths, and the files in `log`. Others, such as `lost+found`, may belong to anybody.
 const NEEDED_PATHS: [&str; 5] = ["", "log", "LOCK", "identity", "state.redb"];
 
-pub struct DirectoryCheck {
+pub(crate) struct DirectoryCheck {
     disk: Arc<FencedDisk>,
     log: Log,
     store: Store,
@@ -35,7 +35,7 @@ pub struct DirectoryCheck {
 }
 
 impl DirectoryCheck {
-    pub fn new(disk: Arc<FencedDisk>, log: Log, store: Store) -> Self {
+    pub(crate) fn new(disk: Arc<FencedDisk>, log: Log, store: Store) -> Self {
         let has_corrupt_database = has_corrupt_file(&*disk).unwrap_or(false).into();
         Self {
             disk,
@@ -49,18 +49,18 @@ impl DirectoryCheck {
 
     /// Whether the corrupt database from before a repair still existed at the last check. It does not wait for the
     /// disk.
-    pub fn has_corrupt_database(&self) -> bool {
+    pub(crate) fn has_corrupt_database(&self) -> bool {
         self.has_corrupt_database.load(Ordering::Relaxed)
     }
 
     /// The cause and the advice, if a check has found the directory lost.
-    pub fn loss(&self) -> Option<&String> {
+    pub(crate) fn loss(&self) -> Option<&String> {
         self.loss.get()
     }
 
     /// Checks the directory now, which blocks on the disk. A loss closes the disk, so that nothing more is
     /// acknowledged, and nothing is written into a directory that belongs to somebody else by now.
-    pub fn check(&self) -> Option<&String> {
+    pub(crate) fn check(&self) -> Option<&String> {
         if is_planted(Bug::DirectoryNotWatched) {
             return None;
         }
@@ -90,7 +90,7 @@ impl DirectoryCheck {
     }
 
     /// Returns when the directory is lost.
-    pub async fn until_lost(self: Arc<Self>, workers: Workers, metrics: Arc<Metrics>) -> String {
+    pub(crate) async fn until_lost(self: Arc<Self>, workers: Workers, metrics: Arc<Metrics>) -> String {
         let checks = workers.steps("directory", move || {
             metrics.background.note("write to its data directory", &self.check_access());
             self.check().cloned()
@@ -106,7 +106,7 @@ impl DirectoryCheck {
     }
 
     /// Runs a last check, and ends this node's use of the directory. Blocks until the disk has finished all its calls.
-    pub fn close(&self) -> Result<(), String> {
+    pub(crate) fn close(&self) -> Result<(), String> {
         let loss = self.check().cloned();
         self.disk.close("this node has ended");
         self.disk.wait_for_calls();

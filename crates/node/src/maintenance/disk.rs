@@ -39,7 +39,7 @@ const PEER_AHEAD_THRESHOLD: Duration = Duration::from_millis(500);
 /// The shortest time between two lines in the log about a stalled disk.
 const STALL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-pub struct DiskSpace {
+pub(crate) struct DiskSpace {
     pub config: Arc<Config>,
     pub disk: Arc<dyn Disk>,
     pub workers: Workers,
@@ -51,7 +51,7 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// The number of bytes by which the store can still grow.
-    pub fn free_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         self.disk.free_bytes().unwrap_or(u64::MAX).min(self.health.quota_left_bytes())
     }
 
@@ -61,7 +61,7 @@ impl DiskSpace {
 
     /// Keeps the log below its maximum size, and from filling the disk. Also lets the last entries reach the database when there
     /// are no further writes.
-    pub async fn limit_log(self: Arc<Self>) {
+    pub(crate) async fn limit_log(self: Arc<Self>) {
         let max_bytes = self.config.log_max_bytes.max(3 * self.config.log_segment_bytes);
         let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
         loop {
@@ -100,7 +100,7 @@ impl DiskSpace {
     }
 
     /// Lets deletions free a full disk, which has no room for a smaller copy of the database.
-    pub async fn release_space(self: Arc<Self>) {
+    pub(crate) async fn release_space(self: Arc<Self>) {
         let mut ticks = self.consensus.ticks(LOG_CHECK_INTERVAL);
         loop {
             ticks.tick().await;
@@ -119,7 +119,7 @@ impl DiskSpace {
 
     /// Refuses writes that grow the store while there is no space, and accepts them again by
     /// itself.
-    pub async fn watch_space(self: Arc<Self>, writes: Arc<Writes>) {
+    pub(crate) async fn watch_space(self: Arc<Self>, writes: Arc<Writes>) {
         let mut ticks = self.consensus.ticks(SPACE_CHECK_INTERVAL);
         let (mut was_low, mut was_full, mut last_low) = (false, false, None);
         loop {
@@ -155,7 +155,7 @@ impl DiskSpace {
     }
 
     /// Lets another node lead while this node's disk does not finish a write of the log, and others do.
-    pub async fn watch_stalls(self: Arc<Self>) {
+    pub(crate) async fn watch_stalls(self: Arc<Self>) {
         let mut ticks = self.consensus.ticks(SPACE_CHECK_INTERVAL);
         let (mut others_done_since, mut logged_at) = (None::<Instant>, None::<Instant>);
         loop {

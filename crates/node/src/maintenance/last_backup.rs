@@ -68,14 +68,14 @@ struct Stored {
     noted_at: Instant,
 }
 
-pub struct LastBackup {
+pub(crate) struct LastBackup {
     stored: Mutex<[Option<Stored>; 2]>,
     /// For each kind, whether its time is being written. A hanging disk must not collect a write for each receipt.
     is_writing: Arc<[AtomicBool; 2]>,
 }
 
 impl LastBackup {
-    pub fn load(disk: &dyn Disk) -> Self {
+    pub(crate) fn load(disk: &dyn Disk) -> Self {
         let stored = BackupKind::ALL.map(|kind| {
             let mut bytes = [0; 8];
             disk.open(FILE, false).and_then(|file| file.read_at(kind.offset(), &mut bytes)).ok()?;
@@ -86,13 +86,13 @@ impl LastBackup {
     }
 
     /// The age of the newest stored state of this kind. It keeps growing even if the wall clock goes back.
-    pub fn age(&self, kind: BackupKind, world: &World) -> Option<Duration> {
+    pub(crate) fn age(&self, kind: BackupKind, world: &World) -> Option<Duration> {
         let Stored { time_ms, noted_at } = self.stored.lock()[kind as usize]?;
         Some(Duration::from_millis(world.clock.now_ms().saturating_sub(time_ms)).max(noted_at.elapsed()))
     }
 
     /// Does not wait for the disk, because a backup must also finish on a disk that no longer writes.
-    pub fn note(&self, Receipt { kind, time_ms }: Receipt, world: &World) {
+    pub(crate) fn note(&self, Receipt { kind, time_ms }: Receipt, world: &World) {
         let now_ms = world.clock.now_ms();
         let time_ms = time_ms.min(now_ms);
         {

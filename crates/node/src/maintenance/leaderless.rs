@@ -11,12 +11,12 @@ use bellwether_raft::Consensus;
 
 /// True while there is no leader. Streams of clients that need a leader follow this value.
 #[derive(Default)]
-pub struct Leaderless(watch::Sender<bool>);
+pub(crate) struct Leaderless(watch::Sender<bool>);
 
 impl Leaderless {
     /// Checks once per election timeout. A single check without a leader is not enough: opening a
     /// new stream costs a client more than a short wait.
-    pub async fn monitor(self: Arc<Self>, consensus: Consensus) {
+    pub(crate) async fn monitor(self: Arc<Self>, consensus: Consensus) {
         let mut missed = 0;
         loop {
             missed = if consensus.summary().leader.is_some() { 0 } else { missed + 1 };
@@ -38,12 +38,12 @@ impl Leaderless {
         self.0.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);
     }
 
-    pub fn now(&self) -> bool {
+    pub(crate) fn now(&self) -> bool {
         *self.0.borrow()
     }
 
     /// Returns when this member has known no leader for [`LEADERLESS_ELECTIONS`] election timeouts.
-    pub async fn begins(&self) {
+    pub(crate) async fn begins(&self) {
         // The sender cannot be dropped here: `self` owns it.
         let _ = self.0.subscribe().wait_for(|leaderless| *leaderless).await;
     }

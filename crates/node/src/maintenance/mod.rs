@@ -6,11 +6,11 @@
 //! - [`scrub`] looks for corruption in the database, and [`directory_check`] for files that were taken away.
 //! - [`last_backup`] remembers how recent the stored backups from this node are.
 
-pub mod compaction;
-pub mod directory_check;
-pub mod disk;
-pub mod last_backup;
-pub mod leaderless;
+pub(crate) mod compaction;
+pub(crate) mod directory_check;
+pub(crate) mod disk;
+pub(crate) mod last_backup;
+pub(crate) mod leaderless;
 mod replaced_bytes;
-pub mod scrub;
-pub mod state_check;
+pub(crate) mod scrub;
+pub(crate) mod state_check;

@@ -16,7 +16,7 @@ const ROW_BYTES: usize = 8;
 const MERGED_BYTES: u64 = 64 << 10;
 
 #[derive(Default)]
-pub struct ReplacedBytes {
+pub(crate) struct ReplacedBytes {
     /// The changes up to this revision are counted.
     reached: Revision,
     /// The last revision and the replaced bytes of each stretch of changes, oldest first.
@@ -25,7 +25,7 @@ pub struct ReplacedBytes {
 
 impl ReplacedBytes {
     /// Continues to count, until it has reached the newest change or more than `enough` bytes. Returns the bytes.
-    pub fn measure(&mut self, store: &Store, enough: u64) -> Result<u64, ReadError> {
+    pub(crate) fn measure(&mut self, store: &Store, enough: u64) -> Result<u64, ReadError> {
         let (newest, compacted) = store.revisions();
         self.counts.retain(|(last, _)| *last > compacted);
         self.reached = self.reached.max(compacted);

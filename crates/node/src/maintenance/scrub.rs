@@ -10,7 +10,7 @@ use bellwether_store::Store;
 const BYTES_PER_SECOND: f64 = 4.0 * 1024.0 * 1024.0;
 
 /// Runs until the store has found corruption. `interval` is the time between two passes, and zero means no passes.
-pub async fn run(store: Store, workers: Workers, interval: Duration) {
+pub(crate) async fn run(store: Store, workers: Workers, interval: Duration) {
     if interval.is_zero() || is_planted(Bug::NeverScrubbed) {
         return;
     }

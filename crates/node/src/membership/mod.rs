@@ -11,14 +11,14 @@
 //! - `changes`: adds, promotes and removes members, on the leader;
 //! - `unverified`: the rules for members that have neither a secret nor a certificate.
 
-pub mod arbiter;
-pub mod boots;
-pub mod bootstrap;
-pub mod changes;
-pub mod directory;
-pub mod discovery;
-pub mod guard;
+pub(crate) mod arbiter;
+pub(crate) mod boots;
+pub(crate) mod bootstrap;
+pub(crate) mod changes;
+pub(crate) mod directory;
+pub(crate) mod discovery;
+pub(crate) mod guard;
 pub mod takeover;
-pub mod unverified;
+pub(crate) mod unverified;
 
 use bellwether_base::error::invalid;

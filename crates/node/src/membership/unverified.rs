@@ -19,7 +19,7 @@ pub const ACCEPTS_NO_MEMBERS: &str = "authentication is on, and without a cluste
     BELLWETHER_CLUSTER_SECRET_FILE, then restart them together";
 
 /// The refusal to turn authentication on.
-pub const CANNOT_AUTHENTICATE: &str = "without a cluster secret, anybody could join this cluster and receive all \
+pub(crate) const CANNOT_AUTHENTICATE: &str = "without a cluster secret, anybody could join this cluster and receive all \
     keys, so authentication stays off. Copy one secret to all nodes, name its file in \
     BELLWETHER_CLUSTER_SECRET_FILE, then restart them together";
 
@@ -28,7 +28,7 @@ const CANNOT_START: &str = "authentication is on, but without a cluster secret, 
     in BELLWETHER_CLUSTER_SECRET_FILE, then restart them together";
 
 /// Fails if a node with these settings must not start with this state.
-pub fn check_start(config: &Config, state: &AppliedState) -> Result<(), &'static str> {
+pub(crate) fn check_start(config: &Config, state: &AppliedState) -> Result<(), &'static str> {
     let has_others = || Membership::decode(&*state.membership.bytes).is_ok_and(|all| all.members.len() > 1);
     match config.lets_clients_pose_as_members() && state.users.auth_enabled() && has_others() {
         true => Err(CANNOT_START),

@@ -31,7 +31,7 @@ use bellwether_base::types::{Consistency, Revision};
 use bellwether_store::Store;
 
 use self::rounds::ReadFailure;
-pub use self::rounds::{ClusterReads, ReadIndex};
+pub(crate) use self::rounds::{ClusterReads, ReadIndex};
 
 /// How long after a restart local reads wait for recovery. Later they are refused at once, until
 /// the node has recovered.
@@ -62,7 +62,7 @@ impl ReadOptions {
 }
 
 /// The service that lets requests wait for this node's store.
-pub struct Reads {
+pub(crate) struct Reads {
     store: Store,
     health: Arc<Health>,
     metrics: Arc<Metrics>,
@@ -71,23 +71,23 @@ pub struct Reads {
 }
 
 impl Reads {
-    pub fn new(store: Store, health: Arc<Health>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(store: Store, health: Arc<Health>, metrics: Arc<Metrics>) -> Self {
         Self { store, health, metrics, cluster: OnceLock::new() }
     }
 
     /// From now on, this node is a member of a cluster.
-    pub fn join(&self, cluster: Arc<ClusterReads>) {
+    pub(crate) fn join(&self, cluster: Arc<ClusterReads>) {
         // A node joins a cluster only once.
         let _ = self.cluster.set(cluster);
     }
 
     /// Whether everything applied before the last stop is applied again.
-    pub fn has_recovered(&self) -> bool {
+    pub(crate) fn has_recovered(&self) -> bool {
         self.cluster.get().is_some_and(|cluster| cluster.recovered.load(Ordering::Relaxed))
     }
 
     /// Returns when the store may be read as the options say.
-    pub async fn wait_until_readable(&self, options: ReadOptions) -> Result<()> {
+    pub(crate) async fn wait_until_readable(&self, options: ReadOptions) -> Result<()> {
         if !options.awaits_leader || options.consistency != Consistency::Linearizable {
             return self.wait_once(options).await;
         }
@@ -153,7 +153,7 @@ impl Reads {
     }
 
     /// The time until which requests wait for a node that has `started`, instead of being refused.
-    pub fn recovery_deadline(&self, started: Instant) -> Instant {
+    pub(crate) fn recovery_deadline(&self, started: Instant) -> Instant {
         match self.cluster.get() {
             // A node connects, registers and hears its leader in about twenty round trips.
             Some(cluster) => cluster.joined + cluster.consensus.timing().plus_rtts(RECOVERY_TIMEOUT, 20),
@@ -183,7 +183,7 @@ impl Reads {
 
     /// Like [`Reads::wait_for_read_index`], but also on a node that serves no reads, because an operator must still be
     /// able to repair the cluster through it.
-    pub async fn catch_up(&self, deadline: Instant) -> Result<u64> {
+    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<u64> {
         let cluster = self.cluster()?;
         let timed_out = |why: &str| {
             self.metrics.counts.slow_read_indexes.inc();
@@ -227,7 +227,7 @@ impl Reads {
 
     /// Returns the time on the lease clock, when this node's store has all leases that were granted
     /// or renewed before the call. Waits for a leader.
-    pub async fn lease_clock_ms(&self, timeout: Duration) -> Result<u64> {
+    pub(crate) async fn lease_clock_ms(&self, timeout: Duration) -> Result<u64> {
         retry_until_leader(timeout, |timeout| async move {
             self.health.require_no_alarm()?;
             let clock_ms = self.wait_for_read_index(Instant::now() + timeout).await?;
@@ -240,7 +240,7 @@ impl Reads {
 
     /// Calls `check` on this node's store now and after every change, until it returns a value. The
     /// caller sets the time limit.
-    pub async fn poll_until<T>(&self, mut check: impl FnMut(&Store) -> Option<T>) -> Result<T> {
+    pub(crate) async fn poll_until<T>(&self, mut check: impl FnMut(&Store) -> Option<T>) -> Result<T> {
         let mut applied = self.cluster()?.consensus.watch_applied();
         loop {
             let polled_at = Instant::now();

@@ -33,14 +33,14 @@ const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The reason why there is no read index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReadFailure {
+pub(crate) enum ReadFailure {
     NotLeader,
     NoQuorum(String),
 }
 
 /// The leader's response to a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReadIndex {
+pub(crate) struct ReadIndex {
     /// The log index that must be applied before the read.
     pub index: LogIndex,
     /// The time on the lease clock.
@@ -50,7 +50,7 @@ pub struct ReadIndex {
 type ReadOutcome = std::result::Result<ReadIndex, ReadFailure>;
 
 /// The reads of a node that is a member of a cluster. Its rounds may overlap and end in any order.
-pub struct ClusterReads {
+pub(crate) struct ClusterReads {
     queue: mpsc::UnboundedSender<AnswerSender<ReadOutcome>>,
     pub(super) consensus: Consensus,
     clock: LeaseClock,
@@ -63,7 +63,7 @@ pub struct ClusterReads {
 impl ClusterReads {
     /// Also returns the task that confirms the rounds. `recovered`: the last boot ended in a clean shutdown, so the
     /// database has everything that was applied.
-    pub fn new(
+    pub(crate) fn new(
         consensus: Consensus,
         clock: LeaseClock,
         recovered: bool,
@@ -80,7 +80,7 @@ impl ClusterReads {
     }
 
     /// Notes when everything applied before the last stop is applied again.
-    pub async fn recover(self: Arc<Self>, health: Arc<Health>) {
+    pub(crate) async fn recover(self: Arc<Self>, health: Arc<Health>) {
         self.consensus.recovered().await;
         self.recovered.store(true, Ordering::Relaxed);
 
@@ -103,7 +103,7 @@ impl ClusterReads {
 
     /// Returns the read index for a follower that takes this node for the leader. `its_vote` is the
     /// follower's last vote.
-    pub async fn read_index_for(
+    pub(crate) async fn read_index_for(
         &self,
         asker: MemberId,
         its_vote: Option<RaftVote>,

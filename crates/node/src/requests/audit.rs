@@ -146,7 +146,7 @@ impl Writer {
     }
 }
 
-pub struct AuditLog {
+pub(crate) struct AuditLog {
     waiting: Arc<Mutex<PendingRecords>>,
     writer: Steps<()>,
     /// Changes that have begun and have no record yet.
@@ -154,7 +154,7 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    pub fn open(path: &Path, node: &MemberName, world: &World) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, node: &MemberName, world: &World) -> io::Result<Self> {
         let advice = |error: io::Error| {
             io::Error::new(
                 error.kind(),
@@ -187,11 +187,11 @@ impl AuditLog {
     }
 
     /// Counts a request that has a subject, until [`AuditLog::note`] gets it.
-    pub fn expect_record(&self) {
+    pub(crate) fn expect_record(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn note(&self, finished: &Finished<'_>) {
+    pub(crate) fn note(&self, finished: &Finished<'_>) {
         if matches!(finished.request.kind, Kind::Write | Kind::Access) || finished.is_denied() {
             let object = json(&Record::of(finished));
             let mut waiting = self.waiting.lock();
@@ -208,7 +208,7 @@ impl AuditLog {
     }
 
     /// The reason why records do not reach the file. It leaves out the path, which only `root` may know.
-    pub fn error(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<String> {
         let waiting = self.waiting.lock();
         let hangs = waiting.writing_since.is_some_and(|since| since.elapsed() >= CLOSE_TIMEOUT);
         if hangs {
@@ -218,12 +218,12 @@ impl AuditLog {
         }
     }
 
-    pub fn lost(&self) -> u64 {
+    pub(crate) fn lost(&self) -> u64 {
         self.waiting.lock().lost
     }
 
     /// Returns the number of bytes that still wait after one attempt to write them.
-    pub async fn write(&self) -> usize {
+    pub(crate) async fn write(&self) -> usize {
         let waiting_bytes = || {
             let waiting = self.waiting.lock();
             waiting.lines.len() + waiting.taken_bytes + usize::from(waiting.unreported > 0)
@@ -240,7 +240,7 @@ impl AuditLog {
 
     /// Writes the `stop` record. The records of requests that are still under way would come too late, so they
     /// count as lost.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         {
             let mut waiting = self.waiting.lock();
             waiting.unreported += self.in_flight.load(Ordering::Relaxed);

@@ -129,7 +129,7 @@ impl Second {
     }
 }
 
-pub struct Summary {
+pub(crate) struct Summary {
     started: Instant,
     /// The number of the current second, followed by its step: one request in `2^step` is counted. Every request reads
     /// this, but it changes only a few times a second.
@@ -139,12 +139,12 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn new(started: Instant) -> Self {
+    pub(crate) fn new(started: Instant) -> Self {
         let seconds = Mutex::new((0..SECONDS).map(Second::new).collect());
         Self { started, sampling: AtomicU64::new(0), seconds }
     }
 
-    pub fn note(&self, finished: &Finished<'_>) {
+    pub(crate) fn note(&self, finished: &Finished<'_>) {
         let age = finished.ended - self.started;
         let sampling = self.sampling.load(Ordering::Relaxed);
         let step = if sampling >> STEP_BITS == age.as_secs() { sampling % (1 << STEP_BITS) } else { 0 };
@@ -188,7 +188,7 @@ impl Summary {
         }
     }
 
-    pub fn read(&self, now: Instant) -> Busiest {
+    pub(crate) fn read(&self, now: Instant) -> Busiest {
         let age = now - self.started;
         let first = age.as_secs().saturating_sub(SECONDS - 1);
         let window = (age - Duration::from_secs(first)).max(Duration::from_millis(1));

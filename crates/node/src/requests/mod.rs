@@ -37,14 +37,14 @@ use self::slow::SlowLog;
 
 pub use self::busiest::{Busiest, BusyClient, BusyPrefix, Load};
 pub use self::slow::{SlowRequest, TARGET as SLOW_LOG_TARGET};
-pub use self::text::Excerpt;
+pub(crate) use self::text::Excerpt;
 
 /// How often the audit log is written. A killed process loses the records of this time, and a busy node writes some
 /// hundred kilobytes at once.
 const AUDIT_FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request that has ended, with or without a response.
-pub struct Finished<'a> {
+pub(crate) struct Finished<'a> {
     /// `None`: the node acted by itself.
     pub address: Option<SocketAddr>,
     pub user: Option<&'a str>,
@@ -54,7 +54,7 @@ pub struct Finished<'a> {
 }
 
 /// The part of a description that is known while the request runs.
-pub struct Request {
+pub(crate) struct Request {
     pub operation: &'static str,
     pub kind: Kind,
     /// The key, the start of the range, or the first key of the transaction.
@@ -69,7 +69,7 @@ pub struct Request {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// The audit log has it only if it is denied.
     Read,
     /// Changes nothing, but the audit log has it: a login or a backup.
@@ -80,7 +80,7 @@ pub enum Kind {
 }
 
 /// The object of a request, in full.
-pub enum Subject {
+pub(crate) enum Subject {
     /// It contains values and password hashes, so `record` picks single fields from it.
     Command(Op),
     Members(MemberChange),
@@ -91,7 +91,7 @@ pub enum Subject {
 }
 
 #[derive(Clone, Copy)]
-pub enum Outcome<'a> {
+pub(crate) enum Outcome<'a> {
     /// A request without a log entry has succeeded.
     Done,
     Applied(&'a Reply),
@@ -105,7 +105,7 @@ pub enum Outcome<'a> {
 }
 
 impl Request {
-    pub fn begin(operation: &'static str, kind: Kind, key: Option<&[u8]>) -> Self {
+    pub(crate) fn begin(operation: &'static str, kind: Kind, key: Option<&[u8]>) -> Self {
         let key = key.map(Excerpt::of);
         Self { operation, kind, key, subject: None, waits: false, began: Instant::now(), waited: None }
     }
@@ -138,7 +138,7 @@ impl Finished<'_> {
     }
 
     /// Why the request did not succeed. The text of an error never contains a value.
-    pub fn reason(&self) -> Option<String> {
+    pub(crate) fn reason(&self) -> Option<String> {
         match self.outcome {
             Outcome::Failed(error) => Some(text::escaped(error.to_string().as_bytes()).into_owned()),
             Outcome::Abandoned => Some("the client stopped waiting".to_owned()),
@@ -149,7 +149,7 @@ impl Finished<'_> {
 
 /// Whether the caller lacks a login or a permission. The other kinds of [`Unauthorized`] are mistakes in managing
 /// users.
-pub fn is_denial(error: &Error) -> bool {
+pub(crate) fn is_denial(error: &Error) -> bool {
     use Unauthorized::{AuthenticationFailed, InvalidToken, PermissionDenied, UserChanged, UserEmpty};
     matches!(
         error,
@@ -160,7 +160,7 @@ pub fn is_denial(error: &Error) -> bool {
 }
 
 /// The name of a command in logs. Users filter by these names, so they never change.
-pub fn operation_of(op: &Op) -> &'static str {
+pub(crate) fn operation_of(op: &Op) -> &'static str {
     match op {
         Op::Put(_) => "put",
         Op::Delete(_) => "delete",
@@ -193,7 +193,7 @@ pub fn operation_of(op: &Op) -> &'static str {
 }
 
 /// The consumers of finished requests.
-pub struct Requests {
+pub(crate) struct Requests {
     summary: Summary,
     slow: SlowLog,
     audit: Option<AuditLog>,
@@ -201,13 +201,13 @@ pub struct Requests {
 
 impl Requests {
     /// Fails if the audit log cannot be opened.
-    pub fn open(config: &Config, world: &World) -> io::Result<Self> {
+    pub(crate) fn open(config: &Config, world: &World) -> io::Result<Self> {
         let audit = config.audit_log_file.as_deref().map(|path| AuditLog::open(path, &config.name, world));
         let slow = SlowLog::new(config.slow_request);
         Ok(Self { summary: Summary::new(Instant::now()), slow, audit: audit.transpose()? })
     }
 
-    pub fn note(&self, finished: &Finished<'_>) {
+    pub(crate) fn note(&self, finished: &Finished<'_>) {
         if finished.address.is_some() {
             self.summary.note(finished);
             self.slow.note(finished);
@@ -218,7 +218,7 @@ impl Requests {
     }
 
     /// Gives a request its subject, if the audit log needs one. [`Requests::note`] must follow.
-    pub fn describe(&self, request: &mut Request, subject: impl FnOnce() -> Subject) {
+    pub(crate) fn describe(&self, request: &mut Request, subject: impl FnOnce() -> Subject) {
         if let Some(audit) = &self.audit {
             audit.expect_record();
             request.subject = Some(Box::new(subject()));
@@ -226,7 +226,7 @@ impl Requests {
     }
 
     /// Notes a write that the cluster has made by itself, without a client.
-    pub fn note_internal_write(
+    pub(crate) fn note_internal_write(
         &self,
         operation: &'static str,
         subject: Subject,
@@ -239,31 +239,31 @@ impl Requests {
         self.note(&Finished { address: None, user: None, request: &request, outcome, ended });
     }
 
-    pub fn busiest(&self) -> Busiest {
+    pub(crate) fn busiest(&self) -> Busiest {
         self.summary.read(Instant::now())
     }
 
-    pub fn slowest(&self) -> Vec<SlowRequest> {
+    pub(crate) fn slowest(&self) -> Vec<SlowRequest> {
         self.slow.latest()
     }
 
     /// The reason why the audit log cannot be written now.
-    pub fn audit_error(&self) -> Option<String> {
+    pub(crate) fn audit_error(&self) -> Option<String> {
         self.audit.as_ref()?.error()
     }
 
     /// The number of audit records that were dropped since the start.
-    pub fn lost_records(&self) -> u64 {
+    pub(crate) fn lost_records(&self) -> u64 {
         self.audit.as_ref().map_or(0, AuditLog::lost)
     }
 
     /// Reports the slow requests that were left out. Never returns.
-    pub async fn run_slow_log(self: Arc<Self>) {
+    pub(crate) async fn run_slow_log(self: Arc<Self>) {
         self.slow.run().await;
     }
 
     /// Writes the audit log, for as long as the node runs.
-    pub async fn run_audit_log(self: Arc<Self>) {
+    pub(crate) async fn run_audit_log(self: Arc<Self>) {
         let Some(audit) = &self.audit else { return };
         let mut ticks = tokio::time::interval(AUDIT_FLUSH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -274,7 +274,7 @@ impl Requests {
     }
 
     /// Writes everything that is still in memory.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.slow.report();
         if let Some(audit) = &self.audit {
             audit.close().await;

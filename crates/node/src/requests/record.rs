@@ -18,7 +18,7 @@ type Text<'a> = Cow<'a, str>;
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Record<'a> {
+pub(crate) struct Record<'a> {
     user: Option<Text<'a>>,
     address: Option<SocketAddr>,
     #[serde(flatten)]
@@ -68,7 +68,7 @@ enum Details<'a> {
 }
 
 impl<'a> Record<'a> {
-    pub fn of(finished: &Finished<'a>) -> Self {
+    pub(crate) fn of(finished: &Finished<'a>) -> Self {
         let request = finished.request;
         let reply = match finished.outcome {
             Outcome::Applied(reply) | Outcome::Replayed(reply) => Some(reply),

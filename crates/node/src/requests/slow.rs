@@ -43,7 +43,7 @@ struct Period {
     slowest_left_out: Duration,
 }
 
-pub struct SlowLog {
+pub(crate) struct SlowLog {
     /// Zero turns the log off.
     threshold: Duration,
     period: Mutex<Period>,
@@ -52,11 +52,11 @@ pub struct SlowLog {
 }
 
 impl SlowLog {
-    pub fn new(threshold: Duration) -> Self {
+    pub(crate) fn new(threshold: Duration) -> Self {
         Self { threshold, period: Mutex::default(), latest: Mutex::default() }
     }
 
-    pub fn note(&self, finished: &Finished<'_>) {
+    pub(crate) fn note(&self, finished: &Finished<'_>) {
         let duration = finished.duration();
         if duration < self.threshold || self.threshold.is_zero() || finished.request.waits {
             return;
@@ -85,7 +85,7 @@ impl SlowLog {
         latest.push_front((finished.ended, request));
     }
 
-    pub fn latest(&self) -> Vec<SlowRequest> {
+    pub(crate) fn latest(&self) -> Vec<SlowRequest> {
         let with_age = |(ended, request): &(Instant, SlowRequest)| SlowRequest {
             ago_seconds: ended.elapsed().as_secs(),
             ..request.clone()
@@ -93,7 +93,7 @@ impl SlowLog {
         self.latest.lock().iter().map(with_age).collect()
     }
 
-    pub async fn run(&self) {
+    pub(crate) async fn run(&self) {
         let mut ticks = tokio::time::interval_at(Instant::now() + PERIOD, PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -103,7 +103,7 @@ impl SlowLog {
     }
 
     /// Ends the period, and says how many requests got no line.
-    pub fn report(&self) {
+    pub(crate) fn report(&self) {
         let Period { requests, slowest_left_out } = std::mem::take(&mut *self.period.lock());
         if requests > LINES_PER_PERIOD {
             let (left_out, slowest_ms) = (requests - LINES_PER_PERIOD, ms(slowest_left_out));

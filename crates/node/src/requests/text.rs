@@ -9,7 +9,7 @@ const EXCERPT_BYTES: usize = 94;
 
 /// The beginning of a key or a name, without an allocation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Excerpt {
+pub(crate) struct Excerpt {
     /// Invariant: the bytes after `length` are zero.
     bytes: [u8; EXCERPT_BYTES],
     length: u8,
@@ -17,7 +17,7 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    pub fn of(whole: &[u8]) -> Self {
+    pub(crate) fn of(whole: &[u8]) -> Self {
         let (length, mut bytes) = (whole.len().min(EXCERPT_BYTES), [0; EXCERPT_BYTES]);
         bytes[..length].copy_from_slice(&whole[..length]);
         Self { bytes, length: length as u8, is_cut: whole.len() > length }
@@ -28,12 +28,12 @@ impl Excerpt {
     }
 
     /// The key up to its `depth`-th slash, or all of it if it has fewer. A leading slash does not count.
-    pub fn prefix(&self, depth: usize) -> Self {
+    pub(crate) fn prefix(&self, depth: usize) -> Self {
         let mut slashes = self.bytes().iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
         slashes.nth(depth - 1).map_or(*self, |(at, _)| Self::of(&self.bytes[..=at]))
     }
 
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         escaped(self.bytes()).into_owned() + if self.is_cut { "…" } else { "" }
     }
 }
@@ -45,7 +45,7 @@ fn is_harmful(c: char) -> bool {
 
 /// Writes harmful characters and invalid UTF-8 as `\xNN` for each byte, and doubles backslashes. Different keys
 /// therefore have different strings.
-pub fn escaped(bytes: &[u8]) -> Cow<'_, str> {
+pub(crate) fn escaped(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = str::from_utf8(bytes)
         && !text.contains(|c| c == '\\' || is_harmful(c))
     {

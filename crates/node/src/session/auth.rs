@@ -47,7 +47,7 @@ pub enum Caller {
 
 impl Caller {
     /// The caller as a command names it; `None` for [`Caller::Anybody`].
-    pub fn to_log(&self) -> Option<log::Caller> {
+    pub(crate) fn to_log(&self) -> Option<log::Caller> {
         match self {
             Caller::Anybody => None,
             Caller::User { name, revision: auth_revision } => {
@@ -277,7 +277,7 @@ impl Session {
 
 impl<'a> Tracked<&'a Session> {
     /// Like [`Session::await_authorized`].
-    pub async fn await_authorized<F: Future>(
+    pub(crate) async fn await_authorized<F: Future>(
         &mut self,
         access: Access<'_>,
         read: impl FnOnce(&'a Shared) -> F,
@@ -289,7 +289,7 @@ impl<'a> Tracked<&'a Session> {
 
     /// For a change that the leader makes outside the log. A new leader may not have applied the last changes of users
     /// yet.
-    pub async fn authorize_on_leader(&mut self, timeout: Duration) -> Result<()> {
+    pub(crate) async fn authorize_on_leader(&mut self, timeout: Duration) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let consensus = self.session.running().map(|running| &running.consensus);
         // Any other node refuses the change itself.
@@ -301,13 +301,13 @@ impl<'a> Tracked<&'a Session> {
     }
 
     /// Fails unless the caller has the permission now. A denial ends this request.
-    pub fn authorize(&mut self, access: Access<'_>) -> Result<()> {
+    pub(crate) fn authorize(&mut self, access: Access<'_>) -> Result<()> {
         let session = self.session;
         session.require(access).inspect_err(|error| self.finish(Outcome::Failed(error)))
     }
 
     /// Like [`Tracked::authorize`], with all permissions that a command needs.
-    pub fn authorize_command(&mut self, command: &log::Command) -> Result<()> {
+    pub(crate) fn authorize_command(&mut self, command: &log::Command) -> Result<()> {
         let allowed = self.session.check_command(command);
         if allowed.is_err()
             && let Some(missing) = self.session.store().missing_permission(command)
@@ -320,7 +320,7 @@ impl<'a> Tracked<&'a Session> {
     /// Returns the result of `read`, at the revision `at`, if the caller has the permission `access`. The
     /// permission is checked again after the read, because users or permissions may have changed in the
     /// meantime.
-    pub fn read_authorized<T>(
+    pub(crate) fn read_authorized<T>(
         &mut self,
         access: Access<'_>,
         at: Option<Revision>,
@@ -338,7 +338,7 @@ impl<'a> Tracked<&'a Session> {
     /// Gives access to the writes for this command if its caller has the permissions for it. Apply
     /// checks the command again; this check only refuses early. Before it refuses, it waits for the
     /// newest users and permissions, which this member may not have yet.
-    pub async fn admit(&mut self, command: &log::Command, timeout: Duration) -> Result<&'a Writes> {
+    pub(crate) async fn admit(&mut self, command: &log::Command, timeout: Duration) -> Result<&'a Writes> {
         let session = self.session;
         if session.check_command(command).is_err() {
             let options = ReadOptions::newest(false, timeout);

@@ -48,7 +48,7 @@ type Follower = (Caller, Option<IpAddr>);
 type Position = Mutex<Vec<HistoryReader>>;
 
 #[derive(Default)]
-pub struct Backups {
+pub(crate) struct Backups {
     /// The sources of the backups that can be resumed, by their tags.
     sources: Mutex<BTreeMap<u64, Weak<BackupSource>>>,
     /// The ends of the last pages of changes.

@@ -65,7 +65,7 @@ struct Login {
 
 /// Hashes a password for a user's record. The cost is the default of the `argon2` crate, which
 /// OWASP recommends, too: 19 MiB and two passes.
-pub fn hash_of(password: &str) -> Result<String> {
+pub fn password_hash(password: &str) -> Result<String> {
     let failed =
         |error: argon2::password_hash::Error| Error::Failed { why: format!("hashing a password: {error}") };
     let salt = random::bytes::<SALT_BYTES>();
@@ -78,7 +78,7 @@ pub fn hash_of(password: &str) -> Result<String> {
 /// users exist.
 fn password_matches(password: &str, hash: &str) -> bool {
     if hash.is_empty() {
-        let _ = hash_of(password);
+        let _ = password_hash(password);
         return false;
     }
     if hash.starts_with("$2") {

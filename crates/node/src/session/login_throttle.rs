@@ -37,7 +37,7 @@ const MIN_GUESSES: u32 = 3;
 /// An address that guesses for this many users is trying out names.
 const MANY_USERS: u32 = 10;
 /// Delay of the response to a wrong password. The next client in the queue waits for it, too.
-pub const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 /// The delay in the queue for everybody, where innocent clients wait behind the first wrong
 /// password.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -48,7 +48,7 @@ const MAX_WAITING_GUESSERS: usize = 64;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The latest wrong passwords, and the queues in which clients wait for a comparison.
-pub struct LoginThrottle {
+pub(crate) struct LoginThrottle {
     users: Cache<String, Guesses>,
     addresses: Cache<IpAddr, Guesses>,
     users_by_address: Cache<(String, IpAddr), Guesses>,
@@ -84,7 +84,7 @@ struct Queue {
 }
 
 /// The right to compare a password. The next client of the queue waits until it is dropped.
-pub struct Turn {
+pub(crate) struct Turn {
     _permit: OwnedSemaphorePermit,
     /// Delay of the response if the password is wrong.
     pub pause: Duration,
@@ -115,7 +115,7 @@ impl Queue {
 
 impl LoginThrottle {
     /// Waits until a password for this user from this address may be compared.
-    pub async fn turn(&self, name: &str, from: Option<IpAddr>, clock: &dyn Clock) -> Result<Turn> {
+    pub(crate) async fn turn(&self, name: &str, from: Option<IpAddr>, clock: &dyn Clock) -> Result<Turn> {
         let from = from.map(network_of);
         loop {
             let queue = self.queue(name, from, clock.now_ms());
@@ -148,7 +148,7 @@ impl LoginThrottle {
     }
 
     /// Records a guess.
-    pub fn note(&self, name: &str, from: Option<IpAddr>, now_ms: u64) {
+    pub(crate) fn note(&self, name: &str, from: Option<IpAddr>, now_ms: u64) {
         count_guess(&self.users, name.to_owned(), now_ms);
         if let Some(from) = from.map(network_of) {
             count_guess(&self.addresses, from, now_ms);

@@ -27,7 +27,7 @@ pub(super) struct Tracked<S: Borrow<Session>> {
 
 impl<S: Borrow<Session>> Tracked<S> {
     /// Reports the request, unless a denial has ended it before.
-    pub fn finish(&mut self, outcome: Outcome<'_>) {
+    pub(crate) fn finish(&mut self, outcome: Outcome<'_>) {
         if self.on_drop.take().is_none() {
             return;
         }
@@ -41,13 +41,13 @@ impl<S: Borrow<Session>> Tracked<S> {
         node.vitals.outcomes.note(&finished, || node.leaderless.now() && node.reads.has_recovered());
     }
 
-    pub fn finish_with<T>(&mut self, result: Result<T>) -> Result<T> {
+    pub(crate) fn finish_with<T>(&mut self, result: Result<T>) -> Result<T> {
         self.finish(result.as_ref().map_or_else(Outcome::Failed, |_| Outcome::Done));
         result
     }
 
     /// Waits until the store may be read. That is the first stage of a read, and its authorization is the second.
-    pub async fn readable(&mut self, options: ReadOptions) -> Result<()> {
+    pub(crate) async fn readable(&mut self, options: ReadOptions) -> Result<()> {
         // The client chose to wait for a revision, which may not even exist yet.
         self.request.waits = options.min_revision.is_some();
         let session: &Session = self.session.borrow();
@@ -57,7 +57,7 @@ impl<S: Borrow<Session>> Tracked<S> {
     }
 
     /// For a read that goes on in steps: the request ends successfully when the result is dropped.
-    pub fn until_dropped(mut self) -> Tracked<Session> {
+    pub(crate) fn until_dropped(mut self) -> Tracked<Session> {
         self.on_drop = None;
         let request = Request { subject: self.request.subject.take(), ..self.request };
         let session: &Session = self.session.borrow();

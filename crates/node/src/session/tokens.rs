@@ -22,7 +22,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::proto::log::Unauthorized;
 use bellwether_store::Users;
 
-pub const KEY_BYTES: usize = 32;
+pub(crate) const KEY_BYTES: usize = 32;
 
 /// The contents of one of our own tokens.
 #[derive(Clone, PartialEq, Message)]
@@ -36,7 +36,7 @@ struct Ticket {
 }
 
 /// The proof behind a login, which decides how long the login is valid.
-pub enum Proof {
+pub(crate) enum Proof {
     /// The replicated key at the time of the login. Turning authentication on makes a new key. The
     /// login expires some time after its last use.
     Ours(Vec<u8>),
@@ -70,7 +70,7 @@ fn is_unexpired(since_ms: u64, now_ms: u64, ttl: Duration) -> bool {
 }
 
 /// Makes tokens and reads them.
-pub struct Tokens {
+pub(crate) struct Tokens {
     pub ttl: Duration,
     /// The keys of JSON Web Tokens, if they replace our own tokens.
     pub jwt: Option<Jwt>,
@@ -78,7 +78,7 @@ pub struct Tokens {
 
 impl Tokens {
     /// Whether a login with this proof is still valid if it was last used at `used_ms`.
-    pub fn accept(&self, proof: &Proof, users: &Users, used_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn accept(&self, proof: &Proof, users: &Users, used_ms: u64, now_ms: u64) -> bool {
         match proof {
             Proof::Ours(key) => key == users.token_key() && is_unexpired(used_ms, now_ms, self.ttl),
             Proof::Jwt { keys, ends_ms } => {
@@ -89,7 +89,7 @@ impl Tokens {
     }
 
     /// Makes a token for a user who logged in at this revision of the users.
-    pub fn make(&self, name: &str, revision: u64, users: &Users, now_ms: u64) -> Result<String> {
+    pub(crate) fn make(&self, name: &str, revision: u64, users: &Users, now_ms: u64) -> Result<String> {
         if let Some(jwt) = &self.jwt {
             let why =
                 "this node has no private key for tokens: set priv-key in BELLWETHER_AUTH_TOKEN".to_owned();
@@ -101,7 +101,7 @@ impl Tokens {
 
     /// Returns a token of the same login that is younger than a third of its TTL, and the time until it no longer is.
     /// The caller has checked that `token` is valid.
-    pub fn renew(&self, token: &str, users: &Users, now_ms: u64) -> Option<(String, Duration)> {
+    pub(crate) fn renew(&self, token: &str, users: &Users, now_ms: u64) -> Option<(String, Duration)> {
         let ticket = verify(token, users.token_key()).filter(|_| self.jwt.is_none())?;
         let (age, period) = (Duration::from_millis(now_ms.abs_diff(ticket.issued_ms)), self.ttl / 3);
         if age < period {
@@ -112,7 +112,7 @@ impl Tokens {
     }
 
     /// Returns the user of a token, and the revision of the users at which it was made.
-    pub fn read(&self, token: &str, users: &Users, now_ms: u64) -> Result<(String, u64, Proof)> {
+    pub(crate) fn read(&self, token: &str, users: &Users, now_ms: u64) -> Result<(String, u64, Proof)> {
         let read = match &self.jwt {
             None => panics::catch_in_parser(|| verify(token, users.token_key()))?
                 .filter(|ticket| is_unexpired(ticket.issued_ms, now_ms, self.ttl))

@@ -37,7 +37,7 @@ pub struct ClientUsage {
 }
 
 #[derive(Default)]
-pub struct LeaseOwners(Mutex<Owners>);
+pub(crate) struct LeaseOwners(Mutex<Owners>);
 
 #[derive(Default)]
 struct Owners {

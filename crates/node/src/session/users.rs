@@ -11,7 +11,7 @@ use bellwether_base::proto::log::{
 };
 use bellwether_store::{Access, ROOT, Users};
 
-use super::login::hash_of;
+use super::login::password_hash;
 use super::ops::{Done, Permission, PermissionKind, UserChange};
 use super::tokens::KEY_BYTES;
 use super::{ReadOptions, Session, WriteOptions, Written};
@@ -133,7 +133,7 @@ impl Session {
             tracked.finish(Outcome::Done);
         }
 
-        let hash = self.node().world.workers.run("password", move || hash_of(&password)).await;
+        let hash = self.node().world.workers.run("password", move || password_hash(&password)).await;
         let hash = hash.map_err(|error| Error::Failed { why: error.to_string() })??;
         if let Change::AddUser(user) | Change::ChangePassword(user) = &mut change {
             user.password_hash = hash;

@@ -22,7 +22,7 @@ const TIMEOUT_WITHOUT_ENTRIES: Duration = Duration::from_secs(5);
 /// A node that has the entries may be applying a large one, and then all others do so at the same time.
 const TIMEOUT_WITH_ENTRIES: Duration = Duration::from_secs(10);
 
-pub const STOPPED: &str =
+pub(crate) const STOPPED: &str =
     "this node has stopped applying the entries that the cluster commits, so its data is stale";
 
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl Progress {
 }
 
 /// Runs until the node stops. `delay` is the one that the settings add to replication on purpose.
-pub async fn monitor(consensus: Consensus, health: Arc<Health>, watch_hub: Hub, delay: Duration) {
+pub(crate) async fn monitor(consensus: Consensus, health: Arc<Health>, watch_hub: Hub, delay: Duration) {
     let mut progress = Progress::default();
     let mut is_suspended = false;
     loop {

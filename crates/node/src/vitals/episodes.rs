@@ -19,10 +19,10 @@ struct Second {
 
 /// The oldest second comes first.
 #[derive(Default)]
-pub struct EpisodeLog(Mutex<VecDeque<Second>>);
+pub(crate) struct EpisodeLog(Mutex<VecDeque<Second>>);
 
 impl EpisodeLog {
-    pub fn note(&self, length: Duration) {
+    pub(crate) fn note(&self, length: Duration) {
         let mut seconds = self.0.lock();
         match seconds.back_mut().filter(|last| last.began.elapsed() < Duration::from_secs(1)) {
             Some(last) => (last.count, last.worst) = (last.count + 1, last.worst.max(length)),
@@ -34,7 +34,7 @@ impl EpisodeLog {
     }
 
     /// `None` if there was no event.
-    pub fn summary(&self) -> Option<Episodes> {
+    pub(crate) fn summary(&self) -> Option<Episodes> {
         let seconds = self.0.lock();
         let within = |span: Duration| seconds.iter().filter(move |second| second.began.elapsed() <= span);
         Some(Episodes {

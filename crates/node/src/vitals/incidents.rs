@@ -28,7 +28,7 @@ struct Lists {
     elections: Vec<(u64, Term)>,
 }
 
-pub struct Incidents {
+pub(crate) struct Incidents {
     lists: Arc<Mutex<Lists>>,
     clock: Arc<dyn Clock>,
     /// One worker, so that an older list never overwrites a newer one.
@@ -36,7 +36,7 @@ pub struct Incidents {
 }
 
 impl Incidents {
-    pub fn load(world: &World) -> Self {
+    pub(crate) fn load(world: &World) -> Self {
         let lists = Arc::new(Mutex::new(read(world.disk.as_ref()).unwrap_or_default()));
         let (disk, saved) = (world.disk.clone(), lists.clone());
         let writer = world.workers.steps("incidents", move || {
@@ -49,11 +49,11 @@ impl Incidents {
     }
 
     /// Notes that this boot follows one that did not stop cleanly.
-    pub fn note_crash(&self) {
+    pub(crate) fn note_crash(&self) {
         self.change(|lists, now_ms| push(&mut lists.crashes, now_ms));
     }
 
-    pub fn note_election(&self, term: Term) {
+    pub(crate) fn note_election(&self, term: Term) {
         self.change(|lists, now_ms| push(&mut lists.elections, (now_ms, term)));
     }
 
@@ -73,11 +73,11 @@ impl Incidents {
     }
 
     /// The age of each in seconds.
-    pub fn crashes(&self) -> Vec<u64> {
+    pub(crate) fn crashes(&self) -> Vec<u64> {
         self.lists.lock().crashes.iter().filter_map(|time_ms| Some(self.age_ms(*time_ms)? / 1000)).collect()
     }
 
-    pub fn election_terms(&self) -> Vec<Term> {
+    pub(crate) fn election_terms(&self) -> Vec<Term> {
         let lists = self.lists.lock();
         lists.elections.iter().filter_map(|(time_ms, term)| self.age_ms(*time_ms).and(Some(*term))).collect()
     }

@@ -11,7 +11,7 @@
 //! - `series`: how did the last hour look, for the charts of the web console?
 //! - `timeline`: which elections, restarts and changes of the membership were there?
 
-pub mod applying;
+pub(crate) mod applying;
 mod episodes;
 mod incidents;
 mod outcomes;
@@ -46,13 +46,14 @@ use self::timeline::Timeline;
 
 pub use self::outcomes::FAIR_TIMEOUT;
 pub use self::series::{POINT_SPAN, Point};
-pub use self::timeline::{ClusterEvent, ClusterEventKind};
+pub use self::timeline::ClusterEvent;
+pub(crate) use self::timeline::ClusterEventKind;
 
 /// A disk or a thread that takes this long has stalled: it is longer than the default election timeout.
 const STALL: Duration = Duration::from_millis(500);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Vitals {
+pub(crate) struct Vitals {
     pub recent: Recent,
     pub outcomes: Outcomes,
     pub incidents: Incidents,
@@ -74,7 +75,7 @@ pub struct Vitals {
 }
 
 impl Vitals {
-    pub fn new(world: &World, disk: Arc<FencedDisk>) -> Self {
+    pub(crate) fn new(world: &World, disk: Arc<FencedDisk>) -> Self {
         Self {
             recent: Recent::default(),
             outcomes: Outcomes::default(),
@@ -95,30 +96,30 @@ impl Vitals {
     }
 
     /// The number of times that a member has restarted in the last 30 seconds.
-    pub fn restarts_of(&self, member: MemberId) -> u64 {
+    pub(crate) fn restarts_of(&self, member: MemberId) -> u64 {
         let starts = self.starts.lock();
         starts.get(&member).and_then(|(_, seen)| seen.summary()).map_or(0, |seen| seen.recent)
     }
 
     /// Notes that this boot has replaced a corrupt database.
-    pub fn note_repair(&self) {
+    pub(crate) fn note_repair(&self) {
         self.was_repaired.store(true, Ordering::Relaxed);
     }
 
     /// Notes a crash, unless this node has stopped on purpose to repair its database.
-    pub fn note_unclean_start(&self) {
+    pub(crate) fn note_unclean_start(&self) {
         if !self.was_repaired.load(Ordering::Relaxed) {
             self.has_crashed.store(true, Ordering::Relaxed);
             self.incidents.note_crash();
         }
     }
 
-    pub fn leader_known_for(&self) -> Option<Duration> {
+    pub(crate) fn leader_known_for(&self) -> Option<Duration> {
         self.leader_since.lock().map(|since| since.elapsed())
     }
 
     /// Must run on the core.
-    pub async fn watch_core(self: Arc<Self>) {
+    pub(crate) async fn watch_core(self: Arc<Self>) {
         loop {
             let delay = self.recent.core.measure().await;
             if delay >= STALL {
@@ -128,7 +129,7 @@ impl Vitals {
     }
 
     /// Must run on a serving thread, which stands for all of them.
-    pub async fn run_sampler(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
+    pub(crate) async fn run_sampler(self: Arc<Self>, registration: Arc<Registration>, metrics: Arc<Metrics>) {
         let Registration { consensus, log, store, boots, .. } = &*registration;
         let (mut awake_since, mut stall, mut led_term) = (Instant::now(), Duration::ZERO, None);
         let has_crashed = self.has_crashed.load(Ordering::Relaxed);

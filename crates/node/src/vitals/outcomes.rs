@@ -19,7 +19,7 @@ const SLOW: Duration = Duration::from_secs(1);
 pub const FAIR_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
-pub struct Latencies {
+pub(crate) struct Latencies {
     pub all: Timings,
     worst_us: AtomicU64,
     buckets: Buckets,
@@ -72,7 +72,7 @@ impl Latencies {
     }
 
     /// The 99th percentile and the longest of the latencies since the last call, in milliseconds.
-    pub fn take_tail_ms(&self) -> Option<(f64, f64)> {
+    pub(crate) fn take_tail_ms(&self) -> Option<(f64, f64)> {
         let worst_us = self.worst_us.swap(0, Ordering::Relaxed);
         let p99_us = self.buckets.take_p99_us()?.min(worst_us);
         Some((p99_us as f64 / 1000.0, worst_us as f64 / 1000.0))
@@ -80,7 +80,7 @@ impl Latencies {
 }
 
 #[derive(Default)]
-pub struct Outcomes {
+pub(crate) struct Outcomes {
     pub writes: Latencies,
     pub reads: Latencies,
     pub slow: EpisodeLog,
@@ -93,7 +93,7 @@ pub struct Outcomes {
 
 impl Outcomes {
     /// `is_leaderless` tells whether this node has known no leader for longer than an election takes.
-    pub fn note(&self, finished: &Finished<'_>, is_leaderless: impl Fn() -> bool) {
+    pub(crate) fn note(&self, finished: &Finished<'_>, is_leaderless: impl Fn() -> bool) {
         let request = finished.request;
         if request.waits || finished.address.is_none() {
             return;

@@ -37,13 +37,13 @@ struct ProbeResult {
 }
 
 #[derive(Default)]
-pub struct Prober {
+pub(crate) struct Prober {
     running: tokio::sync::Mutex<()>,
     last: Mutex<Option<ProbeResult>>,
 }
 
 impl Prober {
-    pub async fn run(&self, running: Option<&Running>, reads: &Reads) {
+    pub(crate) async fn run(&self, running: Option<&Running>, reads: &Reads) {
         let _only_one = self.running.lock().await;
         if self.last.lock().as_ref().is_some_and(|last| last.at.elapsed() < MIN_INTERVAL) {
             return;
@@ -59,7 +59,7 @@ impl Prober {
     }
 
     /// The last result, and the members that large packets did not reach. `applied` is the present index.
-    pub fn last(&self, applied: Option<LogIndex>) -> Option<(Probe, BTreeSet<MemberId>)> {
+    pub(crate) fn last(&self, applied: Option<LogIndex>) -> Option<(Probe, BTreeSet<MemberId>)> {
         let ProbeResult { at, mut probe, lost, applied: then } = self.last.lock().clone()?;
         // An entry that was applied since then refutes an older result.
         if applied != then && at.elapsed() >= MIN_INTERVAL {

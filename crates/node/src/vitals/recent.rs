@@ -32,7 +32,7 @@ const LATE: Duration = Duration::from_millis(15);
 
 /// The counters at one moment.
 #[derive(Clone)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub at: Instant,
     pub term: Term,
     pub last_log: Option<LogIndex>,
@@ -52,7 +52,7 @@ pub struct Sample {
 }
 
 #[derive(Default)]
-pub struct Recent {
+pub(crate) struct Recent {
     /// The oldest comes first.
     samples: Mutex<VecDeque<Sample>>,
     pub(super) core: ThreadDelay,
@@ -61,7 +61,7 @@ pub struct Recent {
 
 /// Measures how late a thread runs a timer, whether its own work or other processes keep it waiting.
 #[derive(Default)]
-pub struct ThreadDelay {
+pub(crate) struct ThreadDelay {
     delays: Timings,
     late: AtomicU64,
     due: Mutex<Option<Instant>>,
@@ -69,7 +69,7 @@ pub struct ThreadDelay {
 
 impl ThreadDelay {
     /// Waits for one timer, and returns its delay.
-    pub async fn measure(&self) -> Duration {
+    pub(crate) async fn measure(&self) -> Duration {
         let due = Instant::now() + TIMER_INTERVAL;
         *self.due.lock() = Some(due);
         sleep_until(due).await;
@@ -118,19 +118,19 @@ impl Recent {
     }
 
     /// The recent latency of one counter. `None` means that it has counted nothing.
-    pub fn latency(&self, counter: impl Fn(&Sample) -> Option<Total>) -> Option<Latency> {
+    pub(crate) fn latency(&self, counter: impl Fn(&Sample) -> Option<Total>) -> Option<Latency> {
         typical(&self.samples.lock().iter().filter_map(counter).collect::<Vec<_>>())
     }
 
     /// The usual wait for the core, or the present one if the core has not run for a whole second.
-    pub fn core_delay_ms(&self) -> f64 {
+    pub(crate) fn core_delay_ms(&self) -> f64 {
         let usual = self.latency(|sample| Some(sample.core_delay)).map_or(0.0, |delay| delay.ms);
         let overdue = self.core.overdue();
         if overdue >= SAMPLE_INTERVAL { usual.max(overdue.as_secs_f64() * 1000.0) } else { usual }
     }
 
     /// The age of the oldest sample that meets the condition, or zero.
-    pub fn age_ms(&self, condition: impl Fn(&Sample) -> bool) -> u64 {
+    pub(crate) fn age_ms(&self, condition: impl Fn(&Sample) -> bool) -> u64 {
         let samples = self.samples.lock();
         samples
             .iter()
@@ -149,16 +149,16 @@ impl Recent {
         self.change(|first, last| Some(last.at - first.at)).is_some_and(|covered| covered >= span)
     }
 
-    pub fn late_timers(&self) -> u64 {
+    pub(crate) fn late_timers(&self) -> u64 {
         self.change(|first, last| Some(last.late_timers - first.late_timers)).unwrap_or(0)
     }
 
-    pub fn timeouts(&self) -> u64 {
+    pub(crate) fn timeouts(&self) -> u64 {
         self.change(|first, last| Some(last.timed_out - first.timed_out)).unwrap_or(0)
     }
 
     /// The responses of each second of the window that has begun within `span`. The oldest comes first.
-    pub fn responses(&self, span: Duration) -> Vec<Responses> {
+    pub(crate) fn responses(&self, span: Duration) -> Vec<Responses> {
         let samples = self.samples.lock();
         let recent = samples.iter().filter(|sample| sample.at.elapsed() <= span);
         let tallies: Vec<Tally> = recent.map(|sample| sample.responses).collect();
@@ -173,7 +173,7 @@ impl Recent {
     }
 
     /// The CPU quota in cores, and the share of the window in which it ran out.
-    pub fn throttling(&self) -> Option<(f64, f64)> {
+    pub(crate) fn throttling(&self) -> Option<(f64, f64)> {
         let samples = self.samples.lock();
         let last = samples.back()?;
         // The quota may have been set within the window.
@@ -183,7 +183,7 @@ impl Recent {
         Some((limit.cores, limit.throttled.saturating_sub(first.throttled).div_duration_f64(window).min(1.0)))
     }
 
-    pub fn retransmitted_share(&self) -> Option<f64> {
+    pub(crate) fn retransmitted_share(&self) -> Option<f64> {
         self.change(|first, last| {
             let (first, last) = first.segments.zip(last.segments)?;
             let sent = last.sent.checked_sub(first.sent).filter(|sent| *sent > 0)?;

@@ -38,7 +38,7 @@ pub struct Point {
 }
 
 #[derive(Default)]
-pub struct Series(Mutex<SeriesState>);
+pub(crate) struct Series(Mutex<SeriesState>);
 
 #[derive(Default)]
 struct SeriesState {
@@ -50,7 +50,12 @@ struct SeriesState {
 
 impl Series {
     /// Ends a point if it is due. `sizes` returns those of the store and of the process.
-    pub fn note(&self, now: &Sample, outcomes: &Outcomes, sizes: impl FnOnce() -> (StoreStats, Option<u64>)) {
+    pub(crate) fn note(
+        &self,
+        now: &Sample,
+        outcomes: &Outcomes,
+        sizes: impl FnOnce() -> (StoreStats, Option<u64>),
+    ) {
         let mut state = self.0.lock();
         let start = state.start.get_or_insert_with(|| now.clone());
         if now.at - start.at < POINT_SPAN {
@@ -94,7 +99,7 @@ impl Series {
         }
     }
 
-    pub fn points(&self) -> Vec<Point> {
+    pub(crate) fn points(&self) -> Vec<Point> {
         let with_age =
             |(at, point): &(Instant, Point)| Point { ago_seconds: at.elapsed().as_secs(), ..point.clone() };
         self.0.lock().points.iter().map(with_age).collect()

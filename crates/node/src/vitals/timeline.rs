@@ -21,7 +21,7 @@ const ABSENCE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum ClusterEventKind {
+pub(crate) enum ClusterEventKind {
     /// The node leads a new term, or has its majority back.
     Leader,
     /// The node that reports knows no leader.
@@ -119,7 +119,7 @@ impl TimelineState {
 }
 
 #[derive(Default)]
-pub struct Timeline(Mutex<TimelineState>);
+pub(crate) struct Timeline(Mutex<TimelineState>);
 
 impl Timeline {
     pub(super) fn note(&self, kind: ClusterEventKind, node: &str) {
@@ -143,7 +143,7 @@ impl Timeline {
     }
 
     /// The oldest comes first.
-    pub fn events(&self) -> Vec<ClusterEvent> {
+    pub(crate) fn events(&self) -> Vec<ClusterEvent> {
         let state = self.0.lock();
         let events = state.events.iter();
         let mut events: Vec<_> = events

@@ -9,13 +9,13 @@ use bellwether_store::Change;
 
 /// One change of one key, as an encoded `mvccpb.Event`.
 #[derive(Clone, Debug)]
-pub struct Encoded {
+pub(crate) struct Encoded {
     pub revision: Revision,
     pub bytes: Bytes,
 }
 
 impl Encoded {
-    pub fn new(change: &Change, previous: Option<bellwether_store::KeyValue>) -> Self {
+    pub(crate) fn new(change: &Change, previous: Option<bellwether_store::KeyValue>) -> Self {
         let (kind, kv) = match change {
             Change::Put(kv) => (EventType::Put, kv.clone().into()),
             Change::Delete { key, revision } => {
@@ -28,7 +28,7 @@ impl Encoded {
     }
 
     /// The approximate memory use in bytes.
-    pub fn cost(&self) -> usize {
+    pub(crate) fn cost(&self) -> usize {
         self.bytes.len() + 2 * size_of::<Self>()
     }
 }

@@ -13,7 +13,7 @@ use super::event::Encoded;
 use super::subject::Subject;
 use bellwether_base::types::Revision;
 
-pub struct Group {
+pub(crate) struct Group {
     pub subject: Arc<Subject>,
     /// Keys in the hub's list of watchers.
     pub watchers: Vec<usize>,
@@ -26,29 +26,29 @@ pub struct Group {
 }
 
 impl Group {
-    pub fn new(subject: Arc<Subject>, floor: Revision) -> Self {
+    pub(crate) fn new(subject: Arc<Subject>, floor: Revision) -> Self {
         // Most groups have one watcher.
         let (watchers, events) = (Vec::with_capacity(1), VecDeque::new());
         Self { subject, watchers, behind: 0, floor, events, bytes: 0 }
     }
 
     /// The memory use of the events, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The number of events.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.events.len()
     }
 
-    pub fn push(&mut self, event: Encoded) {
+    pub(crate) fn push(&mut self, event: Encoded) {
         self.bytes += event.cost();
         self.events.push_back(event);
     }
 
     /// Drops the events up to and including this revision.
-    pub fn forget(&mut self, upto: Revision) {
+    pub(crate) fn forget(&mut self, upto: Revision) {
         while self.events.front().is_some_and(|event| event.revision <= upto) {
             self.bytes -= self.events.pop_front().map_or(0, |event| event.cost());
         }
@@ -61,7 +61,7 @@ impl Group {
 
     /// Returns the events from revision `from` on, in whole revisions, until they have `most` bytes
     /// or more. If events are left, also returns the last revision that was taken.
-    pub fn take(&self, from: Revision, most: usize) -> (Vec<Bytes>, Option<Revision>) {
+    pub(crate) fn take(&self, from: Revision, most: usize) -> (Vec<Bytes>, Option<Revision>) {
         let start = self.events.partition_point(|event| event.revision < from);
         let (mut taken, mut bytes, mut last) = (Vec::new(), 0, None);
         for event in self.events.range(start..) {

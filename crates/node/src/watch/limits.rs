@@ -6,31 +6,31 @@ use crate::config::Memory;
 use bellwether_store::PageLimit;
 
 /// Streams open at the same time. Each is an HTTP/2 stream with its own buffers, about 10 KiB.
-pub const MAX_STREAMS: usize = 10_000;
+pub(crate) const MAX_STREAMS: usize = 10_000;
 /// Watches on one stream, where an etcd client puts all of its own. Closing a stream removes all its watches
 /// under one lock, while the other streams wait.
-pub const MAX_WATCHES_PER_STREAM: usize = 100_000;
+pub(crate) const MAX_WATCHES_PER_STREAM: usize = 100_000;
 /// The keys and range ends of all watches together may have this many bytes for each watch that the node allows,
 /// but at least [`MIN_KEY_BYTES`].
 const KEY_BYTES_PER_WATCH: usize = 128;
 const MIN_KEY_BYTES: usize = 64 << 20;
 /// Entries in the queue that says which events the window drops first. Each entry stands for a
 /// piece of one group's events.
-pub const WINDOW_PIECES: usize = 1 << 16;
+pub(crate) const WINDOW_PIECES: usize = 1 << 16;
 /// A response takes events of further revisions until it has this many bytes. A single revision is
 /// never split here.
-pub const RESPONSE_BYTES: usize = 64 << 10;
+pub(crate) const RESPONSE_BYTES: usize = 64 << 10;
 /// Progress requests that a stream may have open. Further requests are dropped, as in etcd; the
 /// client can ask again.
-pub const MAX_BOOKMARKS: usize = 16;
+pub(crate) const MAX_BOOKMARKS: usize = 16;
 /// Changes that the feed reads from the store at once. The read holds the store's
 /// lock for about a millisecond.
-pub const FEED_PAGE: PageLimit = PageLimit { rows: 1_000, bytes: 4 << 20 };
+pub(crate) const FEED_PAGE: PageLimit = PageLimit { rows: 1_000, bytes: 4 << 20 };
 /// Changes that a slow watcher reads from the store at once, before other watchers get their turn.
-pub const CATCH_UP_PAGE: PageLimit = PageLimit { rows: 500, bytes: 256 << 10 };
+pub(crate) const CATCH_UP_PAGE: PageLimit = PageLimit { rows: 500, bytes: 256 << 10 };
 /// A client can ask that its stream ends when there is no leader. The stream ends after this member
 /// has known no leader for this many election timeouts, as in etcd.
-pub const LEADERLESS_ELECTIONS: u32 = 3;
+pub(crate) const LEADERLESS_ELECTIONS: u32 = 3;
 /// Wait time for a client that is refused a stream. It should try another member first.
 pub const RETRY_AFTER: Duration = Duration::from_secs(5);
 
@@ -69,7 +69,7 @@ impl Limits {
 
     /// The limits for the contenders of locks and elections. Each is a long call with two watches, so the limit of
     /// long calls bounds them.
-    pub fn for_contenders(&self) -> Self {
+    pub(crate) fn for_contenders(&self) -> Self {
         Self { streams: usize::MAX, watches: usize::MAX, key_bytes: usize::MAX, ..self.clone() }
     }
 }

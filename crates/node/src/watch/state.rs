@@ -28,7 +28,7 @@ use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
 use bellwether_store::HistoryReader;
 
-pub struct WatchState {
+pub(crate) struct WatchState {
     limits: Limits,
     metrics: Arc<Metrics>,
     /// The groups have been given everything up to this revision.
@@ -90,21 +90,21 @@ enum Ready {
 }
 
 /// The next step of a stream.
-pub enum Next {
+pub(crate) enum Next {
     Deliver(Delivery),
     CatchUp(CatchUp),
     Wait,
 }
 
 /// A page that must be read from the store for a slow watcher.
-pub struct CatchUp {
+pub(crate) struct CatchUp {
     pub watcher: usize,
     pub subject: Arc<Subject>,
     pub after: Revision,
 }
 
 impl WatchState {
-    pub fn new(limits: Limits, metrics: Arc<Metrics>, revision: Revision) -> Self {
+    pub(crate) fn new(limits: Limits, metrics: Arc<Metrics>, revision: Revision) -> Self {
         Self {
             limits,
             metrics,
@@ -123,62 +123,62 @@ impl WatchState {
         }
     }
 
-    pub fn wanted(&self) -> Arc<Notify> {
+    pub(crate) fn wanted(&self) -> Arc<Notify> {
         self.wanted.clone()
     }
 
-    pub fn revision(&self) -> Revision {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 
     /// `None` while there are no watchers.
-    pub fn reader(&self) -> Option<HistoryReader> {
+    pub(crate) fn reader(&self) -> Option<HistoryReader> {
         self.reader.clone()
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.watchers.is_empty()
     }
 
     #[cfg(test)]
-    pub fn window_bytes(&self) -> usize {
+    pub(crate) fn window_bytes(&self) -> usize {
         self.window.bytes()
     }
 
-    pub fn subjects(&self) -> &Subjects {
+    pub(crate) fn subjects(&self) -> &Subjects {
         &self.subjects
     }
 
-    pub fn subject(&self, group: usize) -> &Subject {
+    pub(crate) fn subject(&self, group: usize) -> &Subject {
         &self.groups[group].subject
     }
 
-    pub fn subject_of_watch(&self, stream: usize, id: i64) -> Option<Arc<Subject>> {
+    pub(crate) fn subject_of_watch(&self, stream: usize, id: i64) -> Option<Arc<Subject>> {
         let watcher = &self.watchers[*self.streams[stream].by_id.get(&id)?];
         Some(self.groups[watcher.group].subject.clone())
     }
 
-    pub fn ended(&self) -> Option<WatchEndReason> {
+    pub(crate) fn ended(&self) -> Option<WatchEndReason> {
         self.ended.or(self.is_suspended.then_some(WatchEndReason::Stopping))
     }
 
-    pub fn suspend(&mut self, is_suspended: bool) {
+    pub(crate) fn suspend(&mut self, is_suspended: bool) {
         self.is_suspended = is_suspended;
         self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }
 
     /// Ends all streams, and new ones until [`WatchState::resume`].
-    pub fn end(&mut self, why: WatchEndReason) {
+    pub(crate) fn end(&mut self, why: WatchEndReason) {
         self.ended.get_or_insert(why);
         self.streams.iter().for_each(|(_, stream)| stream.wake.notify_one());
     }
 
     /// Lets clients watch again.
-    pub fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.ended = None;
     }
 
-    pub fn open_stream(&mut self) -> Result<(usize, Arc<Notify>), RefusedWatch> {
+    pub(crate) fn open_stream(&mut self) -> Result<(usize, Arc<Notify>), RefusedWatch> {
         if self.streams.len() >= self.limits.streams {
             return Err(RefusedWatch::TooManyStreams(self.limits.streams));
         }
@@ -195,7 +195,7 @@ impl WatchState {
         Ok((number, wake))
     }
 
-    pub fn close_stream(&mut self, stream: usize) {
+    pub(crate) fn close_stream(&mut self, stream: usize) {
         let gone = self.streams.remove(stream);
         gone.by_id.into_values().for_each(|watcher| self.remove_watcher(watcher));
         self.expecting.retain(|other| *other != stream);
@@ -203,7 +203,7 @@ impl WatchState {
     }
 
     /// `present` is the store's current position: a watch without a start begins after it.
-    pub fn create(
+    pub(crate) fn create(
         &mut self,
         stream: usize,
         spec: WatchSpec,
@@ -261,7 +261,7 @@ impl WatchState {
     }
 
     /// Returns false if the stream has no such watch.
-    pub fn cancel(&mut self, stream: usize, id: i64) -> bool {
+    pub(crate) fn cancel(&mut self, stream: usize, id: i64) -> bool {
         let Some(watcher) = self.streams[stream].by_id.remove(&id) else { return false };
         let gone = [Ready::Watcher(watcher), Ready::Progress(watcher)];
         self.streams[stream].ready.retain(|ready| !gone.contains(ready));
@@ -332,7 +332,7 @@ impl WatchState {
 
     /// Gives a group its new events, in order, and queues the group's watchers in their streams. All events
     /// are newer than the hub's revision; [`WatchState::reached`] raises that revision afterwards.
-    pub fn push_events(&mut self, number: usize, events: Vec<Encoded>) {
+    pub(crate) fn push_events(&mut self, number: usize, events: Vec<Encoded>) {
         let (Some(first), Some(last)) = (events.first(), events.last()) else { return };
         let (first, last) = (first.revision, last.revision);
         self.all_fall_behind(number, first);
@@ -344,7 +344,7 @@ impl WatchState {
     }
 
     /// Makes all watchers read everything up to this revision from the store.
-    pub fn fall_back_to_store(&mut self, upto: Revision) {
+    pub(crate) fn fall_back_to_store(&mut self, upto: Revision) {
         let groups: Vec<usize> = self.groups.iter().map(|(number, _)| number).collect();
         for group in groups {
             self.all_fall_behind(group, self.revision + 1);
@@ -367,7 +367,7 @@ impl WatchState {
     }
 
     /// Records that all groups have their events up to this reader's revision.
-    pub fn reached(&mut self, reader: HistoryReader) {
+    pub(crate) fn reached(&mut self, reader: HistoryReader) {
         if reader.revision() >= self.revision {
             self.revision = reader.revision();
             // The last watcher may have gone in the meantime.
@@ -385,7 +385,7 @@ impl WatchState {
 
     /// Asks for a bookmark: a report that all watchers of the stream have been given everything up
     /// to `revision`.
-    pub fn ask_bookmark(&mut self, number: usize, revision: Revision) {
+    pub(crate) fn ask_bookmark(&mut self, number: usize, revision: Revision) {
         if self.is_idle() {
             self.revision = self.revision.max(revision);
         }
@@ -397,14 +397,14 @@ impl WatchState {
     }
 
     /// The revision up to which all watchers of the stream have been given everything. `None` without a watcher.
-    pub fn given_upto(&self, stream: usize) -> Option<Revision> {
+    pub(crate) fn given_upto(&self, stream: usize) -> Option<Revision> {
         let watchers = self.streams[stream].by_id.values().map(|number| &self.watchers[*number]);
         watchers.map(|watcher| if watcher.behind { watcher.next - 1 } else { self.revision }).min()
     }
 
     /// Queues a progress report for each watcher that asked for them and has been given nothing
     /// since the last tick.
-    pub fn tick(&mut self, number: usize) {
+    pub(crate) fn tick(&mut self, number: usize) {
         let stream = &mut self.streams[number];
         for watcher_number in stream.by_id.values() {
             let watcher = &mut self.watchers[*watcher_number];
@@ -414,7 +414,7 @@ impl WatchState {
         }
     }
 
-    pub fn next(&mut self, stream: usize) -> Next {
+    pub(crate) fn next(&mut self, stream: usize) -> Next {
         while let Some(ready) = self.streams[stream].ready.pop_front() {
             let next = match ready {
                 Ready::Watcher(watcher) => self.take(watcher),
@@ -442,7 +442,7 @@ impl WatchState {
 
     /// Records that the watcher has everything up to this revision. If there is more, the watcher
     /// is queued again.
-    pub fn given(&mut self, number: usize, events: Vec<Bytes>, upto: Revision) -> Option<Delivery> {
+    pub(crate) fn given(&mut self, number: usize, events: Vec<Bytes>, upto: Revision) -> Option<Delivery> {
         let watcher = &mut self.watchers[number];
         watcher.next = watcher.next.max(upto + 1);
         let (id, group, next) = (watcher.id, watcher.group, watcher.next);
@@ -498,7 +498,7 @@ impl WatchState {
     }
 
     /// Cancels a watch that needs changes which the store no longer has.
-    pub fn compacted(&mut self, number: usize, oldest: Revision) -> Delivery {
+    pub(crate) fn compacted(&mut self, number: usize, oldest: Revision) -> Delivery {
         let Watcher { id, stream, .. } = self.watchers[number];
         self.cancel(stream, id);
         Delivery::Compacted { id, oldest }

@@ -113,7 +113,7 @@ type Entry = (Arc<Subject>, usize);
 
 /// Finds the groups by key. Subjects that differ only in their filters share a hash, or a node of the tree.
 #[derive(Default)]
-pub struct Subjects {
+pub(crate) struct Subjects {
     exact: HashTable<Entry>,
     hasher: DefaultHashBuilder,
     ranges: IntervalMap<Edge, Vec<Entry>>,
@@ -122,7 +122,7 @@ pub struct Subjects {
 }
 
 impl Subjects {
-    pub fn group(&self, subject: &Arc<Subject>) -> Option<usize> {
+    pub(crate) fn group(&self, subject: &Arc<Subject>) -> Option<usize> {
         let is_it = |(known, _): &Entry| known == subject;
         let found = match &subject.range {
             KeyRange::One(_) => self.exact.find(self.hasher.hash_one(&subject.range), is_it),
@@ -131,12 +131,12 @@ impl Subjects {
         found.map(|(_, group)| *group)
     }
 
-    pub fn any_with_previous(&self) -> bool {
+    pub(crate) fn any_with_previous(&self) -> bool {
         self.with_previous > 0
     }
 
     /// Adds a subject that has no group yet.
-    pub fn insert(&mut self, subject: &Arc<Subject>, group: usize) {
+    pub(crate) fn insert(&mut self, subject: &Arc<Subject>, group: usize) {
         self.with_previous += usize::from(subject.previous);
         let entry = (subject.clone(), group);
         if let KeyRange::One(_) = subject.range {
@@ -150,7 +150,7 @@ impl Subjects {
     }
 
     /// Removes a subject that has a group.
-    pub fn remove(&mut self, subject: &Arc<Subject>) {
+    pub(crate) fn remove(&mut self, subject: &Arc<Subject>) {
         self.with_previous -= usize::from(subject.previous);
         if let KeyRange::One(_) = subject.range {
             let hash = self.hasher.hash_one(&subject.range);
@@ -166,7 +166,7 @@ impl Subjects {
     }
 
     /// Adds to `found` the groups whose range contains this key. Their order is the same in every run.
-    pub fn find(&self, key: &Bytes, found: &mut Vec<usize>) {
+    pub(crate) fn find(&self, key: &Bytes, found: &mut Vec<usize>) {
         let range = KeyRange::One(key.clone());
         let exact = self.exact.iter_hash(self.hasher.hash_one(&range));
         let before = found.len();

@@ -9,7 +9,7 @@ use super::limits::Limits;
 use bellwether_base::types::Revision;
 
 #[derive(Default)]
-pub struct Window {
+pub(crate) struct Window {
     /// Pieces of groups' events, oldest first: the group, and the last revision of the piece.
     /// Pieces whose events are already dropped are skipped.
     pieces: VecDeque<(usize, Revision)>,
@@ -21,24 +21,24 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn events(&self) -> usize {
+    pub(crate) fn events(&self) -> usize {
         self.events
     }
 
     #[cfg(test)]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Records that a group got `events` more events, up to revision `upto`, which take `bytes` bytes.
-    pub fn added(&mut self, group: usize, upto: Revision, events: usize, bytes: usize) {
+    pub(crate) fn added(&mut self, group: usize, upto: Revision, events: usize, bytes: usize) {
         self.events += events;
         self.bytes += bytes;
         self.pieces.push_back((group, upto));
     }
 
     /// Drops a group's events up to and including this revision.
-    pub fn forget(&mut self, group: &mut Group, upto: Revision) {
+    pub(crate) fn forget(&mut self, group: &mut Group, upto: Revision) {
         let (events, bytes) = (group.len(), group.bytes());
         group.forget(upto);
         self.events -= events - group.len();
@@ -46,7 +46,7 @@ impl Window {
     }
 
     /// Drops the oldest events until the rest is within the limits.
-    pub fn fit(&mut self, groups: &mut Slab<Group>, limits: &Limits) {
+    pub(crate) fn fit(&mut self, groups: &mut Slab<Group>, limits: &Limits) {
         while let Some(&(number, upto)) = self.pieces.front() {
             // A new group may have the number of a removed one. Its floor is then at or above the old pieces.
             let group = groups.get_mut(number).filter(|group| group.floor < upto);

@@ -14,26 +14,26 @@ use super::command_format::format_of;
 /// The clocks whose time goes into every log entry. Apply reads no clock: all replicas must get the
 /// same result.
 #[derive(Clone)]
-pub struct Clocks {
+pub(crate) struct Clocks {
     pub wall: Arc<dyn Clock>,
     pub lease: LeaseClock,
 }
 
 /// The time at which a batch is proposed, in milliseconds on both clocks.
 #[derive(Clone, Copy)]
-pub struct ProposedAt {
+pub(crate) struct ProposedAt {
     time_ms: u64,
     lease_clock_ms: u64,
 }
 
 impl Clocks {
-    pub fn now(&self) -> ProposedAt {
+    pub(crate) fn now(&self) -> ProposedAt {
         ProposedAt { time_ms: self.wall.now_ms(), lease_clock_ms: self.lease.now_ms() }
     }
 }
 
 /// Encodes the commands of one log entry, in the oldest format that has them, but not below `least_format`.
-pub fn encode(commands: Vec<Command>, least_format: u32, at: ProposedAt) -> Bytes {
+pub(crate) fn encode(commands: Vec<Command>, least_format: u32, at: ProposedAt) -> Bytes {
     let ProposedAt { time_ms, lease_clock_ms } = at;
     CommandBatch { format: format_of(&commands).max(least_format), time_ms, commands, lease_clock_ms }
         .encode_to_vec()

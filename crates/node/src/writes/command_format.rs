@@ -9,7 +9,7 @@ use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, Caller, Command, caller, compare, precondition, txn_op};
 
 /// Returns the oldest format that has all of these commands.
-pub fn format_of(commands: &[Command]) -> u32 {
+pub(crate) fn format_of(commands: &[Command]) -> u32 {
     commands.iter().map(needed_by).max().unwrap_or(MIN_FORMAT)
 }
 

@@ -30,7 +30,7 @@ const KEPT_FOR_CLIENTS_BYTES: u64 = ALLOWANCE_AT_BOOT_BYTES / 2;
 /// The keys of a lease among which a lock is looked for. A session has few.
 const SESSION_KEYS: usize = 16;
 
-pub struct DeletionRoom {
+pub(crate) struct DeletionRoom {
     disk: Arc<dyn Disk>,
     store: Store,
     floor_bytes: u64,
@@ -46,7 +46,7 @@ pub struct DeletionRoom {
 }
 
 /// Space for a deletion, which is given back when this is dropped.
-pub struct Reservation(Arc<AtomicU64>, u64);
+pub(crate) struct Reservation(Arc<AtomicU64>, u64);
 
 impl Drop for Reservation {
     fn drop(&mut self) {
@@ -55,7 +55,7 @@ impl Drop for Reservation {
 }
 
 impl DeletionRoom {
-    pub fn new(disk: Arc<dyn Disk>, store: Store, min_free_bytes: u64) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, store: Store, min_free_bytes: u64) -> Self {
         let floor_bytes = free_space::DELETION_FLOOR_BYTES.min(min_free_bytes / 4);
         let max_stored_bytes = ALLOWANCE_BYTES.max(store.stored_tombstone_bytes() + ALLOWANCE_AT_BOOT_BYTES);
         Self {
@@ -70,7 +70,7 @@ impl DeletionRoom {
     }
 
     /// Must be called as often as the free space is checked.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         self.renew_allowance();
         self.is_ample.store(self.store.max_tombstone_bytes() < self.limit(0), Ordering::Relaxed);
     }
@@ -90,7 +90,7 @@ impl DeletionRoom {
         revision == compacted && self.store.swept(compacted).now_or_never().is_some()
     }
 
-    pub fn is_ample(&self) -> bool {
+    pub(crate) fn is_ample(&self) -> bool {
         self.is_ample.load(Ordering::Relaxed)
     }
 
@@ -111,11 +111,11 @@ impl DeletionRoom {
     }
 
     /// Keep the result until the deletions are applied. A deletion that finds no key always fits.
-    pub async fn reserve(&self, deletions: Vec<Deletion>) -> Result<Option<Reservation>> {
+    pub(crate) async fn reserve(&self, deletions: Vec<Deletion>) -> Result<Option<Reservation>> {
         self.reserve_sparing(&deletions, 0).await
     }
 
-    pub async fn reserve_for_expiry(&self, lease: i64) -> Result<Option<Reservation>> {
+    pub(crate) async fn reserve_for_expiry(&self, lease: i64) -> Result<Option<Reservation>> {
         if self.is_ample() {
             return Ok(None);
         }

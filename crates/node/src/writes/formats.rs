@@ -50,25 +50,25 @@ pub struct LogFormats {
 
 /// The program's version on a member.
 #[derive(Clone, Debug)]
-pub struct Version {
+pub(crate) struct Version {
     pub name: String,
     /// The newest format of a log entry that it reads.
     pub format: u32,
 }
 
 impl Version {
-    pub fn from_message(message: Option<pb::Version>) -> Self {
+    pub(crate) fn from_message(message: Option<pb::Version>) -> Self {
         let pb::Version { name, format } = message.unwrap_or_default();
         Self { name, format }
     }
 
-    pub fn to_message(&self) -> pb::Version {
+    pub(crate) fn to_message(&self) -> pb::Version {
         pb::Version { name: self.name.clone(), format: self.format }
     }
 }
 
 /// The versions of all members, as far as this node knows them.
-pub struct Versions {
+pub(crate) struct Versions {
     pub own: Version,
     others: Mutex<BTreeMap<MemberId, Version>>,
     /// The format with which this node has bootstrapped the cluster. 0 if it has not, or once the log has that format.
@@ -78,7 +78,7 @@ pub struct Versions {
 
 impl Versions {
     /// `newest_format`: the newest one that this node reads.
-    pub fn new(newest_format: u32, bootstrap_format: u32) -> Self {
+    pub(crate) fn new(newest_format: u32, bootstrap_format: u32) -> Self {
         let own = Version { name: env!("CARGO_PKG_VERSION").to_owned(), format: newest_format };
         Self {
             own,
@@ -90,11 +90,11 @@ impl Versions {
 
     /// Returns the version of another member. `None`: it has not reported its version since this
     /// node started.
-    pub fn of(&self, member: MemberId) -> Option<Version> {
+    pub(crate) fn of(&self, member: MemberId) -> Option<Version> {
         self.others.lock().get(&member).cloned()
     }
 
-    pub fn note(&self, member: MemberId, version: Version) {
+    pub(crate) fn note(&self, member: MemberId, version: Version) {
         // A cluster with an older initial member is upgraded like any other.
         self.bootstrap_format.fetch_min(version.format, Ordering::Relaxed);
         self.others.lock().insert(member, version);
@@ -104,7 +104,7 @@ impl Versions {
     ///
     /// A new cluster can elect its leader before the members have exchanged their versions. A request in that moment
     /// must not be refused as if they were old.
-    pub async fn wait_for_reports(
+    pub(crate) async fn wait_for_reports(
         &self,
         commands: &[Command],
         store: &Store,
@@ -133,7 +133,7 @@ impl Versions {
     }
 
     /// Refuses, on the leader, commands that some member could not read.
-    pub fn require_readable_by_all(
+    pub(crate) fn require_readable_by_all(
         &self,
         commands: &[Command],
         store: &Store,
@@ -146,7 +146,7 @@ impl Versions {
         self.require_all_read(needed, store, consensus)
     }
 
-    pub fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
+    pub(crate) fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
         let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed)).max(MIN_FORMAT);
         let is_read = |format: &u32| self.require_all_read(*format, store, consensus).is_ok();
         let read_by_all = (MIN_FORMAT..=self.own.format).rev().find(is_read).unwrap_or(MIN_FORMAT);
@@ -155,7 +155,7 @@ impl Versions {
 
     /// The format that the next entry has even if its commands do not need it. So members that join a new cluster
     /// later learn its format from the log.
-    pub fn least_format(&self, store: &Store, consensus: &Consensus) -> u32 {
+    pub(crate) fn least_format(&self, store: &Store, consensus: &Consensus) -> u32 {
         let initial = self.bootstrap_format.load(Ordering::Relaxed);
         if initial == 0 || self.require_all_read(initial, store, consensus).is_err() {
             return MIN_FORMAT;

@@ -34,7 +34,11 @@ const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(50);
 const TRANSFER_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
 /// Sends the writes to `leader` and returns its response.
-pub async fn send(consensus: &Consensus, leader: MemberId, request: WriteRequest) -> Result<WritesDone> {
+pub(crate) async fn send(
+    consensus: &Consensus,
+    leader: MemberId,
+    request: WriteRequest,
+) -> Result<WritesDone> {
     let not_applied = || not_leader(consensus);
     let (timeout, next_term) = (request.options.timeout, consensus.next_term());
     let peer = consensus.peer(leader).ok_or_else(not_applied)?;
@@ -130,7 +134,7 @@ impl Writes {
     /// Replicates writes that another member has forwarded, if this node is the leader. The writes are
     /// never forwarded again: two nodes that each take the other for the leader would send them back
     /// and forth.
-    pub async fn submit_forwarded(&self, request: pb::ForwardRequest) -> pb::ForwardReply {
+    pub(crate) async fn submit_forwarded(&self, request: pb::ForwardRequest) -> pb::ForwardReply {
         let newest = self.versions.own.format;
         if request.format > newest {
             let why = format!(

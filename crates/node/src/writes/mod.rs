@@ -9,10 +9,10 @@
 //! Before step 3 a refusal means that nothing has changed. From then on, a missing reply means that the outcome is
 //! *unknown*, and the write is never repeated. `formats` keeps entries out of the log that a member could not read.
 
-pub mod batch;
-pub mod command_format;
+pub(crate) mod batch;
+pub(crate) mod command_format;
 mod deletions;
-pub mod formats;
+pub(crate) mod formats;
 mod forward;
 mod queue;
 mod request;
@@ -45,10 +45,10 @@ use self::formats::{LogFormats, Versions};
 use self::queue::{QueuedWrite, RETRY_AFTER, Waiter, by_kind, split};
 use self::request::{WriteRequest, WritesDone};
 
-pub use self::deletions::DeletionRoom;
-pub use self::queue::WriteQueue;
+pub(crate) use self::deletions::DeletionRoom;
+pub(crate) use self::queue::WriteQueue;
 pub use self::request::{WriteOptions, Written};
-pub use self::unused_leases::UnusedLeases;
+pub(crate) use self::unused_leases::UnusedLeases;
 
 /// How long a leader lets writes wait for its disk. This is less than the default timeout of a
 /// request, so clients get the real reason.
@@ -57,7 +57,7 @@ const MAX_DISK_WAIT: Duration = Duration::from_secs(4);
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The service that replicates commands.
-pub struct Writes {
+pub(crate) struct Writes {
     pub queue: WriteQueue,
     pub consensus: Consensus,
     pub clocks: Clocks,
@@ -78,7 +78,7 @@ impl Writes {
     ///
     /// The operation `before` is applied directly before the command, in the same entry and for the same caller. Its
     /// reply is dropped.
-    pub fn submit(
+    pub(crate) fn submit(
         &self,
         before: Option<Box<command::Op>>,
         mut command: Command,
@@ -351,19 +351,19 @@ fn send_replies(waiters: Vec<Waiter>, done: Result<WritesDone>) {
 /// Methods for the node's other services.
 impl Writes {
     /// Replicates a command of this node itself. Refused if another member is the leader.
-    pub async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<Option<Reply>> {
+    pub(crate) async fn submit_as_leader(&self, op: command::Op, timeout: Duration) -> Result<Option<Reply>> {
         let command = Command { caller: Some(self.own_caller()), ..op.into() };
         let options = WriteOptions::as_leader(Ack::Quorum, timeout);
         let request = WriteRequest { commands: vec![command], options };
         self.replicate(request).await.map(|mut done| done.replies.pop())
     }
 
-    pub fn formats(&self) -> LogFormats {
+    pub(crate) fn formats(&self) -> LogFormats {
         self.versions.formats(&self.store, &self.consensus)
     }
 
     /// This member, as the caller of its own commands.
-    pub fn own_caller(&self) -> Caller {
+    pub(crate) fn own_caller(&self) -> Caller {
         Caller { who: Some(caller::Who::Member(self.consensus.me().0)), auth_revision: 0 }
     }
 }

@@ -57,7 +57,7 @@ const USUAL_INFLIGHT_BATCHES: usize = 8;
 /// once to come back later.
 const MAX_QUEUED_WRITES: usize = 16 * 1024;
 /// How long a refused client is told to wait.
-pub const RETRY_AFTER: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Writes that were admitted and are not answered yet.
 struct Load {
@@ -93,7 +93,7 @@ impl Drop for Admission {
 }
 
 /// An entry of the queue.
-pub struct QueuedWrite {
+pub(crate) struct QueuedWrite {
     pub request: WriteRequest,
     asker: AnswerSender<Result<WritesDone>>,
     admission: Admission,
@@ -101,7 +101,7 @@ pub struct QueuedWrite {
 }
 
 /// A client or member that waits for its part of a batch.
-pub struct Waiter {
+pub(crate) struct Waiter {
     /// `None`: already answered.
     pub asker: Option<AnswerSender<Result<WritesDone>>>,
     /// How many of the batch's commands belong to this waiter.
@@ -111,7 +111,7 @@ pub struct Waiter {
 }
 
 /// Splits a batch into its commands and the waiters for them, in the same order.
-pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
+pub(crate) fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
     let mut commands = Vec::with_capacity(batch.len());
     let waiters = batch.into_iter().map(|queued| {
         let QueuedWrite { request, asker, admission, .. } = queued;
@@ -126,7 +126,7 @@ pub fn split(batch: Vec<QueuedWrite>) -> (Vec<Command>, Vec<Waiter>) {
 }
 
 /// Splits a batch into parts that can each be forwarded in one message.
-pub fn by_kind(batch: Vec<QueuedWrite>) -> impl Iterator<Item = Vec<QueuedWrite>> {
+pub(crate) fn by_kind(batch: Vec<QueuedWrite>) -> impl Iterator<Item = Vec<QueuedWrite>> {
     let mut parts: Vec<(WriteKind, Vec<QueuedWrite>)> = Vec::new();
     for queued in batch {
         let kind = queued.request.kind();
@@ -139,7 +139,7 @@ pub fn by_kind(batch: Vec<QueuedWrite>) -> impl Iterator<Item = Vec<QueuedWrite>
 }
 
 /// The sending end of the queue, for all threads.
-pub struct WriteQueue {
+pub(crate) struct WriteQueue {
     queue: mpsc::UnboundedSender<QueuedWrite>,
     waiting: Arc<Semaphore>,
     /// One permit for each batch that may be written at the same time.
@@ -154,7 +154,7 @@ pub struct WriteQueue {
 impl WriteQueue {
     /// Returns the queue, and its receiving end. The writes in the queue may hold
     /// `max_bytes`.
-    pub fn new(max_bytes: usize, upcoming: UpcomingWrites) -> (Self, Batcher) {
+    pub(crate) fn new(max_bytes: usize, upcoming: UpcomingWrites) -> (Self, Batcher) {
         let (queue, queued) = mpsc::unbounded_channel();
         let waiting = Arc::new(Semaphore::new(0));
         let batcher =
@@ -166,12 +166,12 @@ impl WriteQueue {
 
     /// Returns when every batch is answered. No other batch starts until the result is dropped.
     /// Then the next batch goes to the node that leads by that time.
-    pub async fn pause(&self) -> Result<OwnedSemaphorePermit> {
+    pub(crate) async fn pause(&self) -> Result<OwnedSemaphorePermit> {
         let all = self.batches.clone().acquire_many_owned(MAX_INFLIGHT_BATCHES as u32);
         all.await.map_err(|_| Error::Stopping)
     }
 
-    pub fn submit(
+    pub(crate) fn submit(
         &self,
         request: WriteRequest,
         room: Option<Reservation>,
@@ -190,13 +190,13 @@ impl WriteQueue {
     }
 
     /// The number of writes that are not answered yet.
-    pub fn unanswered(&self) -> usize {
+    pub(crate) fn unanswered(&self) -> usize {
         self.load.writes.load(Ordering::Relaxed) + self.renewals.writes.load(Ordering::Relaxed)
     }
 }
 
 /// The receiving end of the queue, which makes the batches.
-pub struct Batcher {
+pub(crate) struct Batcher {
     queue: mpsc::UnboundedReceiver<QueuedWrite>,
     /// One permit for each command in `queue`. Waiting for many permits wakes the core thread only once.
     waiting: Arc<Semaphore>,
@@ -264,7 +264,7 @@ fn gather_time(
 impl Batcher {
     /// Makes one batch after the other and starts writing each. The next batch begins when the last one is
     /// answered, or after its [`gather_time`].
-    pub async fn run(mut self, writes: Arc<Writes>) {
+    pub(crate) async fn run(mut self, writes: Arc<Writes>) {
         let mut next_turn = Timer::default();
         let mut demand = Demand { commands: 0, at: Instant::now() };
         // Each unanswered batch has a share. The permits cannot count them, because a pause takes the free ones.

@@ -34,7 +34,7 @@ impl WriteOptions {
     }
 
     /// Options of a write that only this node may propose, as the leader.
-    pub fn as_leader(ack: Ack, timeout: Duration) -> Self {
+    pub(crate) fn as_leader(ack: Ack, timeout: Duration) -> Self {
         Self { ack, timeout, forward: false, awaits_leader: false }
     }
 }
@@ -64,14 +64,14 @@ impl<T> Written<T> {
 /// Commands that are written in one log entry and answered together: the one command of a client,
 /// or a batch that another member has forwarded.
 #[derive(Clone, Debug)]
-pub struct WriteRequest {
+pub(crate) struct WriteRequest {
     pub commands: Vec<Command>,
     pub options: WriteOptions,
 }
 
 /// The response to a [`WriteRequest`].
 #[derive(Clone, Debug)]
-pub struct WritesDone {
+pub(crate) struct WritesDone {
     pub at: LogId,
     /// One reply for each command. Empty if the response came before apply.
     pub replies: Vec<Reply>,
@@ -85,7 +85,7 @@ pub struct WritesDone {
 /// The properties that writes must share to be forwarded in one message. The leader answers or
 /// refuses the message as a whole.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct WriteKind {
+pub(crate) struct WriteKind {
     ack: Ack,
     grows: bool,
     /// `None` if the write deletes nothing.
@@ -98,17 +98,17 @@ pub struct WriteKind {
 
 impl WriteRequest {
     /// A copy for another attempt, which has this much time.
-    pub fn within(&self, timeout: Duration) -> Self {
+    pub(crate) fn within(&self, timeout: Duration) -> Self {
         Self { commands: self.commands.clone(), options: WriteOptions { timeout, ..self.options } }
     }
 
     /// Bytes of keys and values. For transactions, the size of the whole command.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.commands.iter().map(payload_bytes).sum()
     }
 
     /// Whether the store may need more space afterwards.
-    pub fn grows(&self) -> bool {
+    pub(crate) fn grows(&self) -> bool {
         self.commands.iter().any(grows)
     }
 
@@ -122,7 +122,7 @@ impl WriteRequest {
 
     /// Whether the leader may answer before the commit. This holds only for unconditional puts
     /// without an idempotency key: other replies contain results of apply.
-    pub fn may_be_answered_early(&self) -> bool {
+    pub(crate) fn may_be_answered_early(&self) -> bool {
         let is_plain = |command: &Command| {
             let is_put = matches!(command.op, Some(command::Op::Put(_)));
             is_put && command.precondition.is_none() && command.idempotency.is_none()
@@ -131,7 +131,7 @@ impl WriteRequest {
         early && self.commands.iter().all(is_plain)
     }
 
-    pub fn kind(&self) -> WriteKind {
+    pub(crate) fn kind(&self) -> WriteKind {
         WriteKind {
             ack: self.options.ack,
             grows: self.grows(),

@@ -16,7 +16,7 @@ use bellwether_base::proto::log::{Command, LeaseExpire, Txn, command, txn_op};
 use bellwether_base::types::Term;
 
 #[derive(Default)]
-pub struct UnusedLeases(Mutex<Marks>);
+pub(crate) struct UnusedLeases(Mutex<Marks>);
 
 #[derive(Default)]
 struct Marks {
@@ -28,19 +28,19 @@ struct Marks {
 }
 
 impl UnusedLeases {
-    pub fn mark(&self, term: Term, ids: &[i64]) {
+    pub(crate) fn mark(&self, term: Term, ids: &[i64]) {
         *self.0.lock() = Marks { term, ids: ids.iter().copied().collect(), is_confirmed: false };
     }
 
     /// Keeps the marks of those leases that are still unused after step 2.
-    pub fn confirm(&self, unused: &[i64]) {
+    pub(crate) fn confirm(&self, unused: &[i64]) {
         let mut marks = self.0.lock();
         marks.ids.retain(|id| unused.contains(id));
         marks.is_confirmed = true;
     }
 
     /// The command of step 3.
-    pub fn command(ids: Vec<i64>) -> command::Op {
+    pub(crate) fn command(ids: Vec<i64>) -> command::Op {
         command::Op::LeaseExpire(LeaseExpire { ids, until_ms: u64::MAX })
     }
 

@@ -14,7 +14,7 @@ use super::{WriteOptions, Writes};
 
 impl Writes {
     /// Refused unless this node leads, and all members are running and read the newest format.
-    pub async fn adopt_newest_format(&self, timeout: Duration) -> Result<()> {
+    pub(crate) async fn adopt_newest_format(&self, timeout: Duration) -> Result<()> {
         let (deadline, newest) = (Instant::now() + timeout, self.versions.own.format);
         let tick = Command { caller: Some(self.own_caller()), ..Op::LeaseTick(LeaseTick {}).into() };
         let request =

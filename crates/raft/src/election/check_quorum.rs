@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The times at which a leader without a quorum is silent, and at which it probes.
 #[derive(Clone, Copy, Debug)]
-pub struct CheckQuorum {
+pub(crate) struct CheckQuorum {
     /// The time for which a response of a quorum counts.
     pub quorum_timeout: Duration,
     /// Longer than the others need to give up this leader and to elect another one.
@@ -20,7 +20,7 @@ pub struct CheckQuorum {
 
 impl CheckQuorum {
     /// Whether a leader may send messages. `unanswered` is the time since a quorum last answered.
-    pub fn may_send(&self, unanswered: Duration) -> bool {
+    pub(crate) fn may_send(&self, unanswered: Duration) -> bool {
         let Some(lost_for) = unanswered.checked_sub(self.quorum_timeout) else { return true };
         let round = (self.silence + self.probe).as_nanos().max(1);
         lost_for.as_nanos() % round >= self.silence.as_nanos()

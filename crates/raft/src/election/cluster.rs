@@ -56,12 +56,12 @@ pub(super) struct Voter {
 }
 
 impl Cluster {
-    pub fn voter(&self, id: MemberId) -> Option<&Voter> {
+    pub(crate) fn voter(&self, id: MemberId) -> Option<&Voter> {
         self.voters.iter().find(|voter| voter.id == id)
     }
 
     /// Whether the cluster is new, as far as this node knows.
-    pub fn has_never_had_leader(&self) -> bool {
+    pub(crate) fn has_never_had_leader(&self) -> bool {
         // The initial membership is entry 0, and each leader begins with an entry.
         self.engine.term == 0 || (self.last_log == Some(0) && !self.engine.vote.committed)
     }

@@ -37,7 +37,7 @@ impl Drop for StreamGuard {
 }
 
 impl Detector {
-    pub fn guard_stream(&self) -> StreamGuard {
+    pub(crate) fn guard_stream(&self) -> StreamGuard {
         StreamGuard(self.clone())
     }
 }

@@ -47,7 +47,7 @@ struct Shared {
 }
 
 impl SharedElection {
-    pub fn new(options: &Options) -> Self {
+    pub(crate) fn new(options: &Options) -> Self {
         let election = Election {
             priority: options.priority,
             moves_by_rtt: options.moves_by_rtt,
@@ -56,7 +56,7 @@ impl SharedElection {
         Self(Arc::new(Shared { published: Mutex::new(election.published), election: Mutex::new(election) }))
     }
 
-    pub fn published(&self) -> PublishedState {
+    pub(crate) fn published(&self) -> PublishedState {
         *self.0.published.lock()
     }
 
@@ -69,7 +69,7 @@ impl SharedElection {
     }
 
     /// Notes a message from the node with this vote. Only a leader's vote is committed.
-    pub fn note_message(&self, vote: &RaftVote) {
+    pub(crate) fn note_message(&self, vote: &RaftVote) {
         if vote.committed {
             let (term, leader) = (vote.leader_id.term, MemberId(vote.leader_id.voted_for));
             self.update(|election, now| election.on_leader_message(now, term, leader));
@@ -77,12 +77,12 @@ impl SharedElection {
     }
 
     /// Whether the engine may count a pre-vote that a voter has granted.
-    pub fn counts(&self, grant: Grant, timing: Timing) -> bool {
+    pub(crate) fn counts(&self, grant: Grant, timing: Timing) -> bool {
         self.update(|election, now| election.on_grant(now, grant, timing))
     }
 
     /// Whether an operator requested the transfer that this leader has begun.
-    pub fn is_operators_transfer(&self) -> bool {
+    pub(crate) fn is_operators_transfer(&self) -> bool {
         self.update(|election, _| {
             election.last_transfer.is_some_and(|last_transfer| last_transfer.by_operator)
         })

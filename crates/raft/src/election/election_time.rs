@@ -28,7 +28,7 @@ const VOTES: u32 = 3;
 
 /// The time that the election in `term` may take, if the last leader led in `led` and this node's disk took
 /// `vote_time` for its last vote.
-pub fn election_time(timing: Timing, vote_time: Duration, term: Term, led: Term) -> Duration {
+pub(crate) fn election_time(timing: Timing, vote_time: Duration, term: Term, led: Term) -> Duration {
     let lease = timing.lease();
     // The votes take one round trip, and the winner's first message half of another.
     let least = lease.max(timing.plus_rtts(vote_time * VOTES, 2));

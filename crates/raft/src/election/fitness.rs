@@ -42,7 +42,7 @@ impl Conditions {
         self.0[condition as usize] = holds;
     }
 
-    pub fn holds(self, condition: Condition) -> bool {
+    pub(crate) fn holds(self, condition: Condition) -> bool {
         self.0[condition as usize]
     }
 

@@ -99,11 +99,11 @@ pub(super) struct Pings {
 }
 
 impl Pings {
-    pub fn new(started: Instant) -> Self {
+    pub(crate) fn new(started: Instant) -> Self {
         Self { started, heard: BTreeMap::new(), candidacies: BTreeMap::new(), last_rtts: BTreeMap::new() }
     }
 
-    pub fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
+    pub(crate) fn note(&mut self, now: Instant, from: MemberId, candidacy: Option<Candidacy>) {
         self.heard.retain(|_, at| now - *at <= PING_TTL);
         self.candidacies.retain(|_, (at, _)| now - *at <= PING_TTL);
         self.last_rtts.retain(|_, (at, _)| now - *at <= RTT_RETENTION);
@@ -123,7 +123,7 @@ impl Pings {
         self.last_rtts.get(&(from, to)).map(|(_, rtt)| *rtt)
     }
 
-    pub fn priority(&self, now: Instant, voter: MemberId) -> u32 {
+    pub(crate) fn priority(&self, now: Instant, voter: MemberId) -> u32 {
         self.candidacy(now, voter).map_or(DEFAULT_LEADER_PRIORITY, |candidacy| candidacy.priority)
     }
 }
@@ -141,7 +141,7 @@ pub(super) struct Placement<'a> {
 /// The decisions.
 impl Placement<'_> {
     /// Sorts voters that are in the order of their names.
-    pub fn order<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
+    pub(crate) fn order<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
         // "About equal" is not transitive, so a comparison function would not be a total order.
         let mut ordered = Vec::with_capacity(voters.len());
         while let Some(best) = self.best(voters.clone()).first().copied() {
@@ -153,7 +153,7 @@ impl Placement<'_> {
     }
 
     /// The best of these voters. They are tied, so only their names can decide between them.
-    pub fn best<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
+    pub(crate) fn best<'v>(&self, mut voters: Vec<&'v Voter>) -> Vec<&'v Voter> {
         let rank = |voter: &Voter| (self.is_present(voter.id), self.priority(voter.id));
         let highest = voters.iter().map(|voter| rank(voter)).max();
         voters.retain(|voter| Some(rank(voter)) == highest);
@@ -171,25 +171,25 @@ impl Placement<'_> {
     }
 
     /// Whether this node is the first of these candidates for a better reason than its name.
-    pub fn is_preferred(&self, mut candidates: Vec<&Voter>) -> bool {
+    pub(crate) fn is_preferred(&self, mut candidates: Vec<&Voter>) -> bool {
         candidates.retain(|voter| self.is_present(voter.id));
         let (all, best) = (candidates.len(), self.best(candidates));
         best.len() < all && best[0].id == self.me
     }
 
     /// Whether this node has priority 0, while another running voter has a higher one.
-    pub fn is_last_resort(&self) -> bool {
+    pub(crate) fn is_last_resort(&self) -> bool {
         self.cluster.voters.iter().any(|voter| self.is_present(voter.id) && self.defers_to(voter.id))
     }
 
     /// Whether this node may lead only if that voter cannot.
-    pub fn defers_to(&self, voter: MemberId) -> bool {
+    pub(crate) fn defers_to(&self, voter: MemberId) -> bool {
         self.my_priority == 0 && self.priority(voter) > 0
     }
 
     /// The reason why this voter is clearly a better leader than this node, if it is. `failed` is the leader after
     /// whose failure this node was elected.
-    pub fn advantage_of(&self, voter: MemberId, failed: Option<MemberId>) -> Option<Advantage> {
+    pub(crate) fn advantage_of(&self, voter: MemberId, failed: Option<MemberId>) -> Option<Advantage> {
         let (its, mine) = (self.priority(voter), self.my_priority);
         // A voter that reaches no majority would lose the election. One that has not reported its RTTs yet may not.
         let is_cut_off = self.candidacy(voter).is_some() && self.quorum_rtt(voter).is_none();
@@ -213,7 +213,7 @@ impl Placement<'_> {
     }
 
     /// This node's round trip to a majority, if no voter of its priority is nearer and some voter is clearly farther.
-    pub fn lowest_quorum_rtt(&self) -> Option<Duration> {
+    pub(crate) fn lowest_quorum_rtt(&self) -> Option<Duration> {
         // On a busy link the minimum RTT does not grow, but the current RTTs may show that it is outdated.
         let mut present: Vec<Duration> =
             self.cluster.voters.iter().filter_map(|voter| voter.round_trip).collect();
@@ -231,7 +231,7 @@ impl Placement<'_> {
 /// The inputs of the decisions.
 impl Placement<'_> {
     /// Whether every other voter that could vote in an election has sent its candidacy.
-    pub fn is_shared(&self) -> bool {
+    pub(crate) fn is_shared(&self) -> bool {
         let others = self.cluster.voters.iter().map(|voter| voter.id);
         let mut others =
             others.filter(|id| *id != self.me && Some(*id) != self.last_leader && self.is_present(*id));
@@ -239,7 +239,7 @@ impl Placement<'_> {
     }
 
     /// False if the voter has sent no ping for a long time, so that it is probably down.
-    pub fn is_present(&self, voter: MemberId) -> bool {
+    pub(crate) fn is_present(&self, voter: MemberId) -> bool {
         let heard = self.pings.heard.get(&voter).unwrap_or(&self.pings.started);
         voter == self.me || self.now - *heard <= PING_TTL
     }
@@ -248,7 +248,7 @@ impl Placement<'_> {
         self.pings.candidacy(self.now, voter)
     }
 
-    pub fn priority(&self, voter: MemberId) -> u32 {
+    pub(crate) fn priority(&self, voter: MemberId) -> u32 {
         if voter == self.me { self.my_priority } else { self.pings.priority(self.now, voter) }
     }
 

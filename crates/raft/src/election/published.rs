@@ -57,17 +57,17 @@ impl PublishedState {
         Self { me, started, contact: None, conditions: Conditions::default(), is_silent: false }
     }
 
-    pub fn fitness(&self) -> Fitness {
+    pub(crate) fn fitness(&self) -> Fitness {
         self.conditions.fitness()
     }
 
     /// The time of the last message of any leader, or of the start.
-    pub fn heard_at(&self) -> Instant {
+    pub(crate) fn heard_at(&self) -> Instant {
         self.contact.map_or(self.started, |contact| contact.at)
     }
 
     /// The last leader, if its process has ended.
-    pub fn gone_leader(&self) -> Option<MemberId> {
+    pub(crate) fn gone_leader(&self) -> Option<MemberId> {
         self.contact.filter(|contact| contact.is_gone).map(|contact| contact.leader)
     }
 
@@ -89,7 +89,7 @@ impl PublishedState {
         self.followed(now, engine).is_some_and(|contact| !contact.is_gone)
     }
 
-    pub fn leadership(&self, now: Instant, engine: &Engine) -> Leadership {
+    pub(crate) fn leadership(&self, now: Instant, engine: &Engine) -> Leadership {
         debug_assert!(engine.votes || !engine.is_alone, "a node that decides alone has a vote");
         if !engine.leads {
             let heard = self.lease(now, engine.term, engine).filter(|contact| !contact.is_gone);
@@ -106,7 +106,7 @@ impl PublishedState {
     }
 
     /// The role that this node reports.
-    pub fn role(&self, now: Instant, engine: &Engine) -> Role {
+    pub(crate) fn role(&self, now: Instant, engine: &Engine) -> Role {
         // A node that has just started waits for a message before it considers the leader lost.
         let misses_leader = || self.gone_leader().is_some() || now - self.heard_at() > engine.timing.lease();
         let could_campaign = engine.votes && !self.conditions.holds(Condition::DiskStalled);

@@ -60,7 +60,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub fn new(me: u64, policy: ElectionPolicy) -> Self {
+    pub(crate) fn new(me: u64, policy: ElectionPolicy) -> Self {
         let now = Instant::now();
         Self {
             election: Election::new(MemberId(me), Policy(policy), now),
@@ -71,7 +71,7 @@ impl Node {
     }
 
     /// The node has just heard this leader of term 1, or is that leader.
-    pub fn led_by(mut self, leader: u64) -> Self {
+    pub(crate) fn led_by(mut self, leader: u64) -> Self {
         let (leads, engine) = (self.election.me == MemberId(leader), &mut self.cluster.engine);
         (engine.term, engine.vote) = (1, Vote { term: 1, voted_for: leader, committed: true });
         (engine.leads, engine.quorum_acked_ago) = (leads, leads.then_some(Duration::ZERO));
@@ -81,40 +81,40 @@ impl Node {
         self
     }
 
-    pub fn with(mut self, condition: Condition) -> Self {
+    pub(crate) fn with(mut self, condition: Condition) -> Self {
         self.election.on_condition(condition, true);
         self
     }
 
-    pub fn voter(&mut self, id: usize) -> &mut Voter {
+    pub(crate) fn voter(&mut self, id: usize) -> &mut Voter {
         &mut self.cluster.voters[id - 1]
     }
 
-    pub fn receive_pings(&mut self) {
+    pub(crate) fn receive_pings(&mut self) {
         for (from, candidacy) in &self.pings {
             self.election.on_ping(self.now, *from, candidacy.clone());
         }
     }
 
     /// The voter has the leader's whole log.
-    pub fn catch_up(&mut self, id: usize) {
+    pub(crate) fn catch_up(&mut self, id: usize) {
         (self.voter(id).is_caught_up, self.voter(id).keeps_up) = (true, true);
     }
 
-    pub fn transferee(&mut self) -> Option<u64> {
+    pub(crate) fn transferee(&mut self) -> Option<u64> {
         self.receive_pings();
         self.election.transferee(self.now, &self.cluster).map(|id| id.0)
     }
 
     /// Whether the node counts this voter's grant of a pre-vote that it began just now.
-    pub fn counts(&mut self, voter: u64, term: Term, has_same_log: bool) -> bool {
+    pub(crate) fn counts(&mut self, voter: u64, term: Term, has_same_log: bool) -> bool {
         let grant = Grant { voter: MemberId(voter), term, asked: self.now, has_same_log };
         self.election.on_grant(self.now, grant, DEFAULTS)
     }
 
     /// Ticks until the node campaigns or transfers leadership, for at most `limit`. Returns the time, and the
     /// action.
-    pub fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
+    pub(crate) fn acts_within(&mut self, limit: Duration) -> Option<(Duration, Action)> {
         let began = self.now;
         while self.now - began <= limit {
             self.receive_pings();
@@ -130,20 +130,20 @@ impl Node {
         None
     }
 
-    pub fn campaigns_after(&mut self) -> Duration {
+    pub(crate) fn campaigns_after(&mut self) -> Duration {
         let (waited, action) = self.acts_within(ms(60_000)).expect("a campaign");
         assert_eq!(action, Action::Campaign);
         waited
     }
 
-    pub fn transfers_to(&mut self) -> Option<u64> {
+    pub(crate) fn transfers_to(&mut self) -> Option<u64> {
         self.acts_within(ms(60_000)).map(|(_, action)| match action {
             Action::Transfer(to, _) | Action::Move(to, _) => to.0,
             other => panic!("{other:?} is not a leader transfer"),
         })
     }
 
-    pub fn close_port(&mut self) -> bool {
+    pub(crate) fn close_port(&mut self) -> bool {
         self.election.on_port_closed(self.election.published.contact.expect("a leader"))
     }
 

@@ -25,19 +25,19 @@ pub(super) struct TieBreak {
 
 impl TieBreak {
     /// Notes that this node has granted a pre-vote for `term` to an earlier rank.
-    pub fn let_go_first(&mut self, now: Instant, term: Term) {
+    pub(crate) fn let_go_first(&mut self, now: Instant, term: Term) {
         if self.yielded.is_none_or(|(yielded, _)| yielded < term) {
             self.yielded = Some((term, now));
         }
     }
 
     /// Whether this node gives up the pre-vote for `term` that it began at `asked`.
-    pub fn yields(&self, term: Term, asked: Instant) -> bool {
+    pub(crate) fn yields(&self, term: Term, asked: Instant) -> bool {
         self.yielded.is_some_and(|(yielded, at)| yielded == term && at >= asked)
     }
 
     /// Whether this node refuses the pre-vote for `term` of a later rank. It does so only the first time.
-    pub fn objects(&mut self, term: Term) -> bool {
+    pub(crate) fn objects(&mut self, term: Term) -> bool {
         let is_first = self.objected < term;
         self.objected = term.max(self.objected);
         is_first

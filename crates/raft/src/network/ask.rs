@@ -23,12 +23,12 @@ pub use pb::question::Question;
 pub const MAX_QUESTIONS: usize = 1024;
 
 /// Whether the peer has answered that it cannot handle a question. The connection is then still healthy.
-pub fn is_about_one_question(status: &Status) -> bool {
+pub(crate) fn is_about_one_question(status: &Status) -> bool {
     status.code() == tonic::Code::Aborted
 }
 
 /// One stream of questions. When it is dropped, all waiting questions fail.
-pub struct Questions {
+pub(crate) struct Questions {
     queue: mpsc::UnboundedSender<pb::Question>,
     waiting: Arc<Mutex<Waiting>>,
     listening: AbortHandle,
@@ -46,7 +46,7 @@ struct Waiting {
 
 impl Questions {
     /// Starts the stream. The first message has only the header.
-    pub fn start(client: Client, header: pb::Header) -> Self {
+    pub(crate) fn start(client: Client, header: pb::Header) -> Self {
         let (queue, questions) = mpsc::unbounded_channel();
         // The receiver still exists, so this cannot fail.
         let _ = queue.send(pb::Question { header: Some(header), id: 0, question: None });
@@ -55,12 +55,12 @@ impl Questions {
         Self { queue, waiting, listening }
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.waiting.lock().ended.is_some()
     }
 
     /// Sends the question before this function returns. The future waits for the response.
-    pub fn ask(&self, question: Question) -> impl Future<Output = Answered> + Send + use<> {
+    pub(crate) fn ask(&self, question: Question) -> impl Future<Output = Answered> + Send + use<> {
         let asked = self.waiting.lock().admit().map(|(id, answer)| {
             let question = pb::Question { header: None, id, question: Some(question) };
             // If the stream has ended in the meantime, the response is an error.

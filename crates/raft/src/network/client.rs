@@ -42,7 +42,7 @@ pub(super) type AppendRequest = AppendEntriesRequest<TypeConfig>;
 pub(super) type AppendResult = Result<openraft::raft::AppendResult<TypeConfig>, RpcError>;
 
 #[derive(Clone)]
-pub struct NetworkFactory {
+pub(crate) struct NetworkFactory {
     pool: PeerPool,
     /// For this node's last vote.
     log: Log,
@@ -51,7 +51,7 @@ pub struct NetworkFactory {
 }
 
 impl NetworkFactory {
-    pub fn new(pool: PeerPool, log: Log, workers: Workers) -> Self {
+    pub(crate) fn new(pool: PeerPool, log: Log, workers: Workers) -> Self {
         Self { pool, log, workers }
     }
 

@@ -213,7 +213,7 @@ impl Connection {
         self.admitted.load(Ordering::Relaxed)
     }
 
-    pub fn received_bytes(&self) -> u64 {
+    pub(crate) fn received_bytes(&self) -> u64 {
         self.traffic.received.get()
     }
 
@@ -228,7 +228,7 @@ impl Connection {
     }
 
     /// The output of `future`, or `None` if the connection is closed first.
-    pub async fn unless_closed<F: Future>(&self, future: F) -> Option<F::Output> {
+    pub(crate) async fn unless_closed<F: Future>(&self, future: F) -> Option<F::Output> {
         self.closed.run_until_cancelled(future).await
     }
 

@@ -155,7 +155,7 @@ impl Direction {
     }
 
     /// Whether the next message is duplicated.
-    pub fn duplicates(&self) -> bool {
+    pub(crate) fn duplicates(&self) -> bool {
         let mut state = self.state.lock();
         let chance = state.rules.duplicate;
         let duplicates = state.happens(chance);

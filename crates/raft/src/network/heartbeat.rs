@@ -28,19 +28,19 @@ use super::sent::MessageKind;
 
 /// The heartbeats of one leadership to one follower.
 #[derive(Clone)]
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     peer: Arc<Peer>,
     /// A higher vote from a response for which the engine no longer waited.
     higher_vote: Arc<Mutex<Option<RaftVote>>>,
 }
 
 impl Heartbeats {
-    pub fn new(peer: Arc<Peer>) -> Self {
+    pub(crate) fn new(peer: Arc<Peer>) -> Self {
         Self { peer, higher_vote: Arc::default() }
     }
 
     /// Sends a heartbeat, and returns after `wait` at the latest.
-    pub async fn send(&self, request: AppendRequest, wait: Duration) -> AppendResult {
+    pub(crate) async fn send(&self, request: AppendRequest, wait: Duration) -> AppendResult {
         let (term, prev) = (request.vote.leader_id.term, request.prev_log_id);
         let Self { peer, higher_vote } = self.clone();
         let sending = tokio::spawn(async move {
@@ -91,14 +91,14 @@ async fn send_one(peer: &Peer, request: AppendRequest) -> AppendResult {
 
 /// A member's response to a leader that asks whether it still leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Confirmation {
+pub(crate) enum Confirmation {
     Follows,
     Deposed,
 }
 
 /// Asks a member whether it still follows this leader. The question is a heartbeat, which also reports the commit,
 /// but only its own response counts.
-pub async fn ask_to_confirm(
+pub(crate) async fn ask_to_confirm(
     peer: &Peer,
     vote: RaftVote,
     commit: RaftLogId,

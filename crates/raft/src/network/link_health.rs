@@ -51,7 +51,7 @@ impl LinkHealth {
     }
 
     /// Notes a ping of the other member, which carried `their_ms` and arrived at `own_ms`.
-    pub fn note_clock(&self, their_ms: u64, own_ms: u64) {
+    pub(crate) fn note_clock(&self, their_ms: u64, own_ms: u64) {
         push(&mut self.0.lock().clock_ahead_ms, their_ms.wrapping_sub(own_ms).cast_signed(), CLOCK_READINGS);
     }
 

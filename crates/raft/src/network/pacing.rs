@@ -19,7 +19,7 @@ const MAX_WINDOW_BYTES: usize = 4 * 1024 * 1024;
 /// The delay that a transfer may add on a LAN. It is above the noise of a busy CPU.
 const MIN_QUEUE: Duration = Duration::from_millis(30);
 
-pub struct Window {
+pub(crate) struct Window {
     /// The shortest round trip so far, which is that of the empty link.
     shortest: Duration,
     in_flight_bytes: usize,
@@ -30,15 +30,15 @@ pub struct Window {
 }
 
 impl Window {
-    pub fn new(round_trip: Duration) -> Self {
+    pub(crate) fn new(round_trip: Duration) -> Self {
         Self { shortest: round_trip, in_flight_bytes: 0, arrived: VecDeque::new(), arrived_bytes: 0 }
     }
 
-    pub fn note_sent(&mut self, bytes: usize) {
+    pub(crate) fn note_sent(&mut self, bytes: usize) {
         self.in_flight_bytes += bytes;
     }
 
-    pub fn note_arrived(&mut self, bytes: usize, sent: Instant) {
+    pub(crate) fn note_arrived(&mut self, bytes: usize, sent: Instant) {
         let now = Instant::now();
         self.shortest = self.shortest.min(now - sent);
         self.in_flight_bytes -= bytes;
@@ -51,7 +51,7 @@ impl Window {
         }
     }
 
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.in_flight_bytes >= self.arrived_bytes.clamp(MIN_WINDOW_BYTES, MAX_WINDOW_BYTES)
     }
 }

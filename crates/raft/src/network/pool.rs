@@ -166,7 +166,7 @@ impl Peer {
     }
 
     /// Whether this node may send a message that only a leader sends.
-    pub fn may_lead(&self) -> Result<(), &'static str> {
+    pub(crate) fn may_lead(&self) -> Result<(), &'static str> {
         match self.election().published().is_silent && !is_planted(Bug::LeaderNeverSilent) {
             true => {
                 Err("no quorum answers: this node sends nothing, so that the other nodes can elect a leader")
@@ -176,7 +176,7 @@ impl Peer {
     }
 
     /// Whether this node may send a snapshot.
-    pub fn may_send_snapshot(&self) -> Result<(), &'static str> {
+    pub(crate) fn may_send_snapshot(&self) -> Result<(), &'static str> {
         match self.election().published().conditions.holds(Condition::StateDiffers) {
             true => Err("the data of this node differs from the other nodes: it sends no snapshots"),
             false => self.may_lead(),
@@ -373,7 +373,7 @@ impl Peer {
         self.silent.load(Ordering::Relaxed)
     }
 
-    pub fn note_draining(&self, draining: bool) {
+    pub(crate) fn note_draining(&self, draining: bool) {
         self.draining.store(draining, Ordering::Relaxed);
     }
 
@@ -396,7 +396,7 @@ impl Peer {
     }
 
     /// The time since the peer last answered this node as the leader of `term`.
-    pub fn followed_ago(&self, term: Term) -> Option<Duration> {
+    pub(crate) fn followed_ago(&self, term: Term) -> Option<Duration> {
         self.followed.lock().filter(|(led, _)| *led == term).map(|(_, at)| at.elapsed())
     }
 
@@ -424,7 +424,7 @@ impl Peer {
     }
 
     /// The last entry of the latest snapshot for the peer in this term.
-    pub fn sent_snapshot(&self, term: Term) -> Option<LogIndex> {
+    pub(crate) fn sent_snapshot(&self, term: Term) -> Option<LogIndex> {
         self.sent_snapshot.lock().filter(|(led, _)| *led == term).map(|(_, last)| last)
     }
 
@@ -452,12 +452,12 @@ impl Peer {
         self.heard_in_transfer.lock().is_some_and(|at| at.elapsed() < time)
     }
 
-    pub fn snapshot_progress(&self) -> &ProgressSlot {
+    pub(crate) fn snapshot_progress(&self) -> &ProgressSlot {
         &self.snapshot_progress
     }
 
     /// Notes that the peer has acknowledged everything up to `last` to this leader of `term`.
-    pub fn note_acknowledged(&self, term: Term, last: Option<LogId>) {
+    pub(crate) fn note_acknowledged(&self, term: Term, last: Option<LogId>) {
         let mut acknowledged = self.acknowledged.lock();
         if acknowledged.0 != term {
             *acknowledged = (term, None);
@@ -473,7 +473,7 @@ impl Peer {
     }
 
     /// Whether the peer has acknowledged this entry to this leader of `term`.
-    pub fn has_acknowledged(&self, term: Term, entry: LogId) -> bool {
+    pub(crate) fn has_acknowledged(&self, term: Term, entry: LogId) -> bool {
         let acknowledged = self.acknowledged.lock();
         acknowledged.0 == term && acknowledged.1.is_some_and(|last| entry.index <= last.index)
     }
@@ -491,7 +491,7 @@ pub struct PeerPool {
 }
 
 /// Events from the peers that the node and the engine must handle.
-pub struct PeerEvents {
+pub(crate) struct PeerEvents {
     pub refusals: mpsc::UnboundedReceiver<PeerRefusal>,
     /// Peers that answer again.
     pub returned: mpsc::UnboundedReceiver<MemberId>,
@@ -541,7 +541,7 @@ impl PeerPool {
         &self.common.upcoming_writes
     }
 
-    pub fn rtts(&self) -> &PeerRtts {
+    pub(crate) fn rtts(&self) -> &PeerRtts {
         &self.common.rtts
     }
 

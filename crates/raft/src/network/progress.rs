@@ -41,16 +41,16 @@ impl fmt::Display for SnapshotProgress {
 
 /// The slot in which a transfer publishes its progress. Clones share it.
 #[derive(Clone, Default)]
-pub struct ProgressSlot(Arc<Mutex<Option<SnapshotProgress>>>);
+pub(crate) struct ProgressSlot(Arc<Mutex<Option<SnapshotProgress>>>);
 
 impl ProgressSlot {
     /// `None` if no transfer runs.
-    pub fn get(&self) -> Option<SnapshotProgress> {
+    pub(crate) fn get(&self) -> Option<SnapshotProgress> {
         *self.0.lock()
     }
 
     /// `what` begins each line in the log.
-    pub fn begin(&self, what: String) -> Meter {
+    pub(crate) fn begin(&self, what: String) -> Meter {
         let now = Instant::now();
         *self.0.lock() = Some(SnapshotProgress::default());
         Meter { slot: self.clone(), what, bytes: 0, began: now, logged: now }
@@ -58,7 +58,7 @@ impl ProgressSlot {
 }
 
 /// Measures one transfer, until it is dropped.
-pub struct Meter {
+pub(crate) struct Meter {
     slot: ProgressSlot,
     what: String,
     bytes: u64,
@@ -68,7 +68,7 @@ pub struct Meter {
 
 impl Meter {
     /// Notes that more bytes have arrived. An `expected_bytes` of 0 is unknown.
-    pub fn add(&mut self, bytes: usize, expected_bytes: u64) {
+    pub(crate) fn add(&mut self, bytes: usize, expected_bytes: u64) {
         self.bytes += bytes as u64;
         let seconds = self.began.elapsed().max(Duration::from_millis(1)).as_secs_f64();
         let progress = SnapshotProgress {

@@ -129,7 +129,7 @@ fn known_from_vote(peer: &Peer, request: &AppendRequest) -> Option<RaftLogId> {
 /// - If the follower owes a response and sends none for one to two times [`Unanswered::response_timeout`], the stream
 ///   fails, and the next one has a new connection. That time does not run while the follower waits for its disk,
 ///   because the next stream would bring new entries and fail in the same way.
-pub fn replicate<S>(peer: Arc<Peer>, mut requests: S) -> impl Stream<Item = AppendResult> + Send
+pub(crate) fn replicate<S>(peer: Arc<Peer>, mut requests: S) -> impl Stream<Item = AppendResult> + Send
 where
     S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
 {

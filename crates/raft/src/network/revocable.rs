@@ -17,12 +17,12 @@ struct HeldStream<S> {
 }
 
 /// The connection's half: the stream itself, until it is revoked.
-pub struct Revocable<S>(Arc<Mutex<HeldStream<S>>>);
+pub(crate) struct Revocable<S>(Arc<Mutex<HeldStream<S>>>);
 
 /// The owner's half. Dropping it drops the stream at once; the connection sees the stream's end.
-pub struct Revoker<S>(Arc<Mutex<HeldStream<S>>>);
+pub(crate) struct Revoker<S>(Arc<Mutex<HeldStream<S>>>);
 
-pub fn revocable<S: Stream + Unpin>(stream: S) -> (Revocable<S>, Revoker<S>) {
+pub(crate) fn revocable<S: Stream + Unpin>(stream: S) -> (Revocable<S>, Revoker<S>) {
     let held = Arc::new(Mutex::new(HeldStream { stream: Some(stream), waiting: None }));
     (Revocable(held.clone()), Revoker(held))
 }

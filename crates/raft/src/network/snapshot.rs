@@ -41,7 +41,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The size of one message. On a slow link, a heartbeat may have to wait for one.
 const PIECE_BYTES: usize = 64 * 1024;
 /// The format of the snapshot stream's header.
-pub const SNAPSHOT_FORMAT: u32 = 1;
+pub(crate) const SNAPSHOT_FORMAT: u32 = 1;
 
 /// Whether a snapshot was incomplete, corrupt or too new, rather than a problem for the receiver's disk.
 pub(super) fn is_fault_of_sender(error: &io::Error) -> bool {
@@ -62,7 +62,7 @@ pub(super) struct Transfer {
 }
 
 impl Transfer {
-    pub fn begin(meter: Meter) -> Arc<Self> {
+    pub(crate) fn begin(meter: Meter) -> Arc<Self> {
         let due = Mutex::new(Instant::now() + SNAPSHOT_STALL_TIMEOUT);
         Arc::new(Self { due, failure: Mutex::default(), meter: Mutex::new(meter) })
     }
@@ -75,7 +75,7 @@ impl Transfer {
         *self.failure.lock() = Some(why.to_string());
     }
 
-    pub fn take_failure(&self) -> Option<String> {
+    pub(crate) fn take_failure(&self) -> Option<String> {
         self.failure.lock().take()
     }
 
@@ -165,7 +165,7 @@ async fn until_silent(peer: &Peer, connection: &Connection) {
 }
 
 /// Sends a snapshot and waits until it is installed. Returns the vote of the peer.
-pub async fn send(
+pub(crate) async fn send(
     peer: &Peer,
     vote: RaftVote,
     snapshot: RaftSnapshot,

@@ -15,10 +15,10 @@ use bellwether_http::routes::{Route, is_probe};
 use bellwether_node::config::Config;
 
 /// The names with dots under which this node is served. `None` means all.
-pub struct Hosts(Option<Vec<String>>);
+pub(crate) struct Hosts(Option<Vec<String>>);
 
 impl Hosts {
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         if config.is_opened() || config.cors_origins.iter().any(|origin| origin == "*") {
             return Self(None);
         }
@@ -28,7 +28,7 @@ impl Hosts {
     }
 
     /// Returns the name in the request, if the settings do not have it.
-    pub fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<&'a str> {
+    pub(crate) fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<&'a str> {
         let (known, authority) = (self.0.as_ref()?, authority_of(request)?);
         let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
         if authority.starts_with('[') || !host.contains('.') || host.parse::<Ipv4Addr>().is_ok() {
@@ -45,18 +45,18 @@ impl Hosts {
 }
 
 /// The host and the port that the request names.
-pub fn authority_of<B>(request: &Request<B>) -> Option<&str> {
+pub(crate) fn authority_of<B>(request: &Request<B>) -> Option<&str> {
     let sent = || request.headers().get(header::HOST)?.to_str().ok();
     request.uri().authority().map(|authority| authority.as_str()).or_else(sent)
 }
 
 /// Whether the name is `localhost` or below it. These always lead to this machine (RFC 6761, section 6.3).
-pub fn is_localhost(name: &str) -> bool {
+pub(crate) fn is_localhost(name: &str) -> bool {
     name.trim_end_matches('.').rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"))
 }
 
 /// Whether `url` has this host.
-pub fn is_host_of(url: &str, host: &str) -> bool {
+pub(crate) fn is_host_of(url: &str, host: &str) -> bool {
     name_in(url).is_some_and(|name| is_same_name(&name, host))
 }
 

@@ -23,7 +23,7 @@ use bellwether_base::error::Error;
 use bellwether_node::{Caller, Node, Session};
 
 /// All protocols of a node's port.
-pub struct Protocols {
+pub(crate) struct Protocols {
     /// Every route of both protocols.
     pub router: axum::Router,
     /// Shortcuts past the router for the most frequent requests: requests for a key over HTTP
@@ -37,7 +37,7 @@ pub struct Protocols {
 }
 
 impl Protocols {
-    pub fn new(node: &Node) -> Self {
+    pub(crate) fn new(node: &Node) -> Self {
         Self::limited_by(node, LongCalls::default())
     }
 
@@ -78,14 +78,14 @@ impl Protocols {
     }
 
     /// Attaches the client's connection to the request while authentication is on.
-    pub fn note_remote<B>(&self, request: &mut Request<B>, remote: &Arc<Remote>) {
+    pub(crate) fn note_remote<B>(&self, request: &mut Request<B>, remote: &Arc<Remote>) {
         if self.session.auth_enabled() {
             request.extensions_mut().insert(remote.clone());
         }
     }
 
     /// Returns a refusal if a web page must not make this request. The refusal has the form of the request's protocol.
-    pub fn refuse_page<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
+    pub(crate) fn refuse_page<B>(&self, request: &Request<B>) -> Option<Response<Body>> {
         let RefusedPage { origin, may_read } = self.origins.refuses(request)?;
         if self.has_member_at(|url| origins::is_origin_of(url, origin)) {
             return None;

@@ -22,26 +22,26 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// Origins whose pages may write.
 #[derive(Clone, Debug, Default)]
-pub struct Origins {
+pub(crate) struct Origins {
     allowed: Vec<String>,
 }
 
 /// A page that must not make its request.
 #[derive(Debug, PartialEq, Eq)]
-pub struct RefusedPage<'a> {
+pub(crate) struct RefusedPage<'a> {
     pub origin: &'a str,
     pub may_read: bool,
 }
 
 impl Origins {
     /// The origins of `--cors-origins`, and the URLs of the members.
-    pub fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         let own = config.advertise_url.iter().chain(&config.peers);
         let allowed = config.cors_origins.iter().chain(own);
         Self { allowed: allowed.flat_map(|url| [Some(url.clone()), by_name(url)]).flatten().collect() }
     }
 
-    pub fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<RefusedPage<'a>> {
+    pub(crate) fn refuses<'a, B>(&self, request: &'a Request<B>) -> Option<RefusedPage<'a>> {
         let origin = match request.headers().get(header::ORIGIN) {
             Some(origin) => origin.to_str().unwrap_or("null"),
             None if is_embedded(request) => "null",
@@ -73,7 +73,7 @@ impl Origins {
 }
 
 /// Whether pages at `url` have this origin.
-pub fn is_origin_of(url: &str, origin: &str) -> bool {
+pub(crate) fn is_origin_of(url: &str, origin: &str) -> bool {
     url == origin || by_name(url).as_deref() == Some(origin)
 }
 

@@ -21,7 +21,7 @@ use bellwether_node::config::{AuthToken, Certificates, Config};
 const MIN_SECRET_BYTES: usize = 16;
 
 /// Reads the files, and creates those that a node makes by itself.
-pub fn load(config: &Config) -> anyhow::Result<Security> {
+pub(crate) fn load(config: &Config) -> anyhow::Result<Security> {
     let secret = config.cluster_secret_file.as_deref().map(secret_in).transpose()?;
     make_certificate(config)?;
     let tls = Tls::load(&config.tls).map_err(anyhow::Error::msg)?;

@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use bellwether_base::env::Security;
 
 /// Listens from now on. The future handles SIGHUP while it is polled, and ends when the node must stop.
-pub fn until_stopped(security: Security) -> io::Result<impl Future<Output = ()>> {
+pub(crate) fn until_stopped(security: Security) -> io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;

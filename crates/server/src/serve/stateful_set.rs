@@ -30,7 +30,7 @@ use bellwether_node::config::{Config, Pod};
 use bellwether_node::{Node, VoterState};
 
 pub use self::restore::{RestorePlan, RestoreRecord, plan_restore};
-pub use self::stop::until_safe_to_stop;
+pub(crate) use self::stop::until_safe_to_stop;
 
 const NEEDS_API: &str = "a pod without data needs the Kubernetes API (BELLWETHER_FOLLOW_STATEFUL_SET)";
 /// A pod that stops leaves by itself within this time, so the leader waits that long.
@@ -41,7 +41,7 @@ const FAILURE_THRESHOLD: u32 = 3;
 const MAX_SIZE: u32 = 64;
 
 /// Fills in the peers before a boot, and sets aside the data of a removed member.
-pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()> {
+pub(crate) async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()> {
     let Some(pod) = &config.pod else { return Ok(()) };
     Node::set_aside_if_removed(disk)?;
     let has_member = Node::has_member(disk);
@@ -80,7 +80,7 @@ pub async fn prepare(config: &mut Config, disk: &dyn Disk) -> anyhow::Result<()>
 }
 
 /// Periodically reconciles the members with the size of the set. Never returns.
-pub async fn follow(node: Node) {
+pub(crate) async fn follow(node: Node) {
     let Some(pod) = &node.config().pod else { return std::future::pending().await };
     node.update_stateful_set(|set| {
         set.name.clone_from(&pod.set);

@@ -17,10 +17,10 @@ const EXTENSION: Duration = Duration::from_secs(30);
 
 /// Does nothing without a supervisor.
 #[derive(Clone, Default)]
-pub struct Notifier(Option<Arc<UnixDatagram>>);
+pub(crate) struct Notifier(Option<Arc<UnixDatagram>>);
 
 impl Notifier {
-    pub fn of_process() -> Self {
+    pub(crate) fn of_process() -> Self {
         let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else {
             return Self(None);
         };
@@ -34,12 +34,12 @@ impl Notifier {
     }
 
     /// Returns false if the supervisor's queue is full.
-    pub fn send(&self, state: &str) -> bool {
+    pub(crate) fn send(&self, state: &str) -> bool {
         self.0.as_ref().is_none_or(|socket| socket.send(state.as_bytes()).is_ok())
     }
 
     /// Keeps the start from timing out while a large store is read. Never returns.
-    pub async fn keep_extending<T>(&self) -> T {
+    pub(crate) async fn keep_extending<T>(&self) -> T {
         while self.0.is_some() {
             self.send(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS=reading the data", EXTENSION.as_micros()));
             tokio::time::sleep(EXTENSION_INTERVAL).await;
@@ -48,7 +48,7 @@ impl Notifier {
     }
 
     /// Shows the reason for the wait in `systemctl status`, until the node is ready. A learner counts, too.
-    pub async fn until_ready(self, node: Node) {
+    pub(crate) async fn until_ready(self, node: Node) {
         let (session, mut reported) = (node.session(Caller::Anybody), None);
         let mut progress = node.catch_up_progress();
         while self.0.is_some() {

@@ -21,7 +21,7 @@ use bellwether_api::limits::Limits;
 
 /// The timeout that closed a connection. Its strings are labels of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TimeoutReason {
+pub(crate) enum TimeoutReason {
     Silent,
     SlowHead,
     Idle,
@@ -30,7 +30,7 @@ pub enum TimeoutReason {
 }
 
 impl TimeoutReason {
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             TimeoutReason::Silent => "silent_connection",
             TimeoutReason::SlowHead => "slow_head",
@@ -41,14 +41,14 @@ impl TimeoutReason {
     }
 
     /// The end of an idle connection is routine. All other reasons count as refusals.
-    pub fn is_refusal(self) -> bool {
+    pub(crate) fn is_refusal(self) -> bool {
         self != TimeoutReason::Idle
     }
 }
 
 /// The effect of a request on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
+pub(crate) enum RequestKind {
     /// A request of a client. It has a deadline, and a stopping server waits for it.
     Request,
     /// A unary call of another member. It has a deadline, too.
@@ -78,16 +78,16 @@ struct Unread(Arc<Mutex<Option<Instant>>>);
 /// The number of client requests without a complete reply, over all connections. A draining server waits
 /// until it is zero.
 #[derive(Clone, Debug, Default)]
-pub struct InflightRequests(Arc<AtomicUsize>);
+pub(crate) struct InflightRequests(Arc<AtomicUsize>);
 
 impl InflightRequests {
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.0.load(Ordering::Acquire) == 0
     }
 }
 
 /// The state of one connection, shared by its stream, its service and its task.
-pub struct Activity {
+pub(crate) struct Activity {
     deadlines: Mutex<Deadlines>,
     busy: InflightRequests,
     /// Cancelled when no more requests may begin on this connection.
@@ -117,7 +117,7 @@ struct Deadlines {
 
 impl Activity {
     /// `draining` is cancelled when the server stops.
-    pub fn new(busy: InflightRequests, draining: &CancellationToken) -> Arc<Self> {
+    pub(crate) fn new(busy: InflightRequests, draining: &CancellationToken) -> Arc<Self> {
         Arc::new(Self {
             deadlines: Mutex::new(Deadlines::new(Instant::now())),
             busy,
@@ -127,22 +127,22 @@ impl Activity {
     }
 
     /// Notes that the client has sent something.
-    pub fn note_received(&self) {
+    pub(crate) fn note_received(&self) {
         self.deadlines.lock().note_received(Instant::now());
     }
 
     /// The time at which the client last sent something, or connected.
-    pub fn received_at(&self) -> Instant {
+    pub(crate) fn received_at(&self) -> Instant {
         self.deadlines.lock().received_at
     }
 
     /// Notes how the connection began.
-    pub fn set_kind(&self, connection_kind: ConnectionKind) {
+    pub(crate) fn set_kind(&self, connection_kind: ConnectionKind) {
         self.deadlines.lock().set_kind(connection_kind);
     }
 
     /// Notes that a request's head is complete. The request ends when the guard is dropped.
-    pub fn begin(self: &Arc<Self>, kind: RequestKind) -> Guard {
+    pub(crate) fn begin(self: &Arc<Self>, kind: RequestKind) -> Guard {
         let unread = matches!(kind, RequestKind::Transfer | RequestKind::Endless).then(Unread::default);
         let mut deadlines = self.deadlines.lock();
         // h2 returns a request as soon as its bytes have arrived, so their time is the time of the request.
@@ -156,41 +156,41 @@ impl Activity {
     }
 
     /// Begins a graceful close: the client is told that this connection ends.
-    pub fn begin_close(&self) {
+    pub(crate) fn begin_close(&self) {
         self.closing.cancel();
     }
 
     /// Returns after [`Activity::begin_close`], or when the server stops.
-    pub async fn closing(&self) {
+    pub(crate) async fn closing(&self) {
         self.closing.cancelled().await;
     }
 
     /// The number of current requests, calls and endless replies.
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         let deadlines = self.deadlines.lock();
         deadlines.open.len() + deadlines.endless.len()
     }
 
     /// Whether the connection speaks HTTP/2.
-    pub fn is_http2(&self) -> bool {
+    pub(crate) fn is_http2(&self) -> bool {
         self.deadlines.lock().is_http2()
     }
 
     /// Whether the other end is a member.
-    pub fn is_member(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         self.deadlines.lock().is_member()
     }
 
     /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
     /// (`full`), idle connections are closed earlier.
-    pub fn check(&self, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
+    pub(crate) fn check(&self, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
         self.is_peer_check_due.store(true, Ordering::Relaxed);
         self.deadlines.lock().check(Instant::now(), limits, full)
     }
 
     /// Returns true once after each [`Activity::check`]. That runs in the task of the connection, which then polls
     /// its stream, too.
-    pub fn take_peer_check(&self) -> bool {
+    pub(crate) fn take_peer_check(&self) -> bool {
         self.is_peer_check_due.load(Ordering::Relaxed)
             && self.is_peer_check_due.swap(false, Ordering::Relaxed)
     }
@@ -316,7 +316,7 @@ impl Deadlines {
 }
 
 /// One current request, call or stream.
-pub struct Guard {
+pub(crate) struct Guard {
     activity: Arc<Activity>,
     /// `None` for a member's stream.
     number: Option<u64>,
@@ -327,7 +327,7 @@ pub struct Guard {
 
 impl Guard {
     /// From now on, the request may last as long as the client reads its reply.
-    pub fn become_transfer(&mut self) {
+    pub(crate) fn become_transfer(&mut self) {
         if let (Some(number), None) = (self.number, &self.unread) {
             let unread = self.unread.insert(Unread::default()).clone();
             self.activity.deadlines.lock().become_transfer(number, unread);
@@ -335,14 +335,14 @@ impl Guard {
     }
 
     /// Notes that the client has room for more of the reply, so it has read the last part.
-    pub fn asked_for_more(&self) {
+    pub(crate) fn asked_for_more(&self) {
         if let Some(unread) = &self.unread {
             *unread.0.lock() = None;
         }
     }
 
     /// Notes that a part of the reply is on its way to the client.
-    pub fn sent(&self) {
+    pub(crate) fn sent(&self) {
         if let Some(unread) = &self.unread {
             *unread.0.lock() = Some(Instant::now());
         }

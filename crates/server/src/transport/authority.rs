@@ -31,7 +31,7 @@ const FILLER: u8 = b'-';
 
 /// Follows the first fields of each header block (RFC 7541, section 6), which may arrive in any number of pieces.
 #[derive(Default)]
-pub struct Fields {
+pub(crate) struct Fields {
     next: Next,
     /// The number of fields that have begun in this block.
     count: usize,
@@ -70,12 +70,12 @@ enum Text {
 }
 
 impl Fields {
-    pub fn begin(&mut self, is_header_block: bool) {
+    pub(crate) fn begin(&mut self, is_header_block: bool) {
         self.count = 0;
         self.next = if is_header_block { Next::Field } else { Next::Nothing };
     }
 
-    pub fn read(&mut self, mut bytes: &mut [u8]) {
+    pub(crate) fn read(&mut self, mut bytes: &mut [u8]) {
         while let [byte, ..] = *bytes {
             let mut taken = 1;
             self.next = match self.next {

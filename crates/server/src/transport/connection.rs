@@ -44,7 +44,7 @@ use bellwether_base::env::{Security, Tls};
 use bellwether_base::metrics::responses::{NO_RESPONSE, ServiceOutcome};
 
 /// A connection that was accepted.
-pub struct AcceptedConnection {
+pub(crate) struct AcceptedConnection {
     pub stream: BoxStream,
     pub address: SocketAddr,
     pub settings: ListenerSettings,
@@ -55,7 +55,7 @@ pub struct AcceptedConnection {
 }
 
 /// Serves one connection until it ends or is cut off.
-pub async fn run<A: Application>(
+pub(crate) async fn run<A: Application>(
     accepted: AcceptedConnection,
     server: Arc<Server<A>>,
     activity: Arc<Activity>,
@@ -257,7 +257,7 @@ async fn http1<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
 }
 
 /// Handles the requests of one connection.
-pub struct Requests<A> {
+pub(crate) struct Requests<A> {
     server: Arc<Server<A>>,
     activity: Arc<Activity>,
     slot: Arc<Slot>,
@@ -272,22 +272,22 @@ impl<A: Application> Requests<A> {
         under_deadlines(&self.server, &self.activity, &self.slot, speaking).await;
     }
 
-    pub fn limits(&self) -> &Limits {
+    pub(crate) fn limits(&self) -> &Limits {
         &self.server.limits
     }
 
-    pub fn activity(&self) -> &Activity {
+    pub(crate) fn activity(&self) -> &Activity {
         &self.activity
     }
 
     /// Whether the other end must answer pings. A client that only stands still would have to renew all its
     /// connections, which sets it further back, so usually TCP alone decides that it is gone.
-    pub fn must_answer_pings(&self) -> bool {
+    pub(crate) fn must_answer_pings(&self) -> bool {
         self.connection_kind == ConnectionKind::Member || self.slot.is_at_limit()
     }
 
     /// Returns when no more requests may begin.
-    pub async fn draining(&self) {
+    pub(crate) async fn draining(&self) {
         match self.server.app.client_shutdown().filter(|_| self.connection_kind != ConnectionKind::Member) {
             Some(client_shutdown) => drop(client_shutdown.run_until_cancelled(self.activity.closing()).await),
             None => self.activity.closing().await,
@@ -295,7 +295,7 @@ impl<A: Application> Requests<A> {
     }
 
     /// Passes one request to the application. Counts the request until its reply has been sent.
-    pub fn handle<B: RequestBody>(
+    pub(crate) fn handle<B: RequestBody>(
         &self,
         request: Request<B>,
     ) -> impl Future<Output = Response<TrackedBody>> + Send + 'static + use<A, B> {

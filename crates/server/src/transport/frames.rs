@@ -33,7 +33,7 @@ const PADDED_OR_PRIORITY: u8 = 0x28;
 
 /// The state of the current frame, and the count of control frames.
 #[derive(Default)]
-pub struct Frames {
+pub(crate) struct Frames {
     head: [u8; HEAD_BYTES],
     head_read: usize,
     /// Bytes of the payload that have not arrived yet.
@@ -47,7 +47,7 @@ pub struct Frames {
 
 impl Frames {
     /// Inspects bytes that have arrived, and may rewrite them. An error ends the connection.
-    pub fn read(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn read(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             if self.has_room_for_ping() {
                 self.probes.read(bytes);
@@ -70,13 +70,13 @@ impl Frames {
     }
 
     /// Counts bytes that were sent to the client. Returns true if they have made a probe due.
-    pub fn wrote(&mut self, bytes: usize) -> bool {
+    pub(crate) fn wrote(&mut self, bytes: usize) -> bool {
         self.written_since = self.written_since.saturating_add(bytes);
         self.probes.wrote(bytes)
     }
 
     /// Returns true if the probe that was held back must be the next frame that h2 reads.
-    pub fn take_due_probe(&mut self) -> bool {
+    pub(crate) fn take_due_probe(&mut self) -> bool {
         self.has_room_for_ping() && self.probes.take_due()
     }
 

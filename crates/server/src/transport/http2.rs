@@ -54,7 +54,7 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
 
 /// Serves the connection until it ends, or the client is gone, or, while the server drains, the current
 /// requests are answered.
-pub async fn serve<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
+pub(crate) async fn serve<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
     // Here and below, an error is the client's fault, and h2 has already reported it to the client.
     let Ok(mut connection) = builder(requests.limits(), requests.activity().is_member()).handshake(io).await
     else {
@@ -206,7 +206,7 @@ async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Result<(), h2::Err
 }
 
 /// The body of a request.
-pub struct Http2Body(RecvStream);
+pub(crate) struct Http2Body(RecvStream);
 
 impl HttpBody for Http2Body {
     type Data = Bytes;

@@ -18,20 +18,20 @@ use hyper::body::{Body, Bytes, Frame, SizeHint};
 use parking_lot::Mutex;
 
 /// In HTTP/1.1, draining more than this costs more than a new connection.
-pub const MAX_HTTP1_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_HTTP1_BYTES: usize = 64 * 1024;
 /// In HTTP/2, the response is at stake, also the one that says that a body is too large.
-pub const MAX_HTTP2_BYTES: usize = 2 * bellwether_api::limits::MAX_BODY_BYTES;
+pub(crate) const MAX_HTTP2_BYTES: usize = 2 * bellwether_api::limits::MAX_BODY_BYTES;
 /// The time for the rest of the body. A slower client gets a reply that ends the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request's body that returns to the connection if the handler does not read it to its end.
-pub struct DrainableBody<B: Body> {
+pub(crate) struct DrainableBody<B: Body> {
     /// `None` only while the body is being returned.
     body: Option<B>,
     back: Option<Arc<Mutex<Option<B>>>>,
 }
 
-pub struct Leftover<B> {
+pub(crate) struct Leftover<B> {
     /// Receives the unread body from the handler; `None` for a request without a body.
     back: Option<Arc<Mutex<Option<B>>>>,
     /// True if the client waits for `100 Continue` before it sends its body (RFC 9110, section 10.1.1).
@@ -39,7 +39,7 @@ pub struct Leftover<B> {
 }
 
 /// gRPC calls are left alone: their clients cope with a reset, and a stream of requests has no end to wait for.
-pub fn make_drainable<B: Body>(request: Request<B>) -> (Request<DrainableBody<B>>, Leftover<B>) {
+pub(crate) fn make_drainable<B: Body>(request: Request<B>) -> (Request<DrainableBody<B>>, Leftover<B>) {
     let is_call = request.version() == Version::HTTP_2 && is_grpc(request.headers());
     let back = (!is_call && !request.body().is_end_stream()).then(Arc::default);
     let expects_continue = back.is_some() && request.headers().contains_key(EXPECT);
@@ -47,13 +47,13 @@ pub fn make_drainable<B: Body>(request: Request<B>) -> (Request<DrainableBody<B>
     (request.map(|body| DrainableBody { body: Some(body), back }), leftover)
 }
 
-pub fn is_grpc(headers: &HeaderMap) -> bool {
+pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Leftover<B> {
     /// Reads the rest of the body when the reply is ready. Returns the body if it has not ended.
-    pub async fn drain(self, max_bytes: usize) -> Option<B> {
+    pub(crate) async fn drain(self, max_bytes: usize) -> Option<B> {
         let mut rest = self.back?.lock().take()?;
         // Boxed, because otherwise the future of every request would carry a timer.
         let has_ended = !self.expects_continue && Box::pin(discard(&mut rest, max_bytes)).await;
@@ -62,7 +62,7 @@ impl<B: Body<Data = Bytes> + Unpin> Leftover<B> {
 }
 
 /// Returns whether the body has ended within these bytes and [`DRAIN_TIMEOUT`].
-pub async fn discard(body: &mut (impl Body<Data = Bytes> + Unpin), max_bytes: usize) -> bool {
+pub(crate) async fn discard(body: &mut (impl Body<Data = Bytes> + Unpin), max_bytes: usize) -> bool {
     let reading = async {
         let mut bytes = 0;
         while bytes <= max_bytes {

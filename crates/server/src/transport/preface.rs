@@ -24,7 +24,7 @@ const NO_TLS_HERE: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: applicati
 
 /// The kind of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConnectionKind {
+pub(crate) enum ConnectionKind {
     Http1,
     Http2,
     /// Another member, which continues in HTTP/2.
@@ -32,7 +32,7 @@ pub enum ConnectionKind {
 }
 
 /// A stream that reports to the [`Activity`] when bytes arrive.
-pub struct MonitoredStream {
+pub(crate) struct MonitoredStream {
     /// Counted for the node, and for the client.
     stream: Counted<Counted<BoxStream>>,
     activity: Arc<Activity>,
@@ -43,14 +43,19 @@ pub struct MonitoredStream {
 }
 
 impl MonitoredStream {
-    pub fn new(stream: BoxStream, activity: Arc<Activity>, metrics: &Metrics, of_client: Traffic) -> Self {
+    pub(crate) fn new(
+        stream: BoxStream,
+        activity: Arc<Activity>,
+        metrics: &Metrics,
+        of_client: Traffic,
+    ) -> Self {
         let stream = Counted { stream, traffic: of_client };
         let stream = Counted { stream, traffic: metrics.counts.clients.clone() };
         Self { stream, activity, first: BytesMut::new(), frames: None }
     }
 
     /// Starts TLS if the other end does.
-    pub async fn secure(&mut self, tls: Option<&Tls>) -> io::Result<Option<TlsPeer>> {
+    pub(crate) async fn secure(&mut self, tls: Option<&Tls>) -> io::Result<Option<TlsPeer>> {
         if !self.begins_with(&[tls::FIRST_BYTE]).await? {
             return Ok(None);
         }
@@ -72,7 +77,7 @@ impl MonitoredStream {
     }
 
     /// Reads the first bytes until they show the kind of the connection, and reports it to the [`Activity`].
-    pub async fn detect_kind(&mut self, metrics: &Metrics) -> io::Result<ConnectionKind> {
+    pub(crate) async fn detect_kind(&mut self, metrics: &Metrics) -> io::Result<ConnectionKind> {
         let connection_kind = if self.begins_with(MEMBER_PREFACE).await? {
             self.first.clear();
             self.stream.traffic = metrics.peers.incoming();
@@ -111,7 +116,7 @@ impl MonitoredStream {
     }
 
     /// Moves the stream to the runtime that calls this function.
-    pub fn adopt(self) -> io::Result<Self> {
+    pub(crate) fn adopt(self) -> io::Result<Self> {
         let Counted { stream: Counted { stream, traffic: of_client }, traffic } = self.stream;
         let stream = Counted { stream: stream.adopt()?, traffic: of_client };
         Ok(Self { stream: Counted { stream, traffic }, ..self })

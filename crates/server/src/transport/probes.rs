@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The whole frame. gRPC for Go always uses this payload.
-pub const PROBE: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
+pub(crate) const PROBE: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
 /// The offset of a frame's type, and a type that no specification has. h2 skips such a frame.
 const TYPE_AT: usize = 3;
 const UNKNOWN_TYPE: u8 = 0xfe;
@@ -30,11 +30,11 @@ const ANSWER_AFTER: Duration = Duration::from_secs(1);
 
 /// The client uses the time until the acknowledgement as its RTT. It averages its first ten samples, so a late one
 /// among them would keep its window small for long. Afterwards, it forgets a late sample within two round trips.
-pub const FIRST_PROBES: usize = 10;
+pub(crate) const FIRST_PROBES: usize = 10;
 
 /// The probes of one connection.
 #[derive(Default)]
-pub struct Probes {
+pub(crate) struct Probes {
     state: State,
     answers: usize,
     answered_at: Option<Instant>,
@@ -53,7 +53,7 @@ enum State {
 
 impl Probes {
     /// Hides the frame at the start of `bytes` from h2, if it is a probe that is to be held back.
-    pub fn read(&mut self, bytes: &mut [u8]) {
+    pub(crate) fn read(&mut self, bytes: &mut [u8]) {
         if self.state != State::Answered || !bytes.starts_with(&PROBE) {
             return;
         }
@@ -66,7 +66,7 @@ impl Probes {
     }
 
     /// Counts bytes that were sent. Returns true if they have made the held probe due.
-    pub fn wrote(&mut self, bytes: usize) -> bool {
+    pub(crate) fn wrote(&mut self, bytes: usize) -> bool {
         self.written = self.written.saturating_add(bytes);
         let becomes_due = self.state == State::Held && self.deserves_answer();
         if becomes_due {
@@ -76,7 +76,7 @@ impl Probes {
     }
 
     /// Returns true if the caller must now hand a [`PROBE`] to h2.
-    pub fn take_due(&mut self) -> bool {
+    pub(crate) fn take_due(&mut self) -> bool {
         let is_due = self.state == State::Due;
         if is_due {
             self.note_answer();

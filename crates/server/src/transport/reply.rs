@@ -11,21 +11,21 @@ use bellwether_api::ReplyBody;
 use bellwether_base::clients::UsageGuard;
 
 /// A reply's body. The request counts as current until this body is dropped.
-pub struct TrackedBody {
+pub(crate) struct TrackedBody {
     body: ReplyBody,
     guard: Guard,
     _share: Option<UsageGuard>,
 }
 
 impl TrackedBody {
-    pub fn new(body: ReplyBody, mut guard: Guard) -> Self {
+    pub(crate) fn new(body: ReplyBody, mut guard: Guard) -> Self {
         if matches!(body, ReplyBody::Transfer(_)) {
             guard.become_transfer();
         }
         Self { body, guard, _share: None }
     }
 
-    pub fn holding(self, share: Option<UsageGuard>) -> Self {
+    pub(crate) fn holding(self, share: Option<UsageGuard>) -> Self {
         Self { _share: share, ..self }
     }
 }

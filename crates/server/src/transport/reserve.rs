@@ -14,11 +14,11 @@ use super::slot::Slot;
 
 /// The connections in the reserve, oldest first.
 #[derive(Default)]
-pub struct Reserve(VecDeque<(Arc<Activity>, Arc<Slot>, AbortHandle)>);
+pub(crate) struct Reserve(VecDeque<(Arc<Activity>, Arc<Slot>, AbortHandle)>);
 
 impl Reserve {
     /// Returns whether one more connection may come, with `slots` in all. This may close another connection.
-    pub fn make_room(&mut self, slots: usize) -> bool {
+    pub(crate) fn make_room(&mut self, slots: usize) -> bool {
         if self.0.len() < slots {
             return true;
         }
@@ -32,7 +32,7 @@ impl Reserve {
         true
     }
 
-    pub fn add(&mut self, activity: Arc<Activity>, slot: Arc<Slot>, task: AbortHandle) {
+    pub(crate) fn add(&mut self, activity: Arc<Activity>, slot: Arc<Slot>, task: AbortHandle) {
         self.0.push_back((activity, slot, task));
     }
 }

@@ -24,7 +24,7 @@ use bellwether_node::session::FAIR_TIMEOUT;
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 
 /// A client's request without a response yet. If it is dropped, the client has given up.
-pub struct PendingRequest {
+pub(crate) struct PendingRequest {
     /// `None` once the request is counted.
     metrics: Option<Arc<Metrics>>,
     client: IpAddr,
@@ -34,7 +34,7 @@ pub struct PendingRequest {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// The client expects a quick response.
     Work,
     /// The request may wait for as long as the client likes.
@@ -46,12 +46,17 @@ pub enum Purpose {
 }
 
 impl PendingRequest {
-    pub fn new<B>(metrics: Arc<Metrics>, client: IpAddr, request: &Request<B>, purpose: Purpose) -> Self {
+    pub(crate) fn new<B>(
+        metrics: Arc<Metrics>,
+        client: IpAddr,
+        request: &Request<B>,
+        purpose: Purpose,
+    ) -> Self {
         let has_token = Head { headers: request.headers(), remote: None }.token().is_some();
         Self { metrics: Some(metrics), client, began: Instant::now(), has_token, purpose }
     }
 
-    pub fn answer<B>(mut self, response: &Response<B>) {
+    pub(crate) fn answer<B>(mut self, response: &Response<B>) {
         let code = grpc_code(response.headers());
         let status = code.map_or(response.status(), status_of);
         let is_by_design = response.extensions().get::<ByDesign>().is_some();

@@ -45,14 +45,14 @@ const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const BEARER: HeaderValue = HeaderValue::from_static("Bearer");
 
 /// A WebSocket that a client has asked for, and the request for the application.
-pub struct Socket {
+pub(crate) struct Socket {
     upgrade: OnUpgrade,
     request: Request<()>,
 }
 
 impl Socket {
     /// Returns the socket and the reply that opens it. `None` means that this is an ordinary request.
-    pub fn open(request: &mut Request<Incoming>) -> Option<(Self, Response<()>)> {
+    pub(crate) fn open(request: &mut Request<Incoming>) -> Option<(Self, Response<()>)> {
         let has = |name: HeaderName, value: &str| {
             request
                 .headers()
@@ -85,7 +85,7 @@ impl Socket {
     }
 
     /// Serves the socket until the client closes it, or until the reply ends.
-    pub async fn serve<A: Application>(self, requests: &Requests<A>) {
+    pub(crate) async fn serve<A: Application>(self, requests: &Requests<A>) {
         let Ok(io) = self.upgrade.await else { return };
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BUFFER_BYTES)

@@ -87,7 +87,8 @@ impl ChangePage {
 }
 
 /// Calls its argument for each page, in order.
-pub type Pages = Box<dyn Fn(&mut dyn FnMut(ChangePage) -> io::Result<()>) -> io::Result<()> + Send + Sync>;
+pub(crate) type Pages =
+    Box<dyn Fn(&mut dyn FnMut(ChangePage) -> io::Result<()>) -> io::Result<()> + Send + Sync>;
 
 /// The changes and users that continue a backup.
 pub struct IncrementalChanges {

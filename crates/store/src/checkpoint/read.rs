@@ -18,13 +18,13 @@ use bellwether_base::env::workers::Workers;
 use bellwether_base::types::Revision;
 
 /// A complete and intact checkpoint, which may still not belong to the database.
-pub struct Checkpoint {
+pub(crate) struct Checkpoint {
     header: Header,
     keys: LoadedKeys,
 }
 
 /// Reads the checkpoint, or returns `None` if there is no file or an older version has written it.
-pub fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
+pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Checkpoint>> {
     let file = match disk.open(CHECKPOINT_FILE, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
@@ -85,7 +85,7 @@ impl Parts {
 impl Checkpoint {
     /// Makes the state of the database from this checkpoint and the later rows. Fails if the
     /// checkpoint does not belong to the database, or if the result does not match the database.
-    pub fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
+    pub(crate) fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
         self.check_applicable(view)?;
 
         // Remove the versions that sweeps have removed from the database since the checkpoint.

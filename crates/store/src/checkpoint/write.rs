@@ -23,7 +23,7 @@ const KEYS_PER_LOCK: usize = 500;
 const VERSIONS_PER_LOCK: usize = 5_000;
 
 /// A checkpoint that is being written.
-pub struct CheckpointWriter {
+pub(crate) struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     written: u64,
@@ -58,7 +58,7 @@ struct KeyBatch {
 
 impl CheckpointWriter {
     /// Begins a checkpoint of the rows in the view. Returns `None` if the view has no rows.
-    pub fn begin(disk: &Arc<dyn Disk>, view: &View) -> io::Result<Option<Self>> {
+    pub(crate) fn begin(disk: &Arc<dyn Disk>, view: &View) -> io::Result<Option<Self>> {
         let Some((last, last_crc)) = view.last_row()? else { return Ok(None) };
         disk.remove(NEW_CHECKPOINT_FILE)?;
         let file = disk.open(NEW_CHECKPOINT_FILE, true)?;
@@ -80,12 +80,12 @@ impl CheckpointWriter {
     }
 
     /// The versions that are written so far.
-    pub fn versions(&self) -> u64 {
+    pub(crate) fn versions(&self) -> u64 {
         self.footer.versions
     }
 
     /// Writes the next part. Returns true once the checkpoint is complete and has its final name.
-    pub fn step(&mut self, shared: &SharedStore) -> io::Result<bool> {
+    pub(crate) fn step(&mut self, shared: &SharedStore) -> io::Result<bool> {
         let mut part = Vec::new();
         while part.len() < PART_BYTES {
             let (batch, view) = {

@@ -17,15 +17,15 @@ pub(crate) struct SortedKeys {
 }
 
 impl SortedKeys {
-    pub fn last(&self) -> Option<&Key> {
+    pub(crate) fn last(&self) -> Option<&Key> {
         self.keys.last().map(|last| &last.key)
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }
 
-    pub fn push(&mut self, key: Key, history: History) {
+    pub(crate) fn push(&mut self, key: Key, history: History) {
         debug_assert!(self.last().is_none_or(|last| *last < key), "a key must not come twice");
         self.keys.push(self.histories.push(key, history));
     }
@@ -51,16 +51,16 @@ impl IndexBuilder {
     }
 
     /// The number of keys that exist now.
-    pub fn live(&self) -> u64 {
+    pub(crate) fn live(&self) -> u64 {
         self.all().filter(|history| history.latest().is_live()).count() as u64
     }
 
-    pub fn versions(&self) -> u64 {
+    pub(crate) fn versions(&self) -> u64 {
         self.all().map(History::versions).sum()
     }
 
     /// See [`KeyIndex::update`].
-    pub fn update<E>(
+    pub(crate) fn update<E>(
         &mut self,
         key: &[u8],
         make: impl FnOnce(Option<Latest>) -> Result<Latest, E>,
@@ -71,12 +71,12 @@ impl IndexBuilder {
     }
 
     /// See [`Histories::prefetch`].
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         self.histories.prefetch(keys);
     }
 
     /// Adds a version, which may be older than others of its key. Returns whether it is the newest one so far.
-    pub fn add(&mut self, key: &Key, version: Latest) -> bool {
+    pub(crate) fn add(&mut self, key: &Key, version: Latest) -> bool {
         match self.histories.slot_of(key) {
             Some(slot) => self.histories[slot].push_unsorted(version),
             None => {
@@ -89,7 +89,7 @@ impl IndexBuilder {
     }
 
     /// Visits every key of a checkpoint, and removes those for which `keep` returns false.
-    pub fn retain(self, mut keep: impl FnMut(&mut History) -> io::Result<bool>) -> io::Result<Self> {
+    pub(crate) fn retain(self, mut keep: impl FnMut(&mut History) -> io::Result<bool>) -> io::Result<Self> {
         // Slots have no gaps, so the remaining keys get new ones.
         drop(self.keys);
         let mut kept = SortedKeys::default();
@@ -102,7 +102,7 @@ impl IndexBuilder {
     }
 
     /// `revisions` are those that can be read.
-    pub fn in_order(mut self, revisions: RangeInclusive<Revision>) -> KeyIndex {
+    pub(crate) fn in_order(mut self, revisions: RangeInclusive<Revision>) -> KeyIndex {
         // The keys are usually sorted, or consist of long sorted runs. For such input, a stable
         // sort is faster than an unstable one.
         self.keys.sort();

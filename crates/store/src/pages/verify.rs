@@ -42,7 +42,7 @@ type OnLeaf<'a> = dyn FnMut(Page<'_>) -> io::Result<()> + 'a;
 type OnItem<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
 
 /// Fails with `InvalidData` if a checksum does not match, and with `UnexpectedEof` if a page is missing.
-pub fn verify_all(file: &dyn File) -> io::Result<()> {
+pub(crate) fn verify_all(file: &dyn File) -> io::Result<()> {
     let mut walk = Walk::of(file)?;
     let tables = walk.tables(None)?;
     let leaves = walk.leaves_of(&tables)?;
@@ -51,7 +51,7 @@ pub fn verify_all(file: &dyn File) -> io::Result<()> {
 
 /// Visits the wanted keys of a table with their values, in the order of the file. If `is_wanted` accepts a key, it
 /// must accept all greater ones.
-pub fn scan(
+pub(crate) fn scan(
     file: &dyn File,
     table: &str,
     is_wanted: &dyn Fn(&[u8]) -> bool,

@@ -4,7 +4,7 @@ use super::compaction::{rows_in_database, sweep_to_the_end};
 use super::*;
 use bellwether_base::env::workers::Workers;
 
-pub fn try_backup(store: &Store) -> io::Result<Vec<u8>> {
+pub(crate) fn try_backup(store: &Store) -> io::Result<Vec<u8>> {
     let mut backup = store.backup_source()?.backup(&Workers::Threads)?;
     let mut file = Vec::new();
     while let Some(part) = backup.next_chunk()? {
@@ -20,7 +20,7 @@ fn backed_up(store: &Store) -> Vec<u8> {
 
 /// A store restored from the backup. Its history begins `ahead` revisions after the end of the
 /// backup.
-pub fn restored(file: &[u8], ahead: Revision) -> Fixture {
+pub(crate) fn restored(file: &[u8], ahead: Revision) -> Fixture {
     let disk = FakeDisk::new();
     let backup = BackupFile::open(file, false).expect("whole");
     let target: Arc<dyn Disk> = Arc::new(disk.boot());

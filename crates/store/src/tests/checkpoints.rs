@@ -9,7 +9,7 @@ use crate::load::{LoadedKeys, LoadedRow};
 
 /// Checks that a store without unflushed changes has the same index as its database, row by row. Returns
 /// the number of rows that the boot had to read.
-pub fn same_as_all_rows(store: &Store) -> u64 {
+pub(crate) fn same_as_all_rows(store: &Store) -> u64 {
     let state = store.inner.shared.state.read();
     let reopened = testing::reopen(&state.view).expect("loads");
     assert_eq!(testing::compare(&state, &reopened), Ok(()));
@@ -26,7 +26,7 @@ fn write_checkpoint(fixture: &Fixture, bytes: &[u8]) {
 }
 
 /// A store with a checkpoint, and with keys that have several versions. One of the keys is deleted.
-pub async fn with_checkpoint() -> Fixture {
+pub(crate) async fn with_checkpoint() -> Fixture {
     let mut fixture = Fixture::new();
     for n in 0..40u32 {
         fixture.apply(vec![put(format!("key {}", n % 12), "value"), put(format!("once {n}"), "value")]);

@@ -3,20 +3,20 @@
 use super::*;
 
 /// Takes all steps of a sweep at once. Otherwise the timer would spread them out.
-pub async fn sweep_to_the_end(fixture: &Fixture) {
+pub(crate) async fn sweep_to_the_end(fixture: &Fixture) {
     while fixture.store.inner.shared.state.read().view.meta.needs_sweep() {
         fixture.store.flush().await.expect("flushes");
     }
 }
 
 /// Compacts the whole history, including the tombstones of the last revision, and waits for the sweep.
-pub async fn compact_everything(fixture: &mut Fixture) {
+pub(crate) async fn compact_everything(fixture: &mut Fixture) {
     fixture.apply(vec![put("clock", "tick"), compact(fixture.store.revision() + 1)]);
     fixture.flush_all().await;
     sweep_to_the_end(fixture).await;
 }
 
-pub fn rows_in_database(store: &Store) -> usize {
+pub(crate) fn rows_in_database(store: &Store) -> usize {
     store.inner.shared.state.read().view.all_rows().expect("reads").count()
 }
 

@@ -5,7 +5,7 @@ use super::*;
 use bellwether_base::types::MemberId;
 
 /// Reads a whole marked state, and returns its hash.
-pub fn hash(marked: MarkedState) -> StateHash {
+pub(crate) fn hash(marked: MarkedState) -> StateHash {
     let mut hasher = marked.hasher().expect("readable");
     loop {
         if let Some(hash) = hasher.step().expect("readable") {

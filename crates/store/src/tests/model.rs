@@ -17,7 +17,7 @@ struct StoredResponse {
 }
 
 #[derive(Clone, Default)]
-pub struct Model {
+pub(crate) struct Model {
     /// All changes in order, each with its revision.
     pub changes: Vec<(Revision, Change)>,
     pub compacted: Revision,
@@ -40,12 +40,12 @@ fn changes(store: &Store, after: Revision, limit: usize) -> Result<Vec<Change>, 
 }
 
 impl Model {
-    pub fn revision(&self) -> Revision {
+    pub(crate) fn revision(&self) -> Revision {
         self.changes.last().map_or(1, |(revision, _)| *revision)
     }
 
     /// The keys as they were at revision `at`.
-    pub fn state_at(&self, at: Revision) -> BTreeMap<Bytes, KeyValue> {
+    pub(crate) fn state_at(&self, at: Revision) -> BTreeMap<Bytes, KeyValue> {
         let mut state = BTreeMap::new();
         for (_, change) in self.changes.iter().take_while(|(revision, _)| *revision <= at) {
             match change {
@@ -56,7 +56,7 @@ impl Model {
         state
     }
 
-    pub fn apply(&mut self, command: &Command) -> Reply {
+    pub(crate) fn apply(&mut self, command: &Command) -> Reply {
         let reply = match &command.idempotency {
             Some(idempotency) => self.apply_once(idempotency, command),
             None => self.execute(command),
@@ -262,7 +262,7 @@ impl Model {
     }
 
     /// Whole revisions above `after`: as many as fit `limit`, but at least one.
-    pub fn changes_since(&self, after: Revision, limit: usize) -> Vec<Change> {
+    pub(crate) fn changes_since(&self, after: Revision, limit: usize) -> Vec<Change> {
         let mut page: Vec<Change> = Vec::new();
         let mut rest = self.changes.iter().filter(|(revision, _)| *revision > after).peekable();
         while let Some(&&(revision, _)) = rest.peek() {
@@ -279,7 +279,7 @@ impl Model {
     }
 
     /// Checks that the store gives the same results as the model for all kinds of queries.
-    pub fn check(&self, store: &Store) {
+    pub(crate) fn check(&self, store: &Store) {
         check_tombstone_bytes(store);
         let leases = store.leases_by_deadline(None, usize::MAX);
         assert_eq!(leases.len(), self.leases.len());

@@ -9,7 +9,7 @@ use crate::row::RowId;
 use bellwether_base::free_space::SNAPSHOT_SPARE_BYTES;
 
 /// Copies the flushed state of `from` to `to`, in pieces of an unusual size.
-pub async fn copy(from: &Store, to: &Store) {
+pub(crate) async fn copy(from: &Store, to: &Store) {
     let bytes = dump(from);
     let mut writer = to.receive().expect("receives");
     for piece in bytes.chunks(1_000) {
@@ -22,7 +22,7 @@ pub async fn copy(from: &Store, to: &Store) {
     assert_eq!(to.durable(), from.durable());
 }
 
-pub fn try_dump(store: &Store) -> io::Result<Vec<u8>> {
+pub(crate) fn try_dump(store: &Store) -> io::Result<Vec<u8>> {
     let mut image = store.image()?;
     assert_eq!(*image.applied(), store.durable());
     let mut bytes = Vec::new();
@@ -32,18 +32,22 @@ pub fn try_dump(store: &Store) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-pub fn dump(store: &Store) -> Vec<u8> {
+pub(crate) fn dump(store: &Store) -> Vec<u8> {
     try_dump(store).expect("reads")
 }
 
-pub fn offer(store: &Store, bytes: &[u8]) -> io::Result<ReceivedSnapshot> {
+pub(crate) fn offer(store: &Store, bytes: &[u8]) -> io::Result<ReceivedSnapshot> {
     let mut writer = store.receive()?;
     writer.write(bytes)?;
     writer.finish()
 }
 
 /// Lets `edit` change the frames of a stream, and gives them valid checksums again.
-pub fn edit_frames(stream: Stream, bytes: &[u8], edit: impl FnOnce(&mut Vec<(Kind, Vec<u8>)>)) -> Vec<u8> {
+pub(crate) fn edit_frames(
+    stream: Stream,
+    bytes: &[u8],
+    edit: impl FnOnce(&mut Vec<(Kind, Vec<u8>)>),
+) -> Vec<u8> {
     let file = FakeDisk::new().boot().open("stream", true).expect("opens");
     file.write_at(0, bytes).expect("writes");
     let mut edited = BytesMut::from(&stream.magic[..]);

@@ -151,7 +151,7 @@ impl Store {
 
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
-    pub fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
+    pub(crate) fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
         match self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))? {
             Some(permissions) => {
                 self.require_all(permissions, command).map_err(|_| Unauthorized::PermissionDenied)
@@ -161,7 +161,7 @@ impl StoreState {
     }
 
     /// The first permission that the command's caller lacks, as [`Access::describe`] names it.
-    pub fn missing_permission(&self, command: &Command) -> Option<MissingPermission> {
+    pub(crate) fn missing_permission(&self, command: &Command) -> Option<MissingPermission> {
         let permissions =
             self.applied.users.permissions_of(Principal::from(command.caller.as_ref())).ok()??;
         self.require_all(permissions, command).err()

@@ -24,7 +24,7 @@ use bellwether_base::proto::log::{
 };
 
 pub use authorize::{Access, Principal};
-pub use permissions::{UserPermissions, sorted_permissions};
+pub(crate) use permissions::{UserPermissions, sorted_permissions};
 
 /// The name of the root user and of the root role. A user with this role has all permissions.
 pub const ROOT: &str = "root";

@@ -11,7 +11,7 @@ use bellwether_base::proto::log::{Permission, Role, User};
 
 /// The permissions of all roles of a user, combined. Clones share the spans.
 #[derive(Clone)]
-pub struct UserPermissions {
+pub(crate) struct UserPermissions {
     /// True if the user has all permissions, regardless of `read` and `write`.
     pub is_root: bool,
     /// Logins from before this revision of the users are invalid.
@@ -22,7 +22,7 @@ pub struct UserPermissions {
 
 impl UserPermissions {
     /// `roles` are all roles, in the order of their names.
-    pub fn of(user: &User, roles: &[Role]) -> Self {
+    pub(crate) fn of(user: &User, roles: &[Role]) -> Self {
         let own = user.roles.iter().filter_map(|name| roles.get(role_position(roles, name).ok()?));
         let granted: Vec<_> = own.flat_map(|role| &role.permissions).collect();
         let spans = |other: Kind| {
@@ -38,7 +38,7 @@ fn range(permission: &Permission) -> KeyRange {
 }
 
 /// Brings permissions from etcd into the order that a grant relies on: by their ranges, and each range once.
-pub fn sorted_permissions(mut permissions: Vec<Permission>) -> Vec<Permission> {
+pub(crate) fn sorted_permissions(mut permissions: Vec<Permission>) -> Vec<Permission> {
     permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
     permissions.dedup_by(|later, kept| {
         let is_same_range = (&later.key, &later.range_end) == (&kept.key, &kept.range_end);
@@ -52,7 +52,7 @@ pub fn sorted_permissions(mut permissions: Vec<Permission>) -> Vec<Permission> {
 }
 
 /// Whether a permission covers any keys.
-pub fn is_range(permission: &Permission) -> bool {
+pub(crate) fn is_range(permission: &Permission) -> bool {
     !permission.key.is_empty() && range(permission).has_keys()
 }
 
@@ -77,7 +77,7 @@ impl Span {
 
 /// Spans in order, with a gap between any two.
 #[derive(Debug, Default, PartialEq)]
-pub struct Spans(Vec<Span>);
+pub(crate) struct Spans(Vec<Span>);
 
 impl Spans {
     fn of(spans: impl Iterator<Item = Span>) -> Self {
@@ -103,13 +103,13 @@ impl Spans {
         self.0.get(self.0.partition_point(|span| span.start <= key).checked_sub(1)?)
     }
 
-    pub fn contain(&self, key: &[u8]) -> bool {
+    pub(crate) fn contain(&self, key: &[u8]) -> bool {
         self.around(key).is_some_and(|span| span.end.as_ref().is_none_or(|end| key < *end))
     }
 
     /// Whether the spans contain all keys of a sorted set, of which `first_from` returns the first key that is not
     /// below its argument. It looks at one key of each span, so a large set costs no more than a small one.
-    pub fn contain_all<'a>(&self, first_from: impl Fn(&[u8]) -> Option<&'a Bytes>) -> bool {
+    pub(crate) fn contain_all<'a>(&self, first_from: impl Fn(&[u8]) -> Option<&'a Bytes>) -> bool {
         let mut next = first_from(&[]);
         while let Some(key) = next {
             if !self.contain(key) {
@@ -122,7 +122,7 @@ impl Spans {
 
     /// Whether the range lies within a single span. An empty range is covered if its start is, as
     /// in etcd.
-    pub fn cover(&self, range: &KeyRange) -> bool {
+    pub(crate) fn cover(&self, range: &KeyRange) -> bool {
         if let KeyRange::One(key) = range {
             return self.contain(key);
         }

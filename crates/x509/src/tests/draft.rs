@@ -4,28 +4,28 @@ use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 // The last numbers of the extensions 2.5.29.*.
-pub const KEY_USAGE: u8 = 15;
-pub const ALTERNATIVE_NAMES: u8 = 17;
-pub const BASIC_CONSTRAINTS: u8 = 19;
-pub const NAME_CONSTRAINTS: u8 = 30;
-pub const POLICIES: u8 = 32;
-pub const POLICY_MAPPINGS: u8 = 33;
-pub const POLICY_CONSTRAINTS: u8 = 36;
-pub const PURPOSES: u8 = 37;
-pub const UNKNOWN: u8 = 99;
+pub(crate) const KEY_USAGE: u8 = 15;
+pub(crate) const ALTERNATIVE_NAMES: u8 = 17;
+pub(crate) const BASIC_CONSTRAINTS: u8 = 19;
+pub(crate) const NAME_CONSTRAINTS: u8 = 30;
+pub(crate) const POLICIES: u8 = 32;
+pub(crate) const POLICY_MAPPINGS: u8 = 33;
+pub(crate) const POLICY_CONSTRAINTS: u8 = 36;
+pub(crate) const PURPOSES: u8 = 37;
+pub(crate) const UNKNOWN: u8 = 99;
 
 // The kinds of alternative names.
-pub const EMAIL: u8 = 0x81;
-pub const HOST: u8 = 0x82;
-pub const URI: u8 = 0x86;
-pub const ADDRESS: u8 = 0x87;
-pub const REGISTERED_ID: u8 = 0x88;
+pub(crate) const EMAIL: u8 = 0x81;
+pub(crate) const HOST: u8 = 0x82;
+pub(crate) const URI: u8 = 0x86;
+pub(crate) const ADDRESS: u8 = 0x87;
+pub(crate) const REGISTERED_ID: u8 = 0x88;
 
-pub const UTF8: u8 = 12;
+pub(crate) const UTF8: u8 = 12;
 const ED25519: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70";
 const TRUE: &[u8] = b"\x01\x01\xff";
 
-pub fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+pub(crate) fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     let length = match u16::try_from(content.len()).expect("a short field").to_be_bytes() {
         [0, low @ ..0x80] => vec![low],
         [0, low] => vec![0x81, low],
@@ -34,43 +34,43 @@ pub fn der(tag: u8, content: &[u8]) -> Vec<u8> {
     [&[tag], &length[..], content].concat()
 }
 
-pub fn sequence(parts: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn sequence(parts: &[&[u8]]) -> Vec<u8> {
     der(0x30, &parts.concat())
 }
 
 /// A name that consists of these common names, each with the tag of its encoding.
-pub fn name(parts: &[(u8, &[u8])]) -> Vec<u8> {
+pub(crate) fn name(parts: &[(u8, &[u8])]) -> Vec<u8> {
     let part = |(tag, text): &(u8, &[u8])| der(0x31, &sequence(&[&der(6, &[0x55, 4, 3]), &der(*tag, text)]));
     der(0x30, &Vec::from_iter(parts.iter().flat_map(part)))
 }
 
-pub fn one_name(kind: u8, text: &[u8]) -> Vec<u8> {
+pub(crate) fn one_name(kind: u8, text: &[u8]) -> Vec<u8> {
     sequence(&[&der(kind, text)])
 }
 
-pub fn permitted(kind: u8, text: &[u8]) -> Vec<u8> {
+pub(crate) fn permitted(kind: u8, text: &[u8]) -> Vec<u8> {
     sequence(&[&der(0xa0, &one_name(kind, text))])
 }
 
-pub fn path_length(most: u8) -> Vec<u8> {
+pub(crate) fn path_length(most: u8) -> Vec<u8> {
     sequence(&[TRUE, &der(2, &[most])])
 }
 
 /// 1 is the purpose of a server, and 2 that of a client.
-pub fn purpose(number: u8) -> Vec<u8> {
+pub(crate) fn purpose(number: u8) -> Vec<u8> {
     sequence(&[&der(6, &[0x2b, 6, 1, 5, 5, 7, 3, number])])
 }
 
-pub fn policies(ids: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn policies(ids: &[&[u8]]) -> Vec<u8> {
     der(0x30, &Vec::from_iter(ids.iter().flat_map(|id| sequence(&[&der(6, id)]))))
 }
 
 /// Requires a policy from so many certificates further down.
-pub fn policy_after(certificates: u8) -> Vec<u8> {
+pub(crate) fn policy_after(certificates: u8) -> Vec<u8> {
     one_name(0x80, &[certificates])
 }
 
-pub fn extension(id: &[u8], is_critical: bool, value: &[u8]) -> Vec<u8> {
+pub(crate) fn extension(id: &[u8], is_critical: bool, value: &[u8]) -> Vec<u8> {
     sequence(&[&der(6, id), if is_critical { TRUE } else { &[] }, &der(4, value)])
 }
 
@@ -78,7 +78,7 @@ fn key_pair(key: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[key; 32]).expect("a seed")
 }
 
-pub fn private_key(key: u8) -> PrivateKeyDer<'static> {
+pub(crate) fn private_key(key: u8) -> PrivateKeyDer<'static> {
     PrivatePkcs8KeyDer::from(sequence(&[&der(2, &[0]), ED25519, &der(4, &der(4, &[key; 32]))])).into()
 }
 
@@ -95,7 +95,7 @@ fn new_year(year: u8) -> Vec<u8> {
 }
 
 #[derive(Clone)]
-pub struct Draft {
+pub(crate) struct Draft {
     pub version: u8,
     pub serial: Vec<u8>,
     pub subject: Vec<u8>,
@@ -110,32 +110,32 @@ pub struct Draft {
 
 impl Draft {
     /// Signed by itself, and without extensions.
-    pub fn new(common_name: &str, key: u8) -> Self {
+    pub(crate) fn new(common_name: &str, key: u8) -> Self {
         let subject = name(&[(UTF8, common_name.as_bytes())]);
         let (issuer, extensions) = (subject.clone(), Vec::new());
         Self { version: 3, serial: vec![key], subject, issuer, years: [20, 40], key, signer: key, extensions }
     }
 
-    pub fn below(self, issuer: &Self) -> Self {
+    pub(crate) fn below(self, issuer: &Self) -> Self {
         Self { issuer: issuer.subject.clone(), signer: issuer.key, ..self }
     }
 
-    pub fn into_ca(self) -> Self {
+    pub(crate) fn into_ca(self) -> Self {
         self.with(BASIC_CONSTRAINTS, &sequence(&[TRUE]))
     }
 
-    pub fn with(mut self, id: u8, value: &[u8]) -> Self {
+    pub(crate) fn with(mut self, id: u8, value: &[u8]) -> Self {
         self.extensions.push(extension(&[0x55, 0x1d, id], false, value));
         self
     }
 
-    pub fn with_critical(mut self, id: u8, value: &[u8]) -> Self {
+    pub(crate) fn with_critical(mut self, id: u8, value: &[u8]) -> Self {
         self.extensions.push(extension(&[0x55, 0x1d, id], true, value));
         self
     }
 
     /// The bytes that the signature covers.
-    pub fn content(&self) -> Vec<u8> {
+    pub(crate) fn content(&self) -> Vec<u8> {
         let version = (self.version != 1).then(|| der(0xa0, &der(2, &[self.version.wrapping_sub(1)])));
         let extensions =
             (!self.extensions.is_empty()).then(|| der(0xa3, &der(0x30, &self.extensions.concat())));
@@ -151,12 +151,12 @@ impl Draft {
         ])
     }
 
-    pub fn der(&self) -> CertificateDer<'static> {
+    pub(crate) fn der(&self) -> CertificateDer<'static> {
         signed(&self.content(), self.signer).into()
     }
 
     /// A list in which its issuer revokes it.
-    pub fn revocation(&self) -> CertificateRevocationListDer<'static> {
+    pub(crate) fn revocation(&self) -> CertificateRevocationListDer<'static> {
         let entries = sequence(&[&sequence(&[&der(2, &self.serial), &new_year(21)])]);
         let number = der(0xa0, &sequence(&[&extension(&[0x55, 0x1d, 20], false, &der(2, &[1]))]));
         let times = self.years.map(new_year).concat();

@@ -18,7 +18,11 @@ const MIN_PART_BYTES: usize = PART_BYTES / 32;
 /// The shortest timeout of a step. It outlasts an election, and the nodes need some seconds to free space.
 const MIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub async fn delete(client: &Client, range: &KeyRange, options: &WriteOptions) -> Result<Deleted, Failure> {
+pub(crate) async fn delete(
+    client: &Client,
+    range: &KeyRange,
+    options: &WriteOptions,
+) -> Result<Deleted, Failure> {
     let mut done = Deleted { deleted: 0, revision: None, is_replay: false };
     let options = WriteOptions { timeout: options.timeout.max(MIN_TIMEOUT), ..options.clone() };
     let ended = delete_parts(client, range, &options, &mut done).await;

@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(2);
 /// at its own address, because it may be on the other side of a partition.
 ///
 /// `are_named` is false for the default ports, which are only a guess and may have no listener.
-pub async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure> {
+pub(crate) async fn collect(client: &Client, are_named: bool) -> Result<Survey, Failure> {
     let (mut survey, mut failures) = (Survey::default(), Vec::new());
     let mut members = Vec::new();
     let (responses, statuses) = tokio::join!(query_endpoints(client), client.status());

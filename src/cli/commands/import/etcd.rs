@@ -50,7 +50,7 @@ fn rows_after(page: &RangeResponse) -> i64 {
     (PAGE_BYTES * page.kvs.len() as i64 / (page.encoded_len() as i64).max(1)).clamp(1, MAX_ROWS)
 }
 
-pub struct Mirror {
+pub(crate) struct Mirror {
     from: Cluster,
     to: Cluster,
     /// The first key, and the key after the last one.
@@ -61,7 +61,12 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    pub async fn new(from: &Access, to: &Access, prefix: &str, deletes: bool) -> Result<Self, Failure> {
+    pub(crate) async fn new(
+        from: &Access,
+        to: &Access,
+        prefix: &str,
+        deletes: bool,
+    ) -> Result<Self, Failure> {
         let everything = || Bytes::from_static(&[0]);
         let end = KeyRange::end_of_prefix(prefix.as_bytes()).unwrap_or_else(everything);
         let first = if prefix.is_empty() { everything() } else { prefix.to_owned().into() };
@@ -71,7 +76,7 @@ impl Mirror {
     }
 
     /// Copies all keys, and then follows the changes until a signal, or only until the copy has everything.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         signals: &mut Signals,
         until_caught_up: bool,

@@ -18,14 +18,14 @@ use crate::cli::Failure;
 use crate::cli::connect::ranges::{PAGE_ROWS, unless_denied};
 use crate::cli::ui::output;
 
-pub struct Existing<'a> {
+pub(crate) struct Existing<'a> {
     pub client: &'a Client,
     pub prefix: &'a str,
 }
 
 impl Existing<'_> {
     /// The names of the file's objects that are the value of one key.
-    pub async fn values_among(&self, objects: &[String]) -> Result<BTreeSet<String>, Failure> {
+    pub(crate) async fn values_among(&self, objects: &[String]) -> Result<BTreeSet<String>, Failure> {
         let keys = objects.iter().map(|name| format!("{}{name}", self.prefix));
         let keys: Vec<String> = keys.filter(|key| (1..=MAX_KEY_BYTES).contains(&key.len())).collect();
 
@@ -84,7 +84,10 @@ impl Existing<'_> {
     }
 
     /// Gives the variables of a `.env` file the names of their keys. Returns the variable of each key with another name.
-    pub async fn rename_variables(&self, entries: &mut [Entry]) -> Result<BTreeMap<String, String>, Failure> {
+    pub(crate) async fn rename_variables(
+        &self,
+        entries: &mut [Entry],
+    ) -> Result<BTreeMap<String, String>, Failure> {
         let mut names: BTreeMap<_, _> = entries.iter().map(|entry| (entry.key.clone(), Vec::new())).collect();
         let mut pages = self.keys_below(self.prefix, PAGE_ROWS);
         while let Some(page) = unless_denied(pages.next().await)?.flatten() {

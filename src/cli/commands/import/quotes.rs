@@ -9,7 +9,7 @@ use bellwether_formats::is_json_string;
 use crate::cli::ui::output;
 
 #[derive(Default)]
-pub struct AddedQuotes {
+pub(crate) struct AddedQuotes {
     /// The keys that get a JSON string although they had none, and the first of them.
     count: u64,
     first: Option<String>,
@@ -19,7 +19,7 @@ pub struct AddedQuotes {
 }
 
 impl AddedQuotes {
-    pub fn add(&mut self, key: &str, before: Option<&Value>, after: &Value) {
+    pub(crate) fn add(&mut self, key: &str, before: Option<&Value>, after: &Value) {
         self.is_suspicious |= matches!(before, Some(Value::Bytes(_)));
         if is_json_string(after) && !before.is_some_and(is_json_string) {
             self.count += 1;
@@ -28,7 +28,7 @@ impl AddedQuotes {
         }
     }
 
-    pub fn note_dropped(&mut self, key: &str) {
+    pub(crate) fn note_dropped(&mut self, key: &str) {
         if !std::mem::replace(&mut self.has_dropped, true) {
             output::note(format_args!(
                 "note: a value that only gains quotes stays as it is, because it may be plain text, such as that of \
@@ -37,7 +37,7 @@ impl AddedQuotes {
         }
     }
 
-    pub fn note(&self) {
+    pub(crate) fn note(&self) {
         if let Some(first) = self.first.as_ref().filter(|_| self.is_suspicious) {
             output::note(format_args!(
                 "note: a JSON string, with quotes, goes into {}, such as {first:?}. If your application expects plain \

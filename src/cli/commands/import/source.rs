@@ -18,7 +18,7 @@ use bellwether_base::text::{self, is_utf16};
 use bellwether_client::Client;
 use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
 
-pub struct Source {
+pub(crate) struct Source {
     /// The name of the file in errors.
     name: String,
     prefix: String,
@@ -36,7 +36,7 @@ enum Content {
 
 impl Source {
     /// `prefix` comes before the names in the file.
-    pub fn open(
+    pub(crate) fn open(
         path: &Path,
         chosen: Option<FileFormat>,
         objects: Objects,
@@ -78,12 +78,12 @@ impl Source {
         Ok(Self { name, prefix: prefix.to_owned(), content, document, variables: BTreeMap::new() })
     }
 
-    pub fn inexact_format(&self) -> Option<FileFormat> {
+    pub(crate) fn inexact_format(&self) -> Option<FileFormat> {
         self.document.as_ref().map(|document| document.format)
     }
 
     /// Lets the names in the file stand for the keys that the cluster has.
-    pub async fn match_existing(&mut self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn match_existing(&mut self, client: &Client) -> Result<(), Failure> {
         let (Some(document), Content::Entries(entries)) = (&self.document, &mut self.content) else {
             return Ok(());
         };
@@ -105,7 +105,7 @@ impl Source {
     }
 
     /// All keys of the file, each with the prefix.
-    pub fn entries(&self) -> Result<Box<dyn Iterator<Item = Result<Entry, Failure>> + '_>, Failure> {
+    pub(crate) fn entries(&self) -> Result<Box<dyn Iterator<Item = Result<Entry, Failure>> + '_>, Failure> {
         let checked = move |entry: Result<Entry, String>| {
             entry.and_then(|entry| self.check(entry)).map_err(|why| self.refuse(&why))
         };
@@ -120,7 +120,7 @@ impl Source {
     }
 
     /// Reads the whole file once.
-    pub fn names(&self) -> Result<Names, Failure> {
+    pub(crate) fn names(&self) -> Result<Names, Failure> {
         let mut names = Names(BTreeSet::new());
         for entry in self.entries()? {
             let entry = entry?;
@@ -252,14 +252,14 @@ fn as_utf8(mut file: File) -> io::Result<File> {
 
 /// The keys of a file. A long file has many, so each is only a hash. Of ten million files with a million keys,
 /// less than one has two keys with the same hash.
-pub struct Names(BTreeSet<u64>);
+pub(crate) struct Names(BTreeSet<u64>);
 
 impl Names {
-    pub fn contains(&self, key: &str) -> bool {
+    pub(crate) fn contains(&self, key: &str) -> bool {
         self.0.contains(&hash(key))
     }
 
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 }

@@ -19,7 +19,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The writes of an import. Its batches run concurrently, on one thread.
 #[derive(Default)]
-pub struct UndoRecord {
+pub(crate) struct UndoRecord {
     revisions: RefCell<BTreeSet<u64>>,
     /// The innermost folder that has all keys that were sent, because a user may lack the permission for a wider one.
     folder: RefCell<Option<String>>,
@@ -29,7 +29,7 @@ pub struct UndoRecord {
 
 impl UndoRecord {
     /// Call this before a transaction is sent.
-    pub fn begin<'k>(&self, keys: impl Iterator<Item = &'k str>) {
+    pub(crate) fn begin<'k>(&self, keys: impl Iterator<Item = &'k str>) {
         self.in_doubt.set(self.in_doubt.get() + 1);
 
         let mut folder = self.folder.borrow_mut();
@@ -44,17 +44,17 @@ impl UndoRecord {
     }
 
     /// Call this when its outcome is known. `None` if it has written nothing.
-    pub fn end(&self, revision: Option<u64>) {
+    pub(crate) fn end(&self, revision: Option<u64>) {
         self.in_doubt.set(self.in_doubt.get() - 1);
         self.revisions.borrow_mut().extend(revision);
     }
 
-    pub fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         self.in_doubt.get() > 0
     }
 
     /// `into` is the prefix that the user has named, or empty.
-    pub async fn note(self, client: &Client, into: &str) {
+    pub(crate) async fn note(self, client: &Client, into: &str) {
         let is_in_doubt = self.is_in_doubt();
         let Some(folder) = self.folder.into_inner() else { return };
         let prefix = if into.is_empty() { &folder } else { into };

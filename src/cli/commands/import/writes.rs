@@ -27,7 +27,7 @@ const RETRIES: u32 = 3;
 const MAX_DEPTH: usize = 64;
 
 /// The current and the desired state of a key.
-pub struct Change {
+pub(crate) struct Change {
     pub key: String,
     pub before: Option<KeyValue>,
     /// `None` removes the key.
@@ -69,7 +69,7 @@ impl Change {
 
 /// The numbers of keys by what happened to them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub(crate) struct Tally {
     pub added: u64,
     pub changed: u64,
     pub removed: u64,
@@ -84,7 +84,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn add(&mut self, other: Tally) {
+    pub(crate) fn add(&mut self, other: Tally) {
         self.added += other.added;
         self.changed += other.changed;
         self.removed += other.removed;
@@ -95,7 +95,7 @@ impl Tally {
         self.spared += other.spared;
     }
 
-    pub fn to_json(self) -> serde_json::Value {
+    pub(crate) fn to_json(self) -> serde_json::Value {
         let Self { added, changed, removed, unchanged, conflicts, .. } = self;
         json!({"added": added, "changed": changed, "removed": removed, "unchanged": unchanged, "conflicts": conflicts})
     }
@@ -149,7 +149,7 @@ fn lost_fields(before: &[u8], after: &[u8], depth: usize) -> Vec<String> {
     lost
 }
 
-pub struct Writes<'a> {
+pub(crate) struct Writes<'a> {
     pub client: &'a Client,
     pub options: WriteOptions,
     /// Keys with a newer revision are conflicts.
@@ -168,7 +168,7 @@ pub struct Writes<'a> {
 
 impl Writes<'_> {
     /// Writes the keys of a file.
-    pub async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
+    pub(crate) async fn put(&self, mut entries: Vec<Entry>) -> Result<Tally, Failure> {
         let count = entries.len() as u64;
         for entry in entries
             .extract_if(.., |it| !self.includes_leased && (it.is_leased || looks_like_queue_entry(&it.key)))
@@ -223,7 +223,7 @@ impl Writes<'_> {
     }
 
     /// Applies changes, or only shows them in a dry run.
-    pub async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
+    pub(crate) async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
         let (mut tally, mut rest) = (Tally::default(), Vec::new());
         for change in changes {
             if change.after.is_some() && change.is_applied(change.before.as_ref()) {
@@ -243,7 +243,7 @@ impl Writes<'_> {
         Ok(tally)
     }
 
-    pub fn require_running(&self) -> Result<(), Failure> {
+    pub(crate) fn require_running(&self) -> Result<(), Failure> {
         if self.is_stopping.get() { Err(Failure::error("the import was stopped")) } else { Ok(()) }
     }
 

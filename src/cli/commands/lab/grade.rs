@@ -31,7 +31,7 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
-pub struct Grade {
+pub(crate) struct Grade {
     /// The level that the node must pass [default: basic]
     #[arg(long, value_enum)]
     level: Option<Level>,
@@ -89,7 +89,7 @@ enum Format {
 }
 
 impl Grade {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let assignment = self.assignment()?;
         let seed =
             self.seed.unwrap_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros().into());

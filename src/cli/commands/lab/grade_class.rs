@@ -32,7 +32,7 @@ Example:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
-pub struct GradeClass {
+pub(crate) struct GradeClass {
     /// The folder that has a directory for each submission
     #[arg(value_name = "DIR")]
     folder: PathBuf,
@@ -55,7 +55,7 @@ pub struct GradeClass {
 }
 
 impl GradeClass {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let assignment = program::read(&self.assignment)?;
         if assignment.command.is_empty() {
             return Err(Failure::usage(format!("{}: it has no command", self.assignment.display())));

@@ -8,7 +8,7 @@ use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 
 #[derive(Debug, clap::Args)]
-pub struct New {
+pub(crate) struct New {
     /// The directory to write into. No file is replaced
     #[arg(value_name = "DIR")]
     directory: PathBuf,
@@ -19,7 +19,7 @@ pub struct New {
 }
 
 impl New {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         starter::write(&self.directory, self.language)
             .map_err(cannot("write a starter into", &self.directory))?;
         output::line(format_args!(

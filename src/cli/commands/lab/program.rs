@@ -16,7 +16,7 @@ use crate::cli::{Failure, cannot};
 const MAX_ASSIGNMENT_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, clap::Args)]
-pub struct ProgramArgs {
+pub(crate) struct ProgramArgs {
     /// The chapters whose variables and routes your node has [default: store]
     #[arg(long, value_enum, value_name = "API")]
     api: Option<Api>,
@@ -33,7 +33,7 @@ pub struct ProgramArgs {
 
 impl ProgramArgs {
     /// The assignment, with the command and the API of the flags.
-    pub fn assignment(&self) -> Result<Assignment, Failure> {
+    pub(crate) fn assignment(&self) -> Result<Assignment, Failure> {
         // A script that names its command must not depend on a file that a student has put into the directory.
         let usual = Some(Path::new(FILE_NAME)).filter(|path| self.command.is_empty() && path.exists());
         let mut assignment = self.assignment.as_deref().or(usual).map(read).transpose()?.unwrap_or_default();
@@ -52,7 +52,7 @@ impl ProgramArgs {
     }
 }
 
-pub fn read(path: &Path) -> Result<Assignment, Failure> {
+pub(crate) fn read(path: &Path) -> Result<Assignment, Failure> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_ASSIGNMENT_BYTES + 1).read_to_end(&mut bytes));
     let is_too_long = read.map_err(cannot("read", path))? as u64 > MAX_ASSIGNMENT_BYTES;
@@ -61,12 +61,12 @@ pub fn read(path: &Path) -> Result<Assignment, Failure> {
     parsed.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
 }
 
-pub fn timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     assignment::checked_timeout(endpoints::duration(text)?)
 }
 
 /// Prints a finding between two empty lines. It contains the student's text.
-pub fn print_finding(finding: &Finding) -> Result<(), Failure> {
+pub(crate) fn print_finding(finding: &Finding) -> Result<(), Failure> {
     format!("\n{finding}\n\n")
         .lines()
         .try_for_each(|line| output::line(output::cell(&line.replace('\t', "    "))))

@@ -22,7 +22,7 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
-pub struct Up {
+pub(crate) struct Up {
     /// The port of the first node. The other nodes and the page use the three ports after it
     #[arg(long, value_name = "PORT", default_value_t = 4001)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - NODES - 1)))]
@@ -33,7 +33,7 @@ pub struct Up {
 }
 
 impl Up {
-    pub fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), Failure> {
         let assignment = self.program.assignment()?;
         let (build, program) = (assignment.rules.build.as_deref(), assignment.program());
         let announce = || {

@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const ATTEMPTS: u32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct BackupRevert {
+pub(crate) struct BackupRevert {
     client: Client,
     prefix: String,
     old: Keys,
@@ -54,7 +54,7 @@ struct Change {
 }
 
 impl BackupRevert {
-    pub fn new(client: Client, prefix: &str, old: Keys, since: Option<u64>) -> Self {
+    pub(crate) fn new(client: Client, prefix: &str, old: Keys, since: Option<u64>) -> Self {
         let (prefix, present, leases) = (prefix.to_owned(), VecDeque::new(), BTreeMap::new());
         Self {
             client,

@@ -4,7 +4,7 @@ use bellwether_client::{Client, Error, KeyRange, KeyValue, LeaseId, ReadOptions}
 use bellwether_node::session::{TTL_VERSIONS, is_implicit_lease};
 
 /// The key at this revision, without its value. `None` also if that revision is compacted.
-pub async fn key_at(client: &Client, key: &str, revision: u64) -> Result<Option<KeyValue>, Error> {
+pub(crate) async fn key_at(client: &Client, key: &str, revision: u64) -> Result<Option<KeyValue>, Error> {
     let options =
         ReadOptions { revision: Some(revision), min_revision: Some(revision), ..ReadOptions::default() };
     match client.pages(&KeyRange::key(key), &options).keys_only().next().await {
@@ -15,7 +15,7 @@ pub async fn key_at(client: &Client, key: &str, revision: u64) -> Result<Option<
 
 /// The lease of a time to live ends when its key is written with a newer one. Returns the last of those, if it lives.
 /// `present` is the key at the revision `since`.
-pub async fn newer_ttl(
+pub(crate) async fn newer_ttl(
     client: &Client,
     old: &KeyValue,
     present: Option<&KeyValue>,
@@ -43,7 +43,7 @@ pub async fn newer_ttl(
 }
 
 /// The lease of the old value, or its successor. `None` if the value had none, or if it has ended.
-pub async fn living(client: &Client, old: &KeyValue) -> Result<Option<LeaseId>, Error> {
+pub(crate) async fn living(client: &Client, old: &KeyValue) -> Result<Option<LeaseId>, Error> {
     let Some(lease) = old.lease else { return Ok(None) };
     if client.lease(lease).await?.is_some() {
         Ok(Some(lease))

@@ -13,7 +13,7 @@ use crate::cli::ui::output;
 
 /// Undoes each range by itself, the oldest first. That would be wrong for a key that two of them have changed: undoing
 /// the second would bring back the value of the first. So the preview refuses such a list.
-pub struct Undo {
+pub(crate) struct Undo {
     ranges: Vec<(RangeInclusive<u64>, Revert)>,
     /// The number of ranges that have ended.
     ended: usize,
@@ -22,7 +22,7 @@ pub struct Undo {
 }
 
 impl Undo {
-    pub fn new(client: &Client, prefix: &str, revisions: &Revisions) -> Self {
+    pub(crate) fn new(client: &Client, prefix: &str, revisions: &Revisions) -> Self {
         let ranges = revisions
             .ranges()
             .iter()

@@ -21,14 +21,14 @@ use crate::cli::{Exit, Failure};
 /// The lines of a preview, unless it is a dry run. More would push the question off the screen.
 const PREVIEW_LINES: u64 = 20;
 
-pub struct PrefixRevert {
+pub(crate) struct PrefixRevert {
     pub goal: Goal,
     pub is_dry: bool,
     pub is_confirmed: bool,
     pub format: FormatArgs,
 }
 
-pub enum Goal {
+pub(crate) enum Goal {
     /// The keys return to their state at this revision.
     State(u64),
     /// Only these changes are undone.
@@ -73,7 +73,7 @@ impl Goal {
 }
 
 /// A key that differs from its earlier state, with the fields of [`bellwether_client::internal::Difference`].
-pub struct Difference {
+pub(crate) struct Difference {
     pub key: Key,
     pub action: RevertAction,
     pub from: Option<String>,
@@ -90,7 +90,7 @@ impl From<bellwether_client::internal::Difference> for Difference {
 }
 
 /// A revert, one transaction after the other, with the methods of [`Revert`].
-pub trait Parts {
+pub(crate) trait Parts {
     /// The way to revert the remaining keys after a compaction has overtaken this revert.
     const AFTER_COMPACTION: &str;
 
@@ -104,14 +104,14 @@ pub trait Parts {
 }
 
 /// The failure of one part.
-pub struct PartError {
+pub(crate) struct PartError {
     failure: Failure,
     /// The history was compacted, so a retry cannot succeed.
     has_lost_history: bool,
 }
 
 impl PartError {
-    pub fn hint(self, hint: String) -> Self {
+    pub(crate) fn hint(self, hint: String) -> Self {
         Self { failure: self.failure.hint(hint), ..self }
     }
 }
@@ -168,7 +168,7 @@ struct Tally {
 }
 
 impl PrefixRevert {
-    pub async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
         let mut listed = Preview::new(self.format.format());
         let planned =
             endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert, &mut listed)).await?;

@@ -23,13 +23,13 @@ const SYNC_BYTES: usize = 8 << 20;
 const MIB: f64 = 1048576.0;
 
 /// The path of a backup, and the label that is appended to it.
-pub struct Destination {
+pub(crate) struct Destination {
     pub path: PathBuf,
     pub label: Vec<u8>,
 }
 
 /// A complete backup that is still in a temporary file.
-pub struct ReceivedBackup {
+pub(crate) struct ReceivedBackup {
     target: Target,
     pub path: PathBuf,
     pub revision: u64,
@@ -38,7 +38,7 @@ pub struct ReceivedBackup {
     receipt: Option<Receipt>,
 }
 
-pub struct SavedBackup {
+pub(crate) struct SavedBackup {
     pub path: PathBuf,
     pub revision: u64,
     /// For people.
@@ -53,7 +53,7 @@ impl Display for SavedBackup {
 
 impl ReceivedBackup {
     /// Renames the backup to its final path, and tells its node.
-    pub async fn finish(self) -> Result<SavedBackup, Failure> {
+    pub(crate) async fn finish(self) -> Result<SavedBackup, Failure> {
         let Self { target, path, revision, bytes, receipt, .. } = self;
         target.finish().map_err(cannot_store(&path))?;
         if let Some(receipt) = receipt {
@@ -63,12 +63,12 @@ impl ReceivedBackup {
     }
 }
 
-pub fn is_out_of_space(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// Like [`cannot`], for a write of a backup, with advice if its volume is full.
-pub fn cannot_store(path: &Path) -> impl FnOnce(io::Error) -> Failure {
+pub(crate) fn cannot_store(path: &Path) -> impl FnOnce(io::Error) -> Failure {
     move |error| {
         let is_full = is_out_of_space(&error);
         let failure = cannot("write to", path)(error);
@@ -121,7 +121,7 @@ impl From<Failure> for SaveError {
 }
 
 /// Passes `copy` the file to write to, or a compressor if the file's extension asks for one.
-pub async fn write_to<E: From<Failure>>(
+pub(crate) async fn write_to<E: From<Failure>>(
     mut file: &File,
     path: &Path,
     copy: impl AsyncFnOnce(&mut dyn Write) -> Result<(), E>,
@@ -136,12 +136,12 @@ pub async fn write_to<E: From<Failure>>(
 }
 
 /// The path as errors show it.
-pub fn name_of(path: &Path) -> &Path {
+pub(crate) fn name_of(path: &Path) -> &Path {
     if path == Path::new("-") { Path::new("standard output") } else { path }
 }
 
 /// Receives a backup. `destination` sees the response headers, and may refuse the backup.
-pub async fn receive(
+pub(crate) async fn receive(
     client: &Client,
     max_rate: Option<u32>,
     destination: impl Fn(&Download) -> Result<Destination, Failure>,

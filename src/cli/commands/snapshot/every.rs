@@ -24,7 +24,7 @@ struct Saver<'a> {
     known_others: usize,
 }
 
-pub fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
+pub(crate) fn run(options: &Save, every: Duration, access: &Access) -> Result<(), Failure> {
     let mut saver = Saver {
         options,
         client: access.client()?,

@@ -26,42 +26,42 @@ const MAX_BACKOFF: Duration = Duration::from_mins(5);
 const DAY: Duration = Duration::from_hours(24);
 const USE_A_PASSWORD: &str = "give a schedule its own login, with --user root --password-file FILE";
 
-pub fn interval(text: &str) -> Result<Duration, String> {
+pub(crate) fn interval(text: &str) -> Result<Duration, String> {
     duration::parse(text).ok_or_else(|| "write a time such as 30m, 12h or 7d".to_owned())
 }
 
 /// Decides when the next full backup is due.
-pub struct Schedule {
+pub(crate) struct Schedule {
     interval: Duration,
     backoff: Duration,
     failures: FailureStreak,
 }
 
 impl Schedule {
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, backoff: INITIAL_BACKOFF, failures: FailureStreak::default() }
     }
 
     /// The pause before the first backup, given the time of the last one in the directory. If each restart saved one,
     /// a few restarts would displace all older backups.
-    pub fn resume(&self, last: Option<SystemTime>) -> Duration {
+    pub(crate) fn resume(&self, last: Option<SystemTime>) -> Duration {
         let age = last.and_then(|time| time.elapsed().ok());
         age.map_or(Duration::ZERO, |age| self.interval.saturating_sub(age))
     }
 
-    pub fn after_success(&mut self) -> Duration {
+    pub(crate) fn after_success(&mut self) -> Duration {
         *self = Self::new(self.interval);
         self.interval
     }
 
     /// A possibly stale backup is no reason to give up, but a current one is still due.
-    pub fn after_stale_backup(&mut self) -> Duration {
+    pub(crate) fn after_stale_backup(&mut self) -> Duration {
         self.failures = FailureStreak::default();
         self.back_off()
     }
 
     /// Reports the failure of `what`, or returns it if the schedule must end.
-    pub fn after_failure(
+    pub(crate) fn after_failure(
         &mut self,
         client: &Client,
         what: &str,
@@ -81,14 +81,14 @@ impl Schedule {
 }
 
 /// The backups go on if their report cannot be printed.
-pub fn report_saved(options: &Save, saved: SavedBackup) {
+pub(crate) fn report_saved(options: &Save, saved: SavedBackup) {
     if let Err(failure) = options.report(&saved) {
         output::note(format_args!("{saved}: {failure}"));
     }
 }
 
 /// With JSON, standard output has only the backups.
-pub fn report(options: &Save, line: String) {
+pub(crate) fn report(options: &Save, line: String) {
     if options.format.format().is_json() {
         output::note(line);
     } else if let Err(failure) = output::done(&line) {
@@ -96,7 +96,7 @@ pub fn report(options: &Save, line: String) {
     }
 }
 
-pub fn note_if_login_expires(access: &Access) {
+pub(crate) fn note_if_login_expires(access: &Access) {
     if access.password.is_none() && access.token.is_some() {
         output::note(format_args!(
             "note: the token of `bellwether login` expires if the cluster is out of reach, by default for five minutes, and this command then ends; {USE_A_PASSWORD}"
@@ -105,7 +105,7 @@ pub fn note_if_login_expires(access: &Access) {
 }
 
 /// Creates the directory, also if somebody has moved it away since the last backup.
-pub fn prepare(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn prepare(dir: &Path) -> Result<(), Failure> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(cannot("create", dir))?;
     if is_writable(dir) {
         Ok(())
@@ -116,14 +116,14 @@ pub fn prepare(dir: &Path) -> Result<(), Failure> {
 
 /// The backups that have failed in a row.
 #[derive(Default)]
-pub struct FailureStreak {
+pub(crate) struct FailureStreak {
     since: Option<Instant>,
     attempts: u32,
 }
 
 impl FailureStreak {
     /// Counts a failure. Returns it as an error if the schedule must end.
-    pub fn record(&mut self, client: &Client, failure: Failure) -> Result<Failure, Failure> {
+    pub(crate) fn record(&mut self, client: &Client, failure: Failure) -> Result<Failure, Failure> {
         if failure.exit() == Exit::Authentication && !should_retry_login(client, failure.cause()) {
             return Err(failure.hint(format!("no more backups are saved; {USE_A_PASSWORD}")));
         }

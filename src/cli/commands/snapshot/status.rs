@@ -20,7 +20,7 @@ const AUTH_OFF_IN_ETCD: &str = "note: `bellwether snapshot restore` keeps the us
     restores this backup with authentication off and without passwords: if you use its tools, keep clients away until \
     you have set them and run `etcdctl auth enable`";
 
-pub fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
+pub(crate) fn run(path: &Path, skips_hash: bool, format: Format) -> Result<(), Failure> {
     match path {
         _ if !path.is_dir() => describe_file(path, skips_hash, format),
         _ if path.join("member").exists() => etcd_data::describe(path, format),

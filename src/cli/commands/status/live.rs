@@ -31,7 +31,7 @@ const HEAD: [&str; COLUMNS] =
     ["NODE", "ROLE", "TERM", "REVISION", "LAG", "REQ/S", "SYNC", "READY", "ENDPOINT"];
 
 /// Shows the nodes until a signal ends this process.
-pub async fn watch(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn watch(client: &Client) -> Result<(), Failure> {
     let (mut signals, mut screen, mut before) = (Signals::listen()?, Screen::default(), BTreeMap::new());
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -23,7 +23,7 @@ const MAX_WATCHES: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until one of the keys changes after the template has read them, and then for the debounce period.
-pub async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
+pub(crate) async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
     let mut calls: Vec<&Call> = keys.found.keys().collect();
     calls.sort_by_key(|call| (call.start(), matches!(call, Call::Get(_))));
     calls.dedup_by(|later, earlier| earlier.covers(later.start().as_bytes()));

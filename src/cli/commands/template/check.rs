@@ -13,7 +13,7 @@ use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 
 /// Runs `check` in a shell. It gets the version in a file, and on standard input.
-pub async fn run(
+pub(crate) async fn run(
     check: &OsString,
     text: &str,
     output: Option<&Path>,

@@ -27,22 +27,22 @@ const COMPARISONS: [(&[&str], Comparison); 6] = [
 
 /// The numbers that a template has as strings, by their text. Its address tells such a string from an equal one.
 #[derive(Clone, Default)]
-pub struct Spellings(Arc<Mutex<BTreeMap<Arc<str>, Value>>>);
+pub(crate) struct Spellings(Arc<Mutex<BTreeMap<Arc<str>, Value>>>);
 
 impl Spellings {
     /// Returns the string for a stored number.
-    pub fn add(&self, text: &str) -> Value {
+    pub(crate) fn add(&self, text: &str) -> Value {
         let number = text.parse::<i128>().map(Value::from).or_else(|_| text.parse::<f64>().map(Value::from));
         let Ok(number) = number else { return text.into() };
         Value::from(self.0.lock().entry(text.into()).insert_entry(number).key().clone())
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 
     /// Adds the filter for operators, and replaces the tests and filters that compare.
-    pub fn teach(&self, environment: &mut Environment<'_>) {
+    pub(crate) fn teach(&self, environment: &mut Environment<'_>) {
         let this = self.clone();
         environment
             .add_filter("_operate", move |state: &State, terms: Rest<Value>| this.operate(state, &terms));
@@ -153,7 +153,7 @@ impl Spellings {
 }
 
 /// A source with a syntax error stays as it is, so that the rendering reports it.
-pub fn with_operators_as_filters(source: String) -> String {
+pub(crate) fn with_operators_as_filters(source: String) -> String {
     let Ok(tree) = machinery::parse(&source, "", SyntaxConfig::default()) else { return source };
     let mut insertions = Vec::new();
     // As JSON, the tree can be walked without a case for each kind of node.

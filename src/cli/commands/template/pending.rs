@@ -15,10 +15,10 @@ use bellwether_base::env::disk::{directory_of, sync_directory_of};
 use bellwether_base::env::target;
 
 /// The path of the marker, if there is one that this user may write.
-pub struct PendingMarker(Option<PathBuf>);
+pub(crate) struct PendingMarker(Option<PathBuf>);
 
 impl PendingMarker {
-    pub fn of(output: &Path) -> Self {
+    pub(crate) fn of(output: &Path) -> Self {
         let output = target::resolve(output).unwrap_or_else(|_| output.to_owned());
         let beside = || {
             // Patterns such as `conf.d/*` do not match a name that begins with a dot.
@@ -39,12 +39,12 @@ impl PendingMarker {
     }
 
     /// Without a marker path, the state is unknown, and running the command once too often is the lesser harm.
-    pub fn is_set(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.0.as_ref().is_none_or(|marker| marker.exists())
     }
 
     /// The marker is durable when this function returns.
-    pub fn set(&self) -> io::Result<()> {
+    pub(crate) fn set(&self) -> io::Result<()> {
         let Some(marker) = &self.0 else { return Ok(()) };
         // Others may write to the directory, so a link in the marker's place is not followed.
         match File::create_new(marker) {
@@ -55,7 +55,7 @@ impl PendingMarker {
     }
 
     /// If the marker stays, the command only runs once more.
-    pub fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let _ = self.0.as_ref().map(fs::remove_file);
     }
 }

@@ -28,7 +28,7 @@ const STACK_BYTES: usize = 8 << 20;
 
 /// A template with its text.
 #[derive(Clone)]
-pub struct Renderer {
+pub(crate) struct Renderer {
     pub file: PathBuf,
     pub source: String,
 }
@@ -53,25 +53,25 @@ impl From<RenderError> for Failure {
 
 /// The call of a function of a template.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Call {
+pub(crate) enum Call {
     Get(String),
     List(String),
 }
 
 impl Call {
-    pub fn start(&self) -> &str {
+    pub(crate) fn start(&self) -> &str {
         let (Call::Get(start) | Call::List(start)) = self;
         start
     }
 
-    pub fn covers(&self, key: &[u8]) -> bool {
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
         match self {
             Call::Get(own) => key == own.as_bytes(),
             Call::List(prefix) => key.starts_with(prefix.as_bytes()),
         }
     }
 
-    pub fn range(&self) -> KeyRange {
+    pub(crate) fn range(&self) -> KeyRange {
         match self {
             Call::Get(key) => KeyRange::key(key),
             Call::List(prefix) => KeyRange::prefix(prefix),
@@ -81,7 +81,7 @@ impl Call {
 
 /// The keys that a template uses.
 #[derive(Default)]
-pub struct Keys {
+pub(crate) struct Keys {
     pub found: BTreeMap<Call, Vec<KeyValue>>,
     /// The revision of all keys. `None` before the first one is read.
     pub revision: Option<u64>,
@@ -89,7 +89,7 @@ pub struct Keys {
 
 impl Keys {
     /// Names a key whose bytes the rendered text may have replaced.
-    pub fn note_binary(&self, text: &str) {
+    pub(crate) fn note_binary(&self, text: &str) {
         let is_binary =
             |it: &&KeyValue| it.key.as_str().is_none() || str::from_utf8(it.value.as_bytes()).is_err();
         if text.contains(char::REPLACEMENT_CHARACTER)
@@ -155,7 +155,7 @@ impl Functions {
 
 impl Renderer {
     /// Returns also the keys that were read, because an error may be about one of them.
-    pub async fn render(&self, client: &Client) -> (Result<String, RenderError>, Keys) {
+    pub(crate) async fn render(&self, client: &Client) -> (Result<String, RenderError>, Keys) {
         let (calls, mut called) = mpsc::unbounded_channel();
         let lookup = move |call| {
             let (reply, replied) = oneshot::channel();
@@ -219,7 +219,7 @@ impl Renderer {
 }
 
 /// Reads a template, also one that an editor has saved with a byte-order mark.
-pub fn read(file: &Path) -> io::Result<String> {
+pub(crate) fn read(file: &Path) -> io::Result<String> {
     Ok(formats::decode(&std::fs::read(file)?).map_err(io::Error::other)?.into_owned())
 }
 

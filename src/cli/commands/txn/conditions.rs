@@ -27,7 +27,7 @@ struct Condition {
 }
 
 /// One line for each condition that did not hold. `conditions` are in JSON.
-pub async fn failed(client: &Client, conditions: &[Box<RawValue>], reply: &TxnReply) -> Vec<String> {
+pub(crate) async fn failed(client: &Client, conditions: &[Box<RawValue>], reply: &TxnReply) -> Vec<String> {
     let has_written =
         reply.results.iter().any(|result| matches!(result, OpReply::Put | OpReply::Deleted(1..)));
     let Some(revision) = reply.revision.map(|revision| revision - u64::from(has_written)) else {

@@ -35,7 +35,7 @@ fn invalid(error: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("the transaction is invalid: {error}"))
 }
 
-pub async fn run(client: &Client, text: &str, format: Format) -> Result<(), Failure> {
+pub(crate) async fn run(client: &Client, text: &str, format: Format) -> Result<(), Failure> {
     validate_txn(text).map_err(invalid)?;
     let request: Request = serde_json::from_str(text).map_err(invalid)?;
     let mut holds = true;

@@ -22,7 +22,7 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeCommand {
+pub(crate) enum NodeCommand {
     Kill,
     /// Sends SIGTERM, and SIGKILL if the node still runs after [`STOP_GRACE`].
     Stop,
@@ -32,7 +32,7 @@ pub enum NodeCommand {
 
 /// Reports that a node's process has ended.
 #[derive(Debug)]
-pub struct NodeExit {
+pub(crate) struct NodeExit {
     pub index: usize,
     pub status: io::Result<ExitStatus>,
     /// The time at which the process ended. For a killed process, the time of the command, because the other nodes may
@@ -41,7 +41,7 @@ pub struct NodeExit {
 }
 
 /// Starts the node. Commands go into the returned channel, and `ended` reports the exit of the process.
-pub fn start(
+pub(crate) fn start(
     index: usize,
     spec: &NodeSpec,
     ended: mpsc::UnboundedSender<NodeExit>,
@@ -140,7 +140,7 @@ fn execute(child: &Child, command: NodeCommand) {
 }
 
 /// Describes an exit status.
-pub fn describe(status: &io::Result<ExitStatus>) -> String {
+pub(crate) fn describe(status: &io::Result<ExitStatus>) -> String {
     use std::os::unix::process::ExitStatusExt;
     match status {
         Ok(status) => match (status.code(), status.signal()) {

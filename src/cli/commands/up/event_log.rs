@@ -38,7 +38,7 @@ struct TimedLine {
 
 /// A handle for printing to the terminal. Lines appear in the order of their times.
 #[derive(Clone)]
-pub struct Terminal {
+pub(crate) struct Terminal {
     /// `None` ends the output.
     lines: mpsc::UnboundedSender<Option<TimedLine>>,
     /// Says whether the lines of nodes begin with their time.
@@ -48,7 +48,7 @@ pub struct Terminal {
 impl Terminal {
     /// Returns the terminal, and the future that writes to it until [`Terminal::close`]. A `file` takes the place of
     /// standard output.
-    pub fn new(shows_time: bool, file: Option<File>) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(shows_time: bool, file: Option<File>) -> (Self, impl Future<Output = ()>) {
         let (lines, receiver) = mpsc::unbounded_channel();
         (Self { lines, shows_time }, print(receiver, file))
     }
@@ -60,7 +60,7 @@ impl Terminal {
 
     /// Prints one line of a node's log. Returns the time of the line. A line without a time gets `last`, the
     /// time of the line before.
-    pub fn node_line(&self, index: usize, name: &str, line: &str, last: String) -> String {
+    pub(crate) fn node_line(&self, index: usize, name: &str, line: &str, last: String) -> String {
         let (at, rest_of_line) = split_time(line);
         let style = Style::new().fg_color(Some(Color::Ansi(COLOURS[index % COLOURS.len()])));
         let time =
@@ -72,23 +72,23 @@ impl Terminal {
     }
 
     /// Prints a message of `up` itself.
-    pub fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         self.say_at(logging::now(), text);
     }
 
     /// Prints a message about an event at the time `at`.
-    pub fn say_at(&self, at: String, text: &str) {
+    pub(crate) fn say_at(&self, at: String, text: &str) {
         let style = Style::new().bold();
         self.print(at, format!("{style}{text}{style:#}"));
     }
 
     /// Prints text that users copy, without any style.
-    pub fn plain(&self, text: &str) {
+    pub(crate) fn plain(&self, text: &str) {
         self.print(logging::now(), text.to_owned());
     }
 
     /// Ends the output.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let _ = self.lines.send(None);
     }
 }
@@ -157,7 +157,7 @@ fn without_name<'a>(name: &str, line: &'a str) -> Cow<'a, str> {
 
 /// The facts on which the examples depend.
 #[derive(Default)]
-pub struct Hints {
+pub(crate) struct Hints {
     /// Set if the directory is not the default.
     pub data_dir: Option<String>,
     /// The CA of the nodes' certificates, if they speak TLS.
@@ -165,13 +165,13 @@ pub struct Hints {
 }
 
 impl Hints {
-    pub fn scheme(&self) -> &'static str {
+    pub(crate) fn scheme(&self) -> &'static str {
         if self.ca.is_some() { "https" } else { "http" }
     }
 }
 
 /// The examples that are printed when the cluster is ready, for the nodes in their current roles.
-pub fn example_commands(leader: (&str, u16), follower: Option<(&str, u16)>, hints: &Hints) -> String {
+pub(crate) fn example_commands(leader: (&str, u16), follower: Option<(&str, u16)>, hints: &Hints) -> String {
     let (name, port) = leader;
     let other = follower.unwrap_or(leader);
     let dir = hints

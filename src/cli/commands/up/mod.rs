@@ -33,7 +33,7 @@ With --run or --output json, the nodes' log goes to up.log in the data directory
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-pub struct Up {
+pub(crate) struct Up {
     /// The number of nodes [default: 3, or the number of the cluster in the data directory]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(plan::MAX_NODES)))]
     nodes: Option<u16>,
@@ -90,7 +90,7 @@ enum Output {
 }
 
 impl Up {
-    pub fn run(mut self) -> Result<(), Failure> {
+    pub(crate) fn run(mut self) -> Result<(), Failure> {
         let temporary = self.temporary.then(|| temporary::Temporary::new(self.nodes)).transpose()?;
         if let Some(temporary) = &temporary {
             (self.port, self.data_dir) = (Some(temporary.port), temporary.dir().to_owned());

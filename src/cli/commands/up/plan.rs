@@ -26,7 +26,7 @@ use bellwether_config::{Source, WrittenSettings};
 use bellwether_node::{WRITES_LOG_TARGET, has_node};
 
 /// Limit of nodes. More voters do not make a local cluster safer, and each one takes memory and a port.
-pub const MAX_NODES: u16 = 15;
+pub(crate) const MAX_NODES: u16 = 15;
 const DEFAULT_NODES: u16 = 3;
 const DEFAULT_PORT: u16 = 4001;
 /// The directory with the certificates, below the cluster's directory.
@@ -66,7 +66,7 @@ impl ClusterLayout {
 
 /// The name, address, directory and command of one node.
 #[derive(Clone, Debug)]
-pub struct NodeSpec {
+pub(crate) struct NodeSpec {
     pub name: String,
     pub port: u16,
     pub url: String,
@@ -82,7 +82,7 @@ pub struct NodeSpec {
 
 impl NodeSpec {
     /// This node with more flags, each followed by its value. They replace the user's flags of the same names.
-    pub fn with_flags(&self, flags: &[String]) -> Self {
+    pub(crate) fn with_flags(&self, flags: &[String]) -> Self {
         let is_replaced = |name: &str| flags.iter().step_by(2).any(|flag| flag == name);
         let (mut args, mut given) = (Vec::new(), self.args.iter());
         while let Some(arg) = given.next() {
@@ -100,7 +100,7 @@ impl NodeSpec {
 
 /// A cluster that is ready to start. Holds the directory's lock.
 #[derive(Debug)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub dir: PathBuf,
     pub nodes: Vec<NodeSpec>,
     /// The CA of the nodes' certificates, if they speak TLS.
@@ -119,7 +119,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn make(up: &Up) -> Result<Self, Failure> {
+    pub(crate) fn make(up: &Up) -> Result<Self, Failure> {
         let (mut log, election) = check_serve_flags(&up.serve_flags, up.election, &up.hidden_env)?;
         // The lab's clients write all the time, and their lines would push all others off the screen.
         log.logs_writes &= !up.lab && !up.is_scripted();
@@ -155,12 +155,12 @@ impl Plan {
     }
 
     /// Whether the lab is enabled, which lets anybody inject faults into the cluster.
-    pub fn has_lab(&self) -> bool {
+    pub(crate) fn has_lab(&self) -> bool {
         self.up.lab
     }
 
     /// Adds a node, which will join the others.
-    pub fn add(&mut self) -> Result<NodeSpec, Failure> {
+    pub(crate) fn add(&mut self) -> Result<NodeSpec, Failure> {
         let layout = ClusterLayout { added: self.layout.added + 1, ..self.layout.clone() };
         let (mut nodes, _) = prepare_nodes(&layout, &self.dir, &self.up, &self.log)?;
         let node = nodes.pop().expect("the one that was added is the last");
@@ -171,7 +171,7 @@ impl Plan {
     }
 
     /// Removes a node that is no longer a member, so that it is not started again.
-    pub fn forget(&mut self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn forget(&mut self, name: &str) -> Result<(), Failure> {
         let number = self.layout.numbers().find(|number| name_of(*number) == name);
         self.layout.removed.extend(number);
         write_layout(&self.dir, &self.layout)

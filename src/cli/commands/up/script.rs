@@ -28,7 +28,7 @@ const CLIENT_VARIABLES: [&str; 6] = [
     "BELLWETHER_KEY",
 ];
 
-pub struct Script {
+pub(crate) struct Script {
     endpoints: Vec<String>,
     env: BTreeMap<&'static str, OsString>,
     prints_json: bool,
@@ -36,7 +36,7 @@ pub struct Script {
 }
 
 impl Script {
-    pub fn of(plan: &Plan) -> Self {
+    pub(crate) fn of(plan: &Plan) -> Self {
         let endpoints: Vec<String> = plan.nodes.iter().map(|node| node.url.clone()).collect();
         let mut env = BTreeMap::from([
             ("BELLWETHER_ENDPOINT", endpoints.join(",").into()),
@@ -47,7 +47,7 @@ impl Script {
     }
 
     /// Returns when the command has ended. Without a command, never returns.
-    pub async fn run(self, client: Client, on_ready: impl FnOnce()) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: Client, on_ready: impl FnOnce()) -> Result<(), Failure> {
         let mut signals = self.command.as_ref().map(|_| Signals::listen()).transpose()?;
         match &mut signals {
             Some(signals) => signals.unless_terminated(self.until_ready(&client)).await??,

@@ -89,7 +89,7 @@ struct Supervisor {
 
 /// Starts the cluster and runs it until a signal, until the command of `--run` has ended, or until all nodes have
 /// ended by themselves.
-pub async fn run(plan: Plan) -> Result<(), Failure> {
+pub(crate) async fn run(plan: Plan) -> Result<(), Failure> {
     let log = plan.up.is_scripted().then(|| plan.dir.join(LOG_FILE));
     let file = log.as_ref().map(|log| File::create(log).map_err(cannot("create", log))).transpose()?;
     let (terminal, printing) = Terminal::new(plan.shows_time, file);

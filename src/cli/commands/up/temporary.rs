@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_millis(500);
 const SEGMENT_BYTES: &str = "4MiB";
 
 #[derive(Debug)]
-pub struct Temporary {
+pub(crate) struct Temporary {
     pub port: u16,
     /// Keeps other clusters away from the ports, also while a node is down.
     _reservation: TcpListener,
@@ -27,7 +27,7 @@ pub struct Temporary {
 }
 
 impl Temporary {
-    pub fn new(nodes: Option<u16>) -> Result<Self, Failure> {
+    pub(crate) fn new(nodes: Option<u16>) -> Result<Self, Failure> {
         if nodes.is_some_and(|nodes| nodes >= BLOCK) {
             return Err(Failure::usage(format!("a temporary cluster has at most {} nodes", BLOCK - 1)));
         }
@@ -40,12 +40,12 @@ impl Temporary {
         Ok(Self { port, _reservation, dir, guard: Some(guard) })
     }
 
-    pub fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// The variables of each node. The first one lets the guard find even a paused node.
-    pub fn env(&self) -> impl Iterator<Item = (&'static str, OsString)> {
+    pub(crate) fn env(&self) -> impl Iterator<Item = (&'static str, OsString)> {
         let marks = self.guard.iter().map(Guard::variable);
         let defaults = [("BELLWETHER_DEFAULT_LOG_SEGMENT_BYTES", SEGMENT_BYTES)];
         marks.chain(defaults).map(|(name, value)| (name, value.into()))
@@ -65,7 +65,7 @@ impl Drop for Temporary {
 
 /// The variables that look like settings, but are none. A temporary cluster serves the tests of an application, which
 /// may have its own `BELLWETHER_URL`. They get a note, because one may be a misspelt setting.
-pub fn foreign_variables() -> Vec<OsString> {
+pub(crate) fn foreign_variables() -> Vec<OsString> {
     let unknown = std::env::vars_os().filter(|(name, text)| WrittenSettings::is_unknown_variable(name, text));
     let names: Vec<OsString> = unknown.map(|(name, _)| name).collect();
     for name in &names {

@@ -13,13 +13,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node that reports itself as the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaderInfo {
+pub(crate) struct LeaderInfo {
     pub name: String,
     pub term: u64,
 }
 
 /// Runs until the supervisor is gone.
-pub async fn run(client: Client, leader_changes: mpsc::UnboundedSender<LeaderInfo>) {
+pub(crate) async fn run(client: Client, leader_changes: mpsc::UnboundedSender<LeaderInfo>) {
     let mut known: Option<LeaderInfo> = None;
     while !leader_changes.is_closed() {
         let now = leader(client.status().await.into_iter().filter_map(|(_, response)| response.ok()));

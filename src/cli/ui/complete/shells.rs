@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap_complete::env::{self as clap_env, EnvCompleter, Shells};
 
-pub const SHELLS: Shells<'static> = Shells(&[
+pub(crate) const SHELLS: Shells<'static> = Shells(&[
     &Bash,
     &clap_env::Elvish,
     &Unquoting(&clap_env::Fish, Dialect::Fish),
@@ -45,13 +45,13 @@ complete -o nospace -o bashdefault -o nosort -F _bellwether bellwether 2>/dev/nu
 static IS_QUOTED: AtomicBool = AtomicBool::new(false);
 
 /// Notes which shell asks. This must happen first, because clap removes the variable.
-pub fn recognize() {
+pub(crate) fn recognize() {
     let is_quoted = matches!(env::var(super::VARIABLE).as_deref(), Ok("bash" | "zsh" | "fish" | "elvish"));
     IS_QUOTED.store(is_quoted, Ordering::Relaxed);
 }
 
 /// Whether the shell that asks can insert this name safely.
-pub fn can_insert(name: &str) -> bool {
+pub(crate) fn can_insert(name: &str) -> bool {
     let is_quoted = IS_QUOTED.load(Ordering::Relaxed);
     // Line ends separate the candidates, a terminal would obey other control characters, and `-` begins a flag.
     // zsh and fish insert a leading `~` or `=` as it is, and then expand it to a path.

@@ -24,14 +24,14 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 const BACKGROUND_NICE: i32 = 10;
 
 /// Returns `None` if the file system does not support direct writes.
-pub fn open_direct(file: &File) -> Option<File> {
+pub(crate) fn open_direct(file: &File) -> Option<File> {
     // Not rustix's `OFlags::DSYNC`, which is `O_SYNC`. That also waits for the file's modification time, which costs
     // a second flush on a file system with a journal.
     let flags = libc::O_DIRECT | libc::O_DSYNC;
     OpenOptions::new().write(true).custom_flags(flags).open(link_to(file)).ok()
 }
 
-pub fn current_path(file: &File) -> Option<PathBuf> {
+pub(crate) fn current_path(file: &File) -> Option<PathBuf> {
     fs::read_link(link_to(file)).ok()
 }
 
@@ -49,7 +49,7 @@ fn link_to(file: &File) -> String {
 }
 
 /// A container with a read-only root has no directory for temporary files, but it has memory.
-pub fn nameless_file() -> io::Result<File> {
+pub(crate) fn nameless_file() -> io::Result<File> {
     tempfile::tempfile().or_else(|_| Ok(memfd_create("bellwether", MemfdFlags::CLOEXEC)?.into()))
 }
 
@@ -60,7 +60,7 @@ pub fn socket_address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-pub fn lower_thread_priority() {
+pub(crate) fn lower_thread_priority() {
     // A system that forbids a lower priority does not need it.
     let _ = rustix::process::nice(BACKGROUND_NICE);
 }
@@ -103,7 +103,7 @@ pub fn is_stopped(pid: u32) -> Option<bool> {
     }))
 }
 
-pub fn processes_with(mark: &str) -> Vec<u32> {
+pub(crate) fn processes_with(mark: &str) -> Vec<u32> {
     let marked = |process: fs::DirEntry| {
         let pid = process.file_name().to_str()?.parse().ok()?;
         let variables = fs::read(process.path().join("environ")).ok()?;
@@ -247,7 +247,7 @@ sockopt_impl!(
 
 /// `TCP_USER_TIMEOUT` also counts the time for which a slow reader keeps its window closed. So it is set only while
 /// the same data is being retransmitted, which a closed window does not cause.
-pub fn limit_retransmission(socket: &socket2::Socket, timeout: Duration) {
+pub(crate) fn limit_retransmission(socket: &socket2::Socket, timeout: Duration) {
     // A reader whose window is closing may drop a segment or two.
     const SUSPICIOUS_RETRANSMITS: u8 = 3;
 

@@ -1,7 +1,7 @@
 //! Everything that differs between operating systems. No other module has platform-specific code.
 //!
 //! There are two implementations of the same functions. `linux` uses `/proc`, `O_DIRECT` and control groups.
-//! [`portable`] works on any Unix, and is what macOS uses. It is compiled on Linux, too, where the same tests run
+//! `portable` works on any Unix, and is what macOS uses. On Linux, the same tests run
 //! against both. Callers use the one that this module exports, for example `platform::usage(pid)`.
 //!
 //! A function returns `None` if the platform lacks a feature, and its caller then takes a slower path. That never
@@ -10,7 +10,9 @@
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;
-pub mod portable;
+#[cfg(any(test, not(target_os = "linux"), feature = "portable"))]
+#[cfg_attr(test, allow(dead_code, unreachable_pub, reason = "on Linux, only tests use it"))]
+pub(crate) mod portable;
 #[cfg(test)]
 mod tests;
 

@@ -14,12 +14,12 @@ use sysinfo::{Pid, Process, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate
 use super::{CpuLimit, MachineMemory, Segments, Usage};
 
 /// Opens a file a second time, for writes that bypass the page cache and are durable when they return.
-pub fn open_direct(_file: &File) -> Option<File> {
+pub(crate) fn open_direct(_file: &File) -> Option<File> {
     None
 }
 
 /// The path that an open file has now, even if it was renamed.
-pub fn current_path(_file: &File) -> Option<PathBuf> {
+pub(crate) fn current_path(_file: &File) -> Option<PathBuf> {
     None
 }
 
@@ -32,13 +32,13 @@ pub fn punch_hole(_file: &File, _offset: u64, _len: u64) -> io::Result<()> {
 }
 
 /// A file without a name, for temporary data.
-pub fn nameless_file() -> io::Result<File> {
+pub(crate) fn nameless_file() -> io::Result<File> {
     tempfile::tempfile()
 }
 
 /// Lowers the priority of the current thread, if threads have priorities of their own. POSIX's `nice` applies to
 /// the whole process, where it would delay heartbeats.
-pub fn lower_thread_priority() {}
+pub(crate) fn lower_thread_priority() {}
 
 /// Turns transparent huge pages off for this process and its children, if the system has them (docs/adr/0014).
 pub fn disable_huge_pages() {}
@@ -71,7 +71,7 @@ pub fn cpu_limit() -> Option<CpuLimit> {
 
 /// Closes a TCP connection whose data stays unacknowledged for this long, if it is called every few seconds. Here, the
 /// system's own limit applies.
-pub fn limit_retransmission(_socket: &socket2::Socket, _timeout: Duration) {}
+pub(crate) fn limit_retransmission(_socket: &socket2::Socket, _timeout: Duration) {}
 
 /// The counters of TCP, if the system publishes them.
 pub fn tcp_segments() -> Option<Segments> {
@@ -105,7 +105,7 @@ pub fn is_stopped(pid: u32) -> Option<bool> {
 }
 
 /// The processes that have this string in their environment, as far as this user may read it.
-pub fn processes_with(mark: &str) -> Vec<u32> {
+pub(crate) fn processes_with(mark: &str) -> Vec<u32> {
     let Ok(mut system) = System::new() else { return Vec::new() };
     system.refresh_processes_specifics(
         ProcessesToUpdate::All,

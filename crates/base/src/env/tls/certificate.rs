@@ -55,18 +55,18 @@ impl Certificate {
     }
 }
 
-pub fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+pub(crate) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
     X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|error| error.to_string())
 }
 
-pub fn validity_of(certificate: &CertificateDer<'_>) -> Result<super::Validity, String> {
+pub(crate) fn validity_of(certificate: &CertificateDer<'_>) -> Result<super::Validity, String> {
     let parsed = parse(certificate)?;
     let dates = parsed.validity();
     Ok(super::Validity { not_before: dates.not_before.timestamp(), not_after: dates.not_after.timestamp() })
 }
 
 /// The time at which a newer list replaces this one, in seconds since 1970, if the list names it.
-pub fn next_update_of(list: &CertificateRevocationListDer<'_>) -> Option<i64> {
+pub(crate) fn next_update_of(list: &CertificateRevocationListDer<'_>) -> Option<i64> {
     let (_, list) = CertificateRevocationList::from_der(list).ok()?;
     list.next_update().map(|next| next.timestamp())
 }

@@ -9,7 +9,7 @@ use rustls::{DigitallySignedStruct, Error, PeerIncompatible, SignatureScheme};
 /// Accepts any certificate whose key the other end has. Instead of a certificate, the other member proves that it has
 /// the cluster's secret, bound to this connection.
 #[derive(Debug)]
-pub struct ProvedBySecret(pub WebPkiSupportedAlgorithms);
+pub(crate) struct ProvedBySecret(pub WebPkiSupportedAlgorithms);
 
 impl ServerCertVerifier for ProvedBySecret {
     fn verify_server_cert(

@@ -31,7 +31,7 @@ const DER_SEQUENCE: u8 = 0x30;
 const HASHES: [&str; 3] = ["", "_SHA256", "_SHA384"];
 
 /// The content of all files, read at the same time.
-pub struct Setup {
+pub(crate) struct Setup {
     clients: Option<AcceptorSetup>,
     members: AcceptorSetup,
     connecting: Arc<ClientConfig>,
@@ -41,7 +41,7 @@ pub struct Setup {
 
 /// The dates in each file, in seconds since 1970. The names have no directory.
 #[derive(Default)]
-pub struct Dates {
+pub(crate) struct Dates {
     /// The validity of the certificate that expires first.
     pub ends: Vec<(String, Validity)>,
     /// The time at which the first revocation list should have been replaced.
@@ -63,7 +63,7 @@ struct SideFiles {
 }
 
 impl Setup {
-    pub fn read(config: &TlsConfig) -> Result<Self, String> {
+    pub(crate) fn read(config: &TlsConfig) -> Result<Self, String> {
         let members = config.members.as_ref().ok_or("there are no certificates for members")?;
         let mut dates = Dates::default();
         let for_members = SideFiles::read(members, &mut dates)?;
@@ -96,7 +96,7 @@ impl Setup {
     }
 
     /// Returns `None` if clients speak plaintext.
-    pub fn accepting(&self, is_member: bool) -> Option<&Arc<ServerConfig>> {
+    pub(crate) fn accepting(&self, is_member: bool) -> Option<&Arc<ServerConfig>> {
         self.side(is_member).map(|side| &side.config)
     }
 
@@ -104,21 +104,21 @@ impl Setup {
         if is_member { Some(&self.members) } else { self.clients.as_ref() }
     }
 
-    pub fn connecting(&self) -> &Arc<ClientConfig> {
+    pub(crate) fn connecting(&self) -> &Arc<ClientConfig> {
         &self.connecting
     }
 
-    pub fn dates(&self) -> &Dates {
+    pub(crate) fn dates(&self) -> &Dates {
         &self.dates
     }
 
-    pub fn warnings(&self) -> &[String] {
+    pub(crate) fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
     /// Whether this node trusts the certificate, evaluated at the time when it was presented. So a connection stays
     /// open when its certificate expires.
-    pub fn trusts(&self, certificate: &Certificate) -> bool {
+    pub(crate) fn trusts(&self, certificate: &Certificate) -> bool {
         let (Some(side), Some((own, between))) =
             (self.side(certificate.is_member), certificate.chain.split_first())
         else {
@@ -252,7 +252,7 @@ fn provider(suites: &[String]) -> Result<Arc<CryptoProvider>, String> {
 }
 
 /// Reads everything of one kind from a file. An empty result is an error.
-pub fn all_in<T: PemObject>(file: &Path) -> Result<Vec<T>, String> {
+pub(crate) fn all_in<T: PemObject>(file: &Path) -> Result<Vec<T>, String> {
     let found = T::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<T>, pem::Error>>);
     let found = found.map_err(|error| cannot_use(file, error))?;
     if found.is_empty() {
@@ -277,7 +277,7 @@ fn base_name(file: &Path) -> String {
 }
 
 /// The time at which the first certificate in a file expires, in seconds since 1970.
-pub fn end_of(file: &Path) -> Result<i64, String> {
+pub(crate) fn end_of(file: &Path) -> Result<i64, String> {
     Ok(earliest_expiry(file, &all_in::<CertificateDer<'_>>(file)?)?.not_after)
 }
 
@@ -290,7 +290,7 @@ fn earliest_expiry(file: &Path, certificates: &[CertificateDer<'_>]) -> Result<V
         .unwrap_or_default())
 }
 
-pub fn files(config: &TlsConfig) -> Vec<PathBuf> {
+pub(crate) fn files(config: &TlsConfig) -> Vec<PathBuf> {
     let sides = config.clients.iter().chain(&config.members);
     let files = sides.flat_map(|side| {
         [Some(&side.cert), Some(&side.key), side.trusted_ca.as_ref(), side.crl.as_ref()].into_iter().flatten()

@@ -19,7 +19,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The file of the database; clones share it. Reports in the log how much of it was read.
 #[derive(Clone)]
-pub struct DatabaseFile {
+pub(crate) struct DatabaseFile {
     file: Arc<dyn File>,
     read: Arc<Mutex<Progress>>,
 }
@@ -55,10 +55,10 @@ impl ReadAt for DatabaseFile {
     }
 }
 
-pub struct EtcdDatabase(Reader<DatabaseFile>);
+pub(crate) struct EtcdDatabase(Reader<DatabaseFile>);
 
 impl EtcdDatabase {
-    pub fn open(disk: &dyn Disk) -> io::Result<Self> {
+    pub(crate) fn open(disk: &dyn Disk) -> io::Result<Self> {
         let database = DatabaseFile::open(disk).and_then(Reader::open);
         database.map(Self).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => incomplete(format_args!("etcd's database {PATH} is missing")),
@@ -69,12 +69,12 @@ impl EtcdDatabase {
         })
     }
 
-    pub fn file(&self) -> &DatabaseFile {
+    pub(crate) fn file(&self) -> &DatabaseFile {
         self.0.file()
     }
 
     /// All items of a bucket. The bucket must be small.
-    pub fn items(&self, bucket: &str) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    pub(crate) fn items(&self, bucket: &str) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let mut items = BTreeMap::new();
         self.0.for_each(bucket, &mut |key, value| {
             items.insert(key.to_vec(), value.to_vec());
@@ -85,7 +85,7 @@ impl EtcdDatabase {
 
     /// The last entry that the database has. In versions before 3.5, some entries after it may be in the database,
     /// too. Applying those again has no effect.
-    pub fn applied(&self) -> io::Result<LogIndex> {
+    pub(crate) fn applied(&self) -> io::Result<LogIndex> {
         let index = self.items("meta")?.remove(b"consistent_index".as_slice());
         Ok(index.and_then(|index| index.try_into().ok()).map_or(0, u64::from_be_bytes))
     }

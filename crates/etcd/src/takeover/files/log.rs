@@ -72,7 +72,7 @@ struct Snapshot {
 
 /// An entry of the log, as etcd encodes it.
 #[derive(Clone, PartialEq, Message)]
-pub struct LogEntry {
+pub(crate) struct LogEntry {
     /// 0: a request. 1: a change of the members.
     #[prost(int32, tag = "1")]
     pub kind: i32,
@@ -86,7 +86,7 @@ pub struct LogEntry {
 
 /// The end of the log, after the last entry that etcd's database has.
 #[derive(Debug, Default)]
-pub struct EtcdLog {
+pub(crate) struct EtcdLog {
     pub cluster: u64,
     pub member: u64,
     pub last: LogId,
@@ -99,7 +99,7 @@ pub struct EtcdLog {
 
 impl EtcdLog {
     /// `applied` is the last entry of the database.
-    pub fn read(disk: &dyn Disk, applied: LogIndex) -> io::Result<Self> {
+    pub(crate) fn read(disk: &dyn Disk, applied: LogIndex) -> io::Result<Self> {
         let mut log = Self::default();
         read_from(disk, applied, &mut |record| log.apply_record(record, applied))?;
         if log.member == 0 {
@@ -176,7 +176,7 @@ impl EtcdLog {
 }
 
 /// The last entry of the log, which has the entry `known`.
-pub fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
+pub(crate) fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
     let mut log = EtcdLog::default();
     // Pretend that the database has applied everything, so that no entry is kept.
     read_from(disk, known, &mut |record| log.apply_record(record, LogIndex::MAX - 1))?;
@@ -184,7 +184,7 @@ pub fn last_entry(disk: &dyn Disk, known: LogIndex) -> io::Result<LogId> {
 }
 
 /// The wanted entries after this index. Fails unless the log has all entries from there on.
-pub fn entries_after(
+pub(crate) fn entries_after(
     disk: &dyn Disk,
     after: LogIndex,
     is_wanted: fn(&LogEntry) -> bool,

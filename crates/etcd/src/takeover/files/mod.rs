@@ -15,9 +15,9 @@ mod database;
 mod log;
 mod snapshot;
 
-pub use database::{DatabaseFile, EtcdDatabase};
-pub use log::{EtcdLog, LogEntry, entries_after, last_entry};
-pub use snapshot::{EtcdSnapshot, V2Node};
+pub(crate) use database::{DatabaseFile, EtcdDatabase};
+pub(crate) use log::{EtcdLog, LogEntry, entries_after, last_entry};
+pub(crate) use snapshot::{EtcdSnapshot, V2Node};
 
 use std::fmt::Display;
 use std::io;

@@ -61,18 +61,18 @@ struct V2Store {
 /// A key or a directory of the v2 store.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct V2Node {
+pub(crate) struct V2Node {
     pub value: String,
     children: Option<BTreeMap<String, V2Node>>,
 }
 
 impl V2Node {
-    pub fn child(&self, name: &str) -> Option<&Self> {
+    pub(crate) fn child(&self, name: &str) -> Option<&Self> {
         self.children.as_ref()?.get(name)
     }
 
     /// The nodes in the directory at this path below this node.
-    pub fn list(&self, path: &[&str]) -> impl Iterator<Item = (&String, &Self)> {
+    pub(crate) fn list(&self, path: &[&str]) -> impl Iterator<Item = (&String, &Self)> {
         let directory = path.iter().try_fold(self, |node, name| node.child(name));
         directory.into_iter().flat_map(|directory| directory.children.iter().flatten())
     }
@@ -80,7 +80,7 @@ impl V2Node {
 
 /// The default is the state before the first entry.
 #[derive(Default)]
-pub struct EtcdSnapshot {
+pub(crate) struct EtcdSnapshot {
     pub index: LogIndex,
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
@@ -90,7 +90,7 @@ pub struct EtcdSnapshot {
 impl EtcdSnapshot {
     /// The newest readable snapshot of a member whose log ends at `last`. Like etcd, this skips corrupt files, because
     /// an older snapshot and more of the log give the same state.
-    pub fn newest(disk: &dyn Disk, last: LogIndex) -> io::Result<Self> {
+    pub(crate) fn newest(disk: &dyn Disk, last: LogIndex) -> io::Result<Self> {
         let names = disk.list(DIRECTORY)?;
         for name in names.iter().rev() {
             let index = name.strip_suffix(".snap").and_then(|name| name.split_once('-'));

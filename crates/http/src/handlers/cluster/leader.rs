@@ -12,7 +12,7 @@ use bellwether_base::types::MemberId;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TransferReply {
+pub(crate) struct TransferReply {
     /// Always `true`.
     success: bool,
     /// The name of the new leader.
@@ -31,7 +31,7 @@ impl Write for Transfer {
     }
 }
 
-pub async fn post(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     let members = request.session.status().members;
     let voter = |name: &str| {
         let named = members.iter().find(|member| member.voter && member.name.as_str() == name);

@@ -17,7 +17,7 @@ use bellwether_node::session::ops::{MemberAddress, MemberChange, NewMember};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct MemberReply<'a> {
+pub(crate) struct MemberReply<'a> {
     /// The member's name.
     node_id: &'a str,
     /// The member's id, in hexadecimal.
@@ -77,14 +77,14 @@ impl<'a> From<&'a MemberStatus> for MemberReply<'a> {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct List<'a> {
+pub(crate) struct List<'a> {
     /// The voters and the learners.
     members: Vec<MemberReply<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct MemberChangeReply<'a> {
+pub(crate) struct MemberChangeReply<'a> {
     /// Always `true`.
     success: bool,
     /// The id of the member that was added, changed or removed.
@@ -93,18 +93,18 @@ pub struct MemberChangeReply<'a> {
     members: Vec<MemberReply<'a>>,
 }
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let members = request.session.status().members;
     Ok(request.reply(&List { members: members.iter().map(MemberReply::from).collect() }))
 }
 
-pub async fn add(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn add(request: &Request<'_>) -> ApiResult {
     let replaced = request.query.text(REPLACES).map(|member| find(request.session, member)).transpose()?;
     let (stays_learner, replaces) = (request.query.flag(LEARNER), replaced.map_or(0, |member| member.0));
     change(request, MemberChange::Add(NewMember { url: url(request)?, stays_learner, replaces })).await
 }
 
-pub async fn update(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn update(request: &Request<'_>) -> ApiResult {
     let MemberId(member) = find(request.session, &request.name()?)?;
     let wanted = match request.query.flag(VOTER) {
         true if request.query.text(URL).is_none() => MemberChange::Promote(member),
@@ -114,7 +114,7 @@ pub async fn update(request: &Request<'_>) -> ApiResult {
     change(request, wanted).await
 }
 
-pub async fn remove(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn remove(request: &Request<'_>) -> ApiResult {
     let MemberId(member) = find(request.session, &request.name()?)?;
     change(request, MemberChange::Remove(member)).await
 }

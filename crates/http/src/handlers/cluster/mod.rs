@@ -1,8 +1,8 @@
 //! Administration: members, the leader, conflicts, backups, hashes and upgrades.
 
-pub mod leader;
-pub mod members;
-pub mod resolve;
-pub mod snapshot;
-pub mod state_hash;
-pub mod upgrade;
+pub(crate) mod leader;
+pub(crate) mod members;
+pub(crate) mod resolve;
+pub(crate) mod snapshot;
+pub(crate) mod state_hash;
+pub(crate) mod upgrade;

@@ -11,14 +11,14 @@ use crate::request::params::{KEEP, RECOVER};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct ResolveReply {
+pub(crate) struct ResolveReply {
     /// Always `true`.
     success: bool,
     /// True if this node now moves its data into a subdirectory, and starts again.
     sets_aside: bool,
 }
 
-pub async fn post(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     let missing = || ApiError::invalid("the parameter keep is missing; add ?keep=node-1");
     let keep = request.query.text(KEEP).ok_or_else(missing)?;
     let sets_aside = request.session.resolve(keep, request.query.flag(RECOVER)).await?;

@@ -21,12 +21,12 @@ use bellwether_node::session::{BackupParts, Receipt, ResumePoint};
 const RECEIPT_HEADER: HeaderName = HeaderName::from_static("x-bellwether-receipt");
 
 #[derive(Serialize, JsonSchema)]
-pub struct StoredReply {
+pub(crate) struct StoredReply {
     /// Always `true`.
     success: bool,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let (session, permit) = (request.session, request.shared.long_calls.enter()?);
     let mut backup = session.backup(rest(request.headers)).await?;
     let receipt = if request.headers.contains_key(RECEIPT_HEADER) { backup.take_receipt() } else { None };
@@ -55,7 +55,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
     Ok(response)
 }
 
-pub async fn changes(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn changes(request: &Request<'_>) -> ApiResult {
     let (session, long_reads) = (request.session, request.long_reads());
     let _entered = long_reads.enter()?;
     let since = request.query.number(SINCE);
@@ -73,7 +73,7 @@ pub async fn changes(request: &Request<'_>) -> ApiResult {
     Ok(response)
 }
 
-pub fn stored(request: &Request<'_>) -> ApiResult {
+pub(crate) fn stored(request: &Request<'_>) -> ApiResult {
     let invalid =
         || ApiError::invalid("the parameter receipt must repeat the header X-Bellwether-Receipt of a backup");
     let receipt = request.query.text(RECEIPT).and_then(Receipt::parse).ok_or_else(invalid)?;

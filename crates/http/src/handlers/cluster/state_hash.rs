@@ -7,14 +7,14 @@ use crate::reply::error::ApiResult;
 use crate::request::Request;
 
 #[derive(Serialize, JsonSchema)]
-pub struct HashReply {
+pub(crate) struct HashReply {
     /// `term.index` of the last applied entry. Only hashes at the same entry can be compared.
     applied: Option<String>,
     /// The hash, in hexadecimal.
     hash: String,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let _permit = request.shared.hashes.acquire().await?;
     let (applied, hash) = request.session.state_hash().await?;
     let hash = blake3::Hash::from(hash).to_hex().to_string();

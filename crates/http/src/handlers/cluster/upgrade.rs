@@ -9,7 +9,7 @@ use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::Result;
 
 #[derive(Serialize, JsonSchema)]
-pub struct UpgradeFinished {
+pub(crate) struct UpgradeFinished {
     /// Always `true`.
     success: bool,
 }
@@ -25,7 +25,7 @@ impl Write for Finish {
     }
 }
 
-pub async fn finish(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn finish(request: &Request<'_>) -> ApiResult {
     let written = request.write(Finish).await?;
     Ok(written.reply(&written.result))
 }

@@ -19,7 +19,7 @@ const STEP: PageLimit = PageLimit { rows: 128, bytes: 128 << 10 };
 const MAX_REVISIONS: u64 = 200_000;
 
 #[derive(Serialize, JsonSchema)]
-pub struct ChangesHead {
+pub(crate) struct ChangesHead {
     /// The store's revision.
     revision: Revision,
     /// The value of `since` for the next page.
@@ -36,7 +36,7 @@ struct ChangesPage<'a> {
     more: bool,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let _permit = request.shared.long_calls.enter()?;
     let (session, range) = (request.session, range::of(&request.query)?);
     let mut found = read(request, &range, request.query.number(SINCE).unwrap_or_default()).await?;

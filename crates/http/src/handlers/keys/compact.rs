@@ -12,7 +12,7 @@ use bellwether_base::types::Revision;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct CompactReply {
+pub(crate) struct CompactReply {
     /// Always `true`.
     success: bool,
     /// The oldest revision that can still be read.
@@ -31,7 +31,7 @@ impl Write for Compaction {
     }
 }
 
-pub async fn post(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     let missing = || ApiError::invalid("the parameter revision is missing; add ?revision=N");
     let written = request.write(Compaction(request.query.number(REVISION).ok_or_else(missing)?)).await?;
     Ok(written.reply(&written.result))

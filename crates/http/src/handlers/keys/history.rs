@@ -19,7 +19,7 @@ use bellwether_node::session::ops::{Author, HistoryQuery, KeyValue, KeyVersion, 
 const STEP_AUTHORS: usize = 64;
 
 #[derive(Serialize, JsonSchema)]
-pub struct HistoryReply<'a> {
+pub(crate) struct HistoryReply<'a> {
     #[serde(flatten)]
     head: HistoryHead<'a>,
     /// The versions, newest first.
@@ -44,7 +44,7 @@ pub(super) struct HistoryHead<'a> {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct VersionRow<'a> {
+pub(crate) struct VersionRow<'a> {
     /// The revision of the write or the deletion.
     revision: Revision,
     /// The time of the write on the leader's clock, such as `2026-01-31T12:00:00Z`.
@@ -134,7 +134,7 @@ pub(super) struct Omitted {
     pub deletions: u64,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     if request.query.flag(IS_PREFIX) {
         return super::prefix_history::get(request).await;
     }
@@ -171,7 +171,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 }
 
 impl<'a> PreviousValue<'a> {
-    pub fn of(kv: &'a KeyValue) -> Self {
+    pub(crate) fn of(kv: &'a KeyValue) -> Self {
         let (value, encoding) = value::show(&kv.value);
         Self { value, encoding }
     }

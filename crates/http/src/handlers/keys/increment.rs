@@ -16,7 +16,7 @@ use bellwether_node::session::ops::{Increment, Incremented};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct IncrementReply<'a> {
+pub(crate) struct IncrementReply<'a> {
     /// Always `true`.
     success: bool,
     /// The key.
@@ -42,7 +42,7 @@ impl Write for Increment {
     }
 }
 
-pub async fn post(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     let (key, by) = (request.key()?, request.query.integer(BY).unwrap_or(1));
     let written = request.write(Increment { key: Bytes::copy_from_slice(key.as_bytes()), by }).await?;
 

@@ -15,7 +15,7 @@ use bellwether_base::types::Revision;
 use bellwether_node::session::ops::{Delete, KeyRange, RangeQuery};
 
 #[derive(Serialize, JsonSchema)]
-pub struct KeysHead {
+pub(crate) struct KeysHead {
     /// The revision that the rows show. Pass it as `revision` for the next page.
     revision: Revision,
     /// The number of keys in the range, including those that the page does not show.
@@ -30,7 +30,7 @@ pub struct KeysHead {
     cursor: Option<String>,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let (params, long_reads) = (&request.query, request.long_reads());
     let (at, keys_only) = (params.number(REVISION), params.flag(KEYS_ONLY));
     let excerpts = params.flag(EXCERPTS) && !keys_only;
@@ -74,7 +74,7 @@ pub async fn get(request: &Request<'_>) -> ApiResult {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct DeleteReply {
+pub(crate) struct DeleteReply {
     /// Always `true`.
     success: bool,
     /// The number of deleted keys.
@@ -98,7 +98,7 @@ impl Write for DeleteKeys {
     }
 }
 
-pub async fn delete(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn delete(request: &Request<'_>) -> ApiResult {
     let range = range::of(&request.query)?;
     if (range == KeyRange::default()) != request.query.flag(ALL) {
         let hint = "name them with prefix, or with start and end; all=true alone deletes all keys";

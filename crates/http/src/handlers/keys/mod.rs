@@ -1,15 +1,15 @@
 //! Keys: [`one`] of them, [`many`], several in a [`txn`], their changes, and their past.
 
-pub mod changes;
-pub mod compact;
-pub mod history;
-pub mod increment;
-pub mod many;
-pub mod one;
+pub(crate) mod changes;
+pub(crate) mod compact;
+pub(crate) mod history;
+pub(crate) mod increment;
+pub(crate) mod many;
+pub(crate) mod one;
 mod prefix_history;
-pub mod revert;
-pub mod revision;
+pub(crate) mod revert;
+pub(crate) mod revision;
 mod ttl;
-pub mod txn;
-pub mod usage;
-pub mod watch;
+pub(crate) mod txn;
+pub(crate) mod usage;
+pub(crate) mod watch;

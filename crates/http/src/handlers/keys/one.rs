@@ -29,7 +29,7 @@ use bellwether_node::session::ops::{Delete, Deleted, KeyRange, KeyValue, Put, Pu
 /// Bytes of a reply beyond its key and value.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 
-pub async fn get(request: &mut Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &mut Request<'_>) -> ApiResult {
     let (session, key) = (request.session, request.key()?);
     let found = session.get(key.as_bytes(), request.query.number(REVISION), request.read_options()).await?;
     let Some(found) = found else { return Err(ApiError::key_not_found(&key)) };
@@ -46,7 +46,7 @@ pub async fn get(request: &mut Request<'_>) -> ApiResult {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct GetReply<'a> {
+pub(crate) struct GetReply<'a> {
     /// The key.
     key: &'a str,
     /// The value: JSON, or a string if there is an `encoding`.
@@ -106,7 +106,7 @@ fn get_reply(
     Ok(response)
 }
 
-pub async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn put(request: &mut Request<'_>, body: impl RequestBody) -> ApiResult {
     let (key, ttl, lease) = (request.key()?, request.query.ttl(), request.query.lease());
     if ttl.is_some() && lease.is_some() {
         return Err(ApiError::invalid("a key has one lease: name it with lease, or let ttl make one"));
@@ -187,7 +187,7 @@ async fn put_with_new_lease(
     Ok((written?, KeyLease { id: Some(LeaseId(id)), ttl_s: Some(ttl_s) }))
 }
 
-pub async fn delete(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn delete(request: &Request<'_>) -> ApiResult {
     let key = request.key()?;
     let written = request.write(DeleteKey(Bytes::copy_from_slice(key.as_bytes()))).await?;
     Ok(written.with_write_headers(delete_reply(&key, &written.result, written.ack)?))
@@ -237,7 +237,7 @@ impl<'a> PutValue<'a> {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct WriteReply<'a> {
+pub(crate) struct WriteReply<'a> {
     /// Always `true`.
     success: bool,
     /// The key.
@@ -327,7 +327,7 @@ fn put_reply(
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct DeleteKeyReply<'a> {
+pub(crate) struct DeleteKeyReply<'a> {
     /// Always `true`.
     success: bool,
     /// The key.

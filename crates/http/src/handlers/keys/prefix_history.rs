@@ -38,7 +38,7 @@ struct Listing<'a> {
     unreserved_bytes: usize,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let prefix = if request.raw_name().is_empty() { Cow::Borrowed("") } else { request.key()? };
     let range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
     let since = request.query.number(SINCE).unwrap_or_default();

@@ -17,7 +17,7 @@ use bellwether_base::types::Revision;
 use bellwether_node::session::{Difference, RevertAction, RevertPart, RevertQuery, RevertedPart};
 
 #[derive(Serialize, JsonSchema)]
-pub struct RevertReply {
+pub(crate) struct RevertReply {
     /// The revision that the old state is compared with. Pass it in all further requests.
     since: Revision,
     /// The value of `cursor` for the next part, if there is one.
@@ -32,7 +32,7 @@ pub struct RevertReply {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct RevertRow {
+pub(crate) struct RevertRow {
     /// `restore`, `change` or `delete`. With `lease-gone` and `conflict`, the key stays as it is, and likewise with
     /// `already-reverted`, which needs `only`.
     action: &'static str,
@@ -52,7 +52,7 @@ pub struct RevertRow {
     lease: Option<LeaseId>,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let _entered = request.long_reads().enter()?;
     let query = parse_query(request).await?;
     let target = query.target;
@@ -83,7 +83,7 @@ impl Write for Revert<'_> {
     }
 }
 
-pub async fn post(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     if request.query.number(SINCE).is_none() {
         return Err(
             ApiError::invalid("the parameter since is missing").with_hint("GET /v1/revert returns it")

@@ -17,7 +17,7 @@ use bellwether_node::session::ops::NoRevision;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct RevisionReply {
+pub(crate) struct RevisionReply {
     /// The newest revision whose recorded time is not after the time that was asked for.
     revision: Revision,
     /// The time of `revision` on the leader's clock, if it is known.
@@ -27,7 +27,7 @@ pub struct RevisionReply {
     earliest_revision: Revision,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     let timeline = session.timeline(request.timeout()).await?;
     let now = timestamp(timeline.now_ms);

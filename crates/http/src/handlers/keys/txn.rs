@@ -277,7 +277,7 @@ fn only_reads(txn: &Txn) -> bool {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct Reply<'a> {
+pub(crate) struct Reply<'a> {
     /// True if every condition held and `then` ran, and false if `else` ran.
     succeeded: bool,
     /// The store's revision after the transaction.
@@ -288,7 +288,7 @@ pub struct Reply<'a> {
 
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged, rename_all_fields = "camelCase")]
-pub enum OperationResult<'a> {
+pub(crate) enum OperationResult<'a> {
     Put {
         /// The key that was written.
         put: &'a str,
@@ -441,7 +441,7 @@ async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<
     Ok(leases)
 }
 
-pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (body, _reservation) = request.body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
@@ -460,7 +460,7 @@ pub async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
 
 /// Whether a body is a valid transaction.
 #[cfg(test)]
-pub fn check(body: &Bytes) -> Result<(), ApiError> {
+pub(crate) fn check(body: &Bytes) -> Result<(), ApiError> {
     let asked = TxnBody::parse(body)?;
     asked.txn().and(asked.ttls()).map(drop)
 }

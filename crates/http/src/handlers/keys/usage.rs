@@ -26,7 +26,7 @@ struct Usage {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct UsagePart {
+pub(crate) struct UsagePart {
     /// The requested prefix and the next path segment.
     prefix: String,
     /// The number of keys in this part.
@@ -36,7 +36,7 @@ pub struct UsagePart {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct UsageReply {
+pub(crate) struct UsageReply {
     /// The store's revision.
     revision: Revision,
     /// The number of keys with the prefix.
@@ -52,14 +52,14 @@ pub struct UsageReply {
 
 /// The replaced values and deletions that a compaction would free.
 #[derive(Serialize, JsonSchema)]
-pub struct HistoryUsage {
+pub(crate) struct HistoryUsage {
     /// The number of replaced values and deletions.
     versions: u64,
     /// An estimate: the size of the store without that of the current keys.
     bytes: u64,
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let (prefix, long_reads) = (request.query.text(PREFIX).unwrap_or_default(), request.long_reads());
     let range = range::of_prefix(Bytes::copy_from_slice(prefix.as_bytes()));
     let mut read =

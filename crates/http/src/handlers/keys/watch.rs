@@ -35,11 +35,11 @@ use bellwether_node::{Delivery, RefusedWatch, Subject, WatchEndReason, WatchSpec
 
 /// A silent stream moves the client's cursor after this time. Proxies cut connections that are silent for
 /// longer, usually for a minute.
-pub const HEARTBEAT: Duration = Duration::from_secs(10);
+pub(crate) const HEARTBEAT: Duration = Duration::from_secs(10);
 /// The pause that a client should make when this node has no room for its watch.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let permit = request.shared.long_calls.enter()?;
     let (session, range) = (request.session, range::of(&request.query)?);
     let cursor = cursor(request.query.number(SINCE), request.headers)?;
@@ -84,7 +84,7 @@ async fn has_reached(request: &Request<'_>, seen: Revision) -> Result<bool, ApiE
 }
 
 /// The outcome of a wait for changes.
-pub struct WaitOutcome {
+pub(crate) struct WaitOutcome {
     /// The keys have no change up to this revision, so a compaction of the history before it does no harm.
     pub quiet_until: Revision,
     /// This node has ended the wait because it stops, so it will refuse another read.
@@ -92,7 +92,7 @@ pub struct WaitOutcome {
 }
 
 /// Waits for a change of these keys after the revision, at most for `wait`.
-pub async fn wait_for_change(
+pub(crate) async fn wait_for_change(
     session: &Session,
     range: KeyRange,
     after: Revision,

@@ -26,7 +26,7 @@ struct NamedLesson {
     lesson: Lesson,
 }
 
-pub fn list(request: &Request<'_>) -> ApiResult {
+pub(crate) fn list(request: &Request<'_>) -> ApiResult {
     lab(request)?;
     let election = request.session.config().election.as_str();
     let find = |name: String| {
@@ -40,7 +40,7 @@ pub fn list(request: &Request<'_>) -> ApiResult {
 }
 
 /// Says what a step, such as `2-leader-fails/2`, would do now.
-pub async fn label(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn label(request: &Request<'_>) -> ApiResult {
     let done = ask(request, NodeAction::Label, &request.name()?).await?;
     Ok(reply::json(StatusCode::OK, &json!({"label": done.text})))
 }
@@ -48,13 +48,13 @@ pub async fn label(request: &Request<'_>) -> ApiResult {
 /// Plays one step, such as `2-leader-fails/2/17`, and answers when the step's promise has come true. The
 /// client chooses the last number. Requests with the same number play the step only once: the step may end
 /// the node that was asked first, and then the client asks another node.
-pub async fn play(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn play(request: &Request<'_>) -> ApiResult {
     let done = ask(request, NodeAction::Play, &request.name()?).await?;
     let trace: Vec<&str> = done.text.lines().collect();
     Ok(reply::json(StatusCode::OK, &json!({"trace": trace, "events": done.events})))
 }
 
-pub async fn verdict(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn verdict(request: &Request<'_>) -> ApiResult {
     let done = ask(request, NodeAction::Judge, "").await?;
     Ok(reply::json(StatusCode::OK, &done.findings))
 }

@@ -67,13 +67,13 @@ struct DiskReply {
 }
 
 /// The fault that is armed, and how often faults have struck.
-pub fn disk(request: &Request<'_>) -> ApiResult {
+pub(crate) fn disk(request: &Request<'_>) -> ApiResult {
     let (armed, struck) = lab(request)?.disk();
     Ok(reply::json(StatusCode::OK, &DiskReply { armed: armed.map(DiskFaultJson::of), struck }))
 }
 
 /// Arms one fault, which replaces the previous one.
-pub async fn fail_disk(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn fail_disk(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let lab = lab(request)?;
     let example = r#"such as {"fail":"sync","path":".seg"}; also "full", null for no fault, and {"fail":"slow","delayMs":80}"#;
     let wanted: DiskFaultJson = read(request, body, example).await?;
@@ -90,7 +90,7 @@ struct ClockOffset {
     ahead_ms: u64,
 }
 
-pub async fn clock(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn clock(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let lab = lab(request)?;
     let ahead: ClockOffset = read(request, body, r#"such as {"aheadMs":3600000}"#).await?;
     if ahead.ahead_ms > MAX_AHEAD_MS {
@@ -127,7 +127,7 @@ impl Stall {
 
 /// Keeps a thread busy, and replies when the stall is over. A busy serving thread does no harm to the cluster. A
 /// node whose core is busy is as good as paused.
-pub async fn stall(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn stall(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let lab = lab(request)?;
     let example = r#"such as {"thread":"serving","ms":3000}; or "core""#;
     let stall = read::<Stall>(request, body, example).await?.check()?;
@@ -141,7 +141,7 @@ pub async fn stall(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
 }
 
 /// Lets the election timer run out now.
-pub async fn election(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn election(request: &Request<'_>) -> ApiResult {
     let term = lab(request)?.campaign().await?;
     tracing::info!("Lab: this node asks for votes in term {term}, without a pre-vote");
     Ok(reply::json(StatusCode::OK, &serde_json::json!({"term": term})))

@@ -2,9 +2,9 @@
 //!
 //! This module has the faults of the network, and silent corruption of a value. The others have a module each.
 
-pub mod lessons;
-pub mod machine;
-pub mod nodes;
+pub(crate) mod lessons;
+pub(crate) mod machine;
+pub(crate) mod nodes;
 
 use std::io;
 use std::time::Duration;
@@ -114,13 +114,13 @@ struct NetworkReply {
 }
 
 /// The links of this node, and what happened to their messages.
-pub fn network(request: &Request<'_>) -> ApiResult {
+pub(crate) fn network(request: &Request<'_>) -> ApiResult {
     let links = lab(request)?.network().into_iter().map(LinkReply::of).collect();
     Ok(reply::json(StatusCode::OK, &NetworkReply { links }))
 }
 
 /// Sets both directions of one link.
-pub async fn set_link(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn set_link(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (lab, peer) = (lab(request)?, request.name()?);
     let example = r#"such as {"send":{"delayMs":100},"receive":{"cut":true}}; also loss, duplicate, reorder (0 to 1), and seed"#;
     let wanted: LinkRequest = read(request, body, example).await?;
@@ -134,7 +134,7 @@ pub async fn set_link(request: &Request<'_>, body: impl RequestBody) -> ApiResul
 }
 
 /// Heals all links. The counters keep their values.
-pub fn heal(request: &Request<'_>) -> ApiResult {
+pub(crate) fn heal(request: &Request<'_>) -> ApiResult {
     lab(request)?.heal();
     network(request)
 }
@@ -146,7 +146,7 @@ struct CorruptReply<'a> {
 }
 
 /// Flips a bit of the key's value, only in this node's database.
-pub async fn corrupt(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn corrupt(request: &Request<'_>) -> ApiResult {
     let (lab, key) = (lab(request)?, request.name()?);
     lab.damage(&key).await.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => ApiError::key_not_found(&key).with_hint(error.to_string()),

@@ -24,7 +24,7 @@ struct NodeActionRequest {
 }
 
 /// Passes a request on to the `bellwether up` that runs this node.
-pub async fn ask(request: &Request<'_>, action: NodeAction, node: &str) -> Result<Done, ApiError> {
+pub(crate) async fn ask(request: &Request<'_>, action: NodeAction, node: &str) -> Result<Done, ApiError> {
     let order = supervisor::Request::new(action, node.to_owned());
     let answer = lab(request)?.ask_supervisor(&order).await;
     let answer = answer
@@ -34,12 +34,12 @@ pub async fn ask(request: &Request<'_>, action: NodeAction, node: &str) -> Resul
     answer.map_err(ApiError::invalid)
 }
 
-pub async fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let Done { nodes, .. } = ask(request, NodeAction::List, "").await?;
     Ok(reply::json(StatusCode::OK, &Nodes { nodes }))
 }
 
-pub async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let example = r#"such as {"action":"kill"}; also stop, start, restart, pause, resume, wipe"#;
     let NodeActionRequest { action } = read(request, body, example).await?;
     let Done { text, .. } = ask(request, action, &request.name()?).await?;

@@ -12,7 +12,7 @@ use bellwether_node::session::ReadOptions;
 use bellwether_node::session::ops::AlarmKind;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Check {
+pub(crate) enum Check {
     /// Whether the process works. It also succeeds in alarm, because a restart would not help.
     Alive,
     DataCorruption,
@@ -23,11 +23,11 @@ pub enum Check {
     Replica,
 }
 
-pub const LIVE: &[Check] = &[Check::Alive];
-pub const READY: &[Check] =
+pub(crate) const LIVE: &[Check] = &[Check::Alive];
+pub(crate) const READY: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 /// The checks that have a path below `/readyz`.
-pub const READY_PATHS: &[Check] = &[
+pub(crate) const READY_PATHS: &[Check] = &[
     Check::DataCorruption,
     Check::SerializableRead,
     Check::LinearizableRead,
@@ -73,7 +73,7 @@ impl Check {
 
 /// Whether this node can read its own data or, if the read is not serializable, the newest data of the
 /// cluster.
-pub async fn read(session: &Session, serializable: bool) -> Result<(), String> {
+pub(crate) async fn read(session: &Session, serializable: bool) -> Result<(), String> {
     session.require_let_in().map_err(|error| error.to_string())?;
 
     let timeout = session.config().request_timeout;
@@ -82,12 +82,12 @@ pub async fn read(session: &Session, serializable: bool) -> Result<(), String> {
 }
 
 /// Whether the client asks for the individual checks.
-pub fn are_requested(request: &Request<'_>) -> bool {
+pub(crate) fn are_requested(request: &Request<'_>) -> bool {
     !request.all(VERBOSE).is_empty() || !request.all(EXCLUDE).is_empty()
 }
 
 /// Runs all checks except those in `exclude`. Reports one line per check with `verbose`, or if a check fails.
-pub async fn report(request: &Request<'_>, checks: &[Check]) -> ApiResult {
+pub(crate) async fn report(request: &Request<'_>, checks: &[Check]) -> ApiResult {
     let verbose = !request.all(VERBOSE).is_empty();
     let excluded = request.all(EXCLUDE);
     let (mut lines, mut failed) = (String::new(), false);
@@ -104,7 +104,7 @@ pub async fn report(request: &Request<'_>, checks: &[Check]) -> ApiResult {
 }
 
 /// Runs the check that the path names.
-pub async fn one(request: &Request<'_>, checks: &[Check]) -> ApiResult {
+pub(crate) async fn one(request: &Request<'_>, checks: &[Check]) -> ApiResult {
     let name = request.raw_name().rsplit('/').next().unwrap_or_default();
     let check = checks.iter().find(|check| check.name() == name).ok_or_else(ApiError::not_found)?;
     Ok(match check.run(request.session).await {

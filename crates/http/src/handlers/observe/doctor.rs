@@ -44,7 +44,7 @@ struct DiagnosisRequest {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct DiagnosisReply {
+pub(crate) struct DiagnosisReply {
     #[serde(flatten)]
     report: Report,
     /// The measurements from which the report was made, this node's first.
@@ -53,14 +53,14 @@ pub struct DiagnosisReply {
     unanswered: Vec<Unanswered>,
 }
 
-pub async fn facts(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn facts(request: &Request<'_>) -> ApiResult {
     if request.query.flag(PROBE) {
         request.session.probe().await?;
     }
     Ok(reply::json(StatusCode::OK, &request.session.facts()?))
 }
 
-pub async fn cluster_diagnosis(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn cluster_diagnosis(request: &Request<'_>) -> ApiResult {
     let (session, probed) = (request.session, request.query.flag(PROBE));
     let flags = flags_for(session, request.query.text(ENDPOINT)).map_err(ApiError::invalid)?;
     let _permit = request.shared.long_calls.enter()?;
@@ -124,7 +124,7 @@ fn flags_for(session: &Session, endpoint: Option<&str>) -> Result<Vec<String>, S
     Ok(flags)
 }
 
-pub async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
+pub(crate) async fn diagnosis(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (text, _reservation) = request.body(body).await?;
     let DiagnosisRequest { survey, endpoint } = panics::catch_in_parser(|| parse(&text))?.map_err(|why| {
         ApiError::invalid(why).with_hint(r#"send the replies of GET /v1/facts as {"facts":[...]}"#)

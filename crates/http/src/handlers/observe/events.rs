@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The state of a node without events is sent this often, with its rates.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let permit = request.shared.long_calls.enter()?;
     let session = request.session.clone();
     Ok(match request.query.text(MEMBERS) {

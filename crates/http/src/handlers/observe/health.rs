@@ -19,7 +19,7 @@ use bellwether_etcd_api::{ETCD_CLUSTER_VERSION, ETCD_VERSION};
 use bellwether_node::session::ops::AlarmKind;
 use bellwether_node::{Session, Status};
 
-pub async fn live(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn live(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     if checks::are_requested(request) {
         return checks::report(request, checks::LIVE).await;
@@ -30,7 +30,7 @@ pub async fn live(request: &Request<'_>) -> ApiResult {
     })
 }
 
-pub async fn ready(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn ready(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     if checks::are_requested(request) {
         return checks::report(request, checks::READY).await;
@@ -43,7 +43,7 @@ pub async fn ready(request: &Request<'_>) -> ApiResult {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct ReadyReply<'a> {
+pub(crate) struct ReadyReply<'a> {
     /// True if the node should get requests.
     ready: bool,
     /// Why the node is not ready, or a warning if it is.
@@ -79,7 +79,7 @@ fn readiness(ready: bool, reason: Option<&str>, json: bool) -> Response<Body> {
 }
 
 /// The replies to health checks while the node still reads its data. `None` for all other paths.
-pub fn while_opening(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
+pub(crate) fn while_opening(path: &str, headers: &HeaderMap) -> Option<Response<Body>> {
     match path.split('/').nth(1)? {
         "livez" => Some(reply::text(StatusCode::OK, "ok\n".into())),
         "readyz" => Some(readiness(false, Some(OPENING), media::accepts(headers, "application/json"))),
@@ -90,7 +90,7 @@ pub fn while_opening(path: &str, headers: &HeaderMap) -> Option<Response<Body>> 
 
 /// The reply to `/health`, in etcd's format.
 #[derive(Serialize, JsonSchema)]
-pub struct HealthReply<'a> {
+pub(crate) struct HealthReply<'a> {
     /// The string `true` or `false`.
     health: &'static str,
     /// Why the node is unhealthy. Empty if it is healthy.
@@ -99,7 +99,7 @@ pub struct HealthReply<'a> {
 
 /// Answers as etcd does. With `serializable=true`, the node is healthy if it can read its own data, also
 /// without a leader. Supervisors ask for that, because a restart would not bring the leader back.
-pub async fn health(request: &Request<'_>) -> ApiResult {
+pub(crate) async fn health(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     let excluded = request.all(EXCLUDE);
     let serializable = request.all(SERIALIZABLE).first() == Some(&"true");
@@ -137,7 +137,7 @@ fn health_reply(reason: &str) -> Response<Body> {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct VersionReply {
+pub(crate) struct VersionReply {
     /// The version of etcd whose API the node implements.
     etcdserver: &'static str,
     /// The cluster version that is reported to etcd's clients.
@@ -149,7 +149,7 @@ pub struct VersionReply {
 }
 
 /// The versions of etcd's interface, for clients that check them first, and the version of Bellwether.
-pub fn version() -> ApiResult {
+pub(crate) fn version() -> ApiResult {
     let (etcdserver, bellwether) = (ETCD_VERSION, env!("CARGO_PKG_VERSION"));
     Ok(reply::json(
         StatusCode::OK,

@@ -1,12 +1,12 @@
 //! The state of a node, for people, probes and scrapers.
 
-pub mod checks;
-pub mod doctor;
-pub mod events;
-pub mod health;
-pub mod scrape;
+pub(crate) mod checks;
+pub(crate) mod doctor;
+pub(crate) mod events;
+pub(crate) mod health;
+pub(crate) mod scrape;
 mod scrape_facts;
 mod scrape_text;
-pub mod series;
-pub mod status;
-pub mod top;
+pub(crate) mod series;
+pub(crate) mod status;
+pub(crate) mod top;

@@ -24,17 +24,17 @@ const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
-pub struct Scrape(Registry);
+pub(crate) struct Scrape(Registry);
 
 impl Scrape {
-    pub fn new(session: Session, mut registry: Registry) -> Self {
+    pub(crate) fn new(session: Session, mut registry: Registry) -> Self {
         session.metrics().register(&mut registry);
         registry.register_collector(Box::new(NodeCollector(session)));
         Self(registry)
     }
 
     /// `headers` are those of the request.
-    pub fn get(&self, session: &Session, headers: &HeaderMap) -> ApiResult {
+    pub(crate) fn get(&self, session: &Session, headers: &HeaderMap) -> ApiResult {
         session.require_metrics()?;
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.0)

@@ -12,7 +12,7 @@ use bellwether_base::metrics::scrape::family;
 use bellwether_doctor::{Facts, local_findings};
 
 /// A gauge has no series while its value is unknown.
-pub fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(crate) fn encode(facts: &Facts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let stalled = Some(facts.fsync_stalled_ms as f64 / 1000.0);
     let (backup, limit) = (facts.backup_age_seconds, facts.memory_limit_bytes);
     for (name, help, value) in [

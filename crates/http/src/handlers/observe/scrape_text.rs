@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-pub fn from_open_metrics(page: &str) -> String {
+pub(crate) fn from_open_metrics(page: &str) -> String {
     let counters = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
     let counters: BTreeSet<&str> = counters.collect();
 

@@ -11,7 +11,7 @@ use bellwether_node::session::{ClusterEvent, POINT_SPAN, Point};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct SeriesReply {
+pub(crate) struct SeriesReply {
     step_seconds: u64,
     /// The oldest comes first. A restart clears them.
     points: Vec<Point>,
@@ -19,7 +19,7 @@ pub struct SeriesReply {
     events: Vec<ClusterEvent>,
 }
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let (points, events) = (request.session.series()?, request.session.cluster_events()?);
     Ok(reply::json(StatusCode::OK, &SeriesReply { step_seconds: POINT_SPAN.as_secs(), points, events }))
 }

@@ -17,7 +17,7 @@ const DEFAULT_KEYS: usize = 100;
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct StatusReply<'a> {
+pub(crate) struct StatusReply<'a> {
     /// The name of this node.
     node_id: &'a str,
     /// `leader`, `follower` or `candidate`.
@@ -78,7 +78,7 @@ impl From<LogFormats> for LogFormatReply {
     }
 }
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let session = request.session;
     let keys = session.first_keys(request.query.limit_or(DEFAULT_KEYS))?;
     let (stats, formats, mut status) = (session.stats(), session.log_formats(), session.status());
@@ -118,7 +118,7 @@ fn fingerprint(cluster: ClusterId) -> String {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use std::time::Duration;
 
     use super::*;
@@ -129,7 +129,7 @@ pub mod tests {
     use bellwether_node::{Caller, MemberStatus};
 
     /// A leader with one follower that lags by three entries.
-    pub fn example() -> Status {
+    pub(crate) fn example() -> Status {
         let name = |text| MemberName::parse(text).expect("valid name");
         let member = |text, id, matched| MemberStatus {
             name: name(text),

@@ -9,7 +9,7 @@ use bellwether_node::session::{Busiest, ClientUsage, Load, SlowRequest};
 
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TopLoad {
+pub(crate) struct TopLoad {
     reads: u64,
     writes: u64,
     /// The sum of the durations of these requests.
@@ -17,7 +17,7 @@ pub struct TopLoad {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct TopClient {
+pub(crate) struct TopClient {
     address: String,
     user: Option<String>,
     #[serde(flatten)]
@@ -25,14 +25,14 @@ pub struct TopClient {
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct TopPrefix {
+pub(crate) struct TopPrefix {
     prefix: String,
     #[serde(flatten)]
     load: TopLoad,
 }
 
 #[derive(Serialize, JsonSchema)]
-pub struct TopReply {
+pub(crate) struct TopReply {
     /// The time that the numbers cover.
     seconds: f64,
     total: TopLoad,
@@ -50,7 +50,7 @@ impl From<Load> for TopLoad {
     }
 }
 
-pub fn get(request: &Request<'_>) -> ApiResult {
+pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     let Busiest { window, total, clients, prefixes } = request.session.busiest()?;
     let clients = clients
         .into_iter()

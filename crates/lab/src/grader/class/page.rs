@@ -12,7 +12,7 @@ const LEGEND: &str = r#"<p class="legend"><span class="mark passed">✓</span> p
 <span class="mark untested">?</span> passed without getting into the stage's situation,
 <span class="mark failed">✗</span> failed, <span class="mark">–</span> skipped. Each mark leads to its diagram.</p>"#;
 
-pub fn page(class: &Class<'_>) -> String {
+pub(crate) fn page(class: &Class<'_>) -> String {
     let Class { assignment, seed, rows, .. } = class;
     let stages = assignment.counting_stages();
     let count = |holds: fn(&Row) -> bool| rows.iter().filter(|row| holds(row)).count();

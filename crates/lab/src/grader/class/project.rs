@@ -57,7 +57,7 @@ fn paths_in_commands(assignment: &Assignment, follows_cd: bool) -> Vec<PathBuf> 
 }
 
 /// All candidates, relative to the submission.
-pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
+pub(crate) fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
     let (files, found) = named_files(submission, assignment);
     let found = outermost(found);
     let [marked] = &outermost(all_with(submission, &[assignment::FILE_NAME.into()]))[..] else {
@@ -78,7 +78,7 @@ pub fn find(submission: &Path, assignment: &Assignment) -> Vec<PathBuf> {
 }
 
 /// Names the directories with the program other than the one that runs, which may be only a draft.
-pub fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String> {
+pub(crate) fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String> {
     let chosen = find(submission, assignment);
     let (_, found) = named_files(submission, assignment);
     let others: Vec<_> = found.iter().filter(|it| !chosen.contains(it)).map(|it| format!("{it:?}")).collect();
@@ -86,7 +86,7 @@ pub fn other_copies(submission: &Path, assignment: &Assignment) -> Option<String
 }
 
 /// A reason to think that a submission without any point has its work elsewhere than in the directory that ran.
-pub fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> Option<String> {
+pub(crate) fn doubt(submission: &Path, assignment: &Assignment, has_started: bool) -> Option<String> {
     let (files, found) = named_files(submission, assignment);
     let is_packed = |file: &PathBuf| {
         file.extension().is_some_and(|it| ARCHIVES.iter().any(|archive| it == *archive))

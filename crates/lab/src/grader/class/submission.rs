@@ -20,24 +20,24 @@ use super::super::process::Process;
 use super::super::report::Outcome;
 use super::{naming, project};
 
-pub const DIAGRAM_FILE: &str = "grade.html";
+pub(crate) const DIAGRAM_FILE: &str = "grade.html";
 /// The directory with each result and its diagram, under their fingerprint. A run with a wrong flag destroys none.
 const SAVED_DIR: &str = ".results";
 /// Limits of a submission, which leave room for installed dependencies.
-pub const MAX_ENTRIES: usize = 200_000;
+pub(crate) const MAX_ENTRIES: usize = 200_000;
 const MAX_BYTES: u64 = 1 << 30;
 /// After an interruption, the guards of the nodes have done their work within this time.
 const CLEANUP_DELAY: Duration = Duration::from_secs(3);
 
 /// The part of `lab grade --report` that the class needs.
 #[derive(Deserialize)]
-pub struct Grade {
+pub(crate) struct Grade {
     complete: bool,
     pub stages: Vec<StageGrade>,
 }
 
 #[derive(Deserialize)]
-pub struct StageGrade {
+pub(crate) struct StageGrade {
     pub name: String,
     pub outcome: Outcome,
     pub untested: bool,
@@ -47,20 +47,20 @@ pub struct StageGrade {
 }
 
 #[derive(Deserialize)]
-pub struct Finding {
+pub(crate) struct Finding {
     pub happened: String,
     pub logs: BTreeMap<String, Vec<String>>,
 }
 
 impl Grade {
     /// If not, the cause may be the teacher's machine or the form of the submission.
-    pub fn has_started(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         self.stages.iter().any(|stage| stage.started)
     }
 }
 
 #[derive(Clone)]
-pub struct Submission {
+pub(crate) struct Submission {
     pub name: String,
     pub file_name: OsString,
     pub root: PathBuf,
@@ -73,7 +73,7 @@ pub struct Submission {
 }
 
 impl Submission {
-    pub fn new(directory: &Path, assignment: &Assignment, all_results: &Path, terms: &str) -> Self {
+    pub(crate) fn new(directory: &Path, assignment: &Assignment, all_results: &Path, terms: &str) -> Self {
         let file_name = directory.file_name().expect("it is an entry of a directory").to_owned();
         Self {
             name: file_name.to_string_lossy().into_owned(),
@@ -91,13 +91,13 @@ impl Submission {
     }
 
     /// The directory that runs, relative to the folder of all submissions.
-    pub fn directory(&self) -> String {
+    pub(crate) fn directory(&self) -> String {
         let parts = self.projects.iter().take(1).flatten();
         parts.fold(self.name.clone(), |path, part| format!("{path}/{}", part.display()))
     }
 
     /// The result of an earlier run, if it still holds. Its diagram is then the present one again.
-    pub fn saved_grade(&self, assignment: &Assignment) -> Option<Grade> {
+    pub(crate) fn saved_grade(&self, assignment: &Assignment) -> Option<Grade> {
         fs::metadata(self.results.join(SAVED_DIR)).ok().filter(|_| self.projects.len() <= 1)?;
         let saved = self.results.join(SAVED_DIR).join(self.fingerprint(&self.source()).ok()?);
         let grade = serde_json::from_slice(&fs::read(saved.with_extension("json")).ok()?).ok()?;
@@ -107,7 +107,7 @@ impl Submission {
     }
 
     /// An error is not the node's fault, and gives no grade.
-    pub async fn grade(&self, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
+    pub(crate) async fn grade(&self, assignment: &Assignment, seed: u64) -> io::Result<Grade> {
         if let [one, other, ..] = &self.projects[..] {
             return Err(io::Error::other(format!(
                 "both {one:?} and {other:?} have the program; remove the wrong one"

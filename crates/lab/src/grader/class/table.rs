@@ -21,7 +21,7 @@ pub(super) enum Mark {
 }
 
 impl Mark {
-    pub fn is_pass(self) -> bool {
+    pub(crate) fn is_pass(self) -> bool {
         matches!(self, Self::Passed | Self::Untested)
     }
 }
@@ -81,7 +81,7 @@ impl Row {
     }
 
     /// Whether its build has failed, or its nodes never listened.
-    pub fn has_failed_to_start(&self) -> bool {
+    pub(crate) fn has_failed_to_start(&self) -> bool {
         self.is_graded() && !self.has_started
     }
 

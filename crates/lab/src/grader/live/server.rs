@@ -29,7 +29,7 @@ const MAX_CONNECTIONS: usize = 64;
 /// The pause after a failed attempt to accept.
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-pub async fn serve(live: &Live<'_>, listener: &TcpListener, files: Files) -> Infallible {
+pub(crate) async fn serve(live: &Live<'_>, listener: &TcpListener, files: Files) -> Infallible {
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! { biased;

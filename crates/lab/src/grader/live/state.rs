@@ -18,7 +18,7 @@ const MAX_MESSAGES: usize = 100;
 const STATUS_AGE: Duration = Duration::from_millis(1500);
 
 #[derive(Serialize)]
-pub struct State {
+pub(crate) struct State {
     nodes: Vec<Node>,
     links: Vec<Link>,
     messages: Vec<Message>,
@@ -60,7 +60,7 @@ struct Message {
 
 impl State {
     /// Includes the messages from the id `first_message` on.
-    pub fn of(cluster: &Cluster<'_>, first_message: u64) -> Self {
+    pub(crate) fn of(cluster: &Cluster<'_>, first_message: u64) -> Self {
         let links = cluster.network.links().iter().map(|link| {
             let rule = link.rule();
             Link { from: link.from, to: link.to, cut: rule.is_cut, delay_ms: rule.delay.as_millis() as u64 }

@@ -37,14 +37,14 @@ const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const LATE_CLOSE_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub(crate) enum Direction {
     Call,
     Reply,
 }
 
 /// The faults of a link. A cut and a delay apply to both directions of its connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rule {
+pub(crate) struct Rule {
     pub is_cut: bool,
     pub delay: Duration,
     /// For each direction: bytes that were sent in this span wait until the rule changes.
@@ -52,18 +52,18 @@ pub struct Rule {
 }
 
 impl Rule {
-    pub fn cut_if(is_cut: bool) -> Self {
+    pub(crate) fn cut_if(is_cut: bool) -> Self {
         Self { is_cut, ..Self::default() }
     }
 
-    pub fn holding(direction: Direction, span: Range<Duration>) -> Self {
+    pub(crate) fn holding(direction: Direction, span: Range<Duration>) -> Self {
         let mut rule = Self::default();
         rule.holds[direction as usize] = span;
         rule
     }
 }
 
-pub struct Link {
+pub(crate) struct Link {
     pub from: usize,
     pub to: usize,
     /// The port in the sender's `PEERS`.
@@ -75,7 +75,7 @@ pub struct Link {
 
 impl Link {
     /// `target` is the receiver's own port.
-    pub fn new(from: usize, to: usize, port: u16, target: u16, timeline: Timeline) -> Self {
+    pub(crate) fn new(from: usize, to: usize, port: u16, target: u16, timeline: Timeline) -> Self {
         let relay = Relay {
             from,
             to,
@@ -88,11 +88,11 @@ impl Link {
         Self { from, to, port, relay, connections: Arc::default() }
     }
 
-    pub fn rule(&self) -> Rule {
+    pub(crate) fn rule(&self) -> Rule {
         self.relay.rule.borrow().clone()
     }
 
-    pub fn change(&self, change: impl FnOnce(&mut Rule)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Rule)) {
         self.relay.rule.send_modify(change);
 
         // The connections of a cut end with it, and not only when their tasks run. A node that went on in between would
@@ -106,23 +106,23 @@ impl Link {
     }
 
     /// Holds the bytes of this span, and releases all others.
-    pub fn hold(&self, direction: Direction, span: Range<Duration>) {
+    pub(crate) fn hold(&self, direction: Direction, span: Range<Duration>) {
         self.change(|rule| rule.holds[direction as usize] = span);
     }
 
-    pub fn release(&self, direction: Direction) {
+    pub(crate) fn release(&self, direction: Direction) {
         self.hold(direction, Range::default());
     }
 
     /// Returns when bytes have been sent after this time, unless the link was cut.
-    pub async fn until_sent(&self, direction: Direction, after: Duration) {
+    pub(crate) async fn until_sent(&self, direction: Direction, after: Duration) {
         let mut last_sent = self.relay.last_sent.subscribe();
         let sent = last_sent.wait_for(|last| last[direction as usize] >= after).await.map(drop);
         sent.expect("the link has the sender");
     }
 
     /// Opens the port, until the result is dropped.
-    pub async fn open(&self) -> io::Result<AbortOnDropHandle<()>> {
+    pub(crate) async fn open(&self) -> io::Result<AbortOnDropHandle<()>> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, self.port)).await?;
         let relay = self.relay.clone();
         let connections = self.connections.clone();

@@ -17,7 +17,7 @@ const KEPT_BYTES: usize = 2000;
 
 /// Identifies a message in the timeline.
 #[derive(Clone, Copy)]
-pub struct MessageRef {
+pub(crate) struct MessageRef {
     exchange: u64,
     is_reply: bool,
 }
@@ -30,7 +30,7 @@ struct LastChunk {
     is_http: bool,
 }
 
-pub struct Transcript {
+pub(crate) struct Transcript {
     caller: usize,
     called: usize,
     timeline: Timeline,
@@ -40,18 +40,18 @@ pub struct Transcript {
 }
 
 impl Transcript {
-    pub fn new(caller: usize, called: usize, timeline: Timeline) -> Self {
+    pub(crate) fn new(caller: usize, called: usize, timeline: Timeline) -> Self {
         Self { caller, called, timeline, last: Mutex::default(), closed: OnceLock::new() }
     }
 
     /// Whether these bytes of the caller begin an HTTP request after a response, so that they need nothing of the
     /// connection's past.
-    pub fn is_next_request(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn is_next_request(&self, bytes: &[u8]) -> bool {
         begins_http(bytes)
             && self.last.lock().is_some_and(|last| last.direction == Direction::Reply && last.is_http)
     }
 
-    pub fn note_sent(&self, direction: Direction, bytes: &[u8]) -> MessageRef {
+    pub(crate) fn note_sent(&self, direction: Direction, bytes: &[u8]) -> MessageRef {
         let sent = self.timeline.now();
         let bytes = &bytes[..bytes.len().min(KEPT_BYTES)];
         let mut last = self.last.lock();
@@ -86,12 +86,12 @@ impl Transcript {
         place
     }
 
-    pub fn note_end_of_calls(&self) {
+    pub(crate) fn note_end_of_calls(&self) {
         self.closed.get_or_init(|| self.timeline.now());
     }
 
     /// A reply is lost if its caller has hung up while it was under way.
-    pub fn note_arrival(&self, direction: Direction, place: MessageRef) {
+    pub(crate) fn note_arrival(&self, direction: Direction, place: MessageRef) {
         let (now, closed) =
             (self.timeline.now(), self.closed.get().filter(|_| direction == Direction::Reply));
         self.change(place, |message| {

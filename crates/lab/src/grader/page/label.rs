@@ -12,7 +12,7 @@ const ITEMS: usize = 3;
 const VALUE_CHARS: usize = 16;
 
 /// `None` for a binary message.
-pub fn text(bytes: &[u8]) -> Option<String> {
+pub(crate) fn text(bytes: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(bytes);
     // A character may have been cut at the end.
     let text = text.trim_end_matches(char::REPLACEMENT_CHARACTER);
@@ -21,7 +21,7 @@ pub fn text(bytes: &[u8]) -> Option<String> {
 }
 
 /// `keys` are those that the grader has written, by which a log entry is recognised.
-pub fn label(bytes: &[u8], keys: &BTreeSet<String>) -> String {
+pub(crate) fn label(bytes: &[u8], keys: &BTreeSet<String>) -> String {
     let Some(text) = text(bytes) else { return "binary data".to_owned() };
     let first_line = text.lines().next().unwrap_or_default();
     let (head, body) = match first_line.split(' ').collect::<Vec<_>>()[..] {
@@ -44,19 +44,19 @@ pub fn label(bytes: &[u8], keys: &BTreeSet<String>) -> String {
 }
 
 /// Whether a message belongs to an election, based on its label.
-pub fn is_vote(label: &str) -> bool {
+pub(crate) fn is_vote(label: &str) -> bool {
     let label = label.to_lowercase();
     label.contains("vote") || label.contains("elect")
 }
 
-pub fn is_pre_vote(label: &str) -> bool {
+pub(crate) fn is_pre_vote(label: &str) -> bool {
     let label = label.to_lowercase();
     let names_it = ["prevote", "pre-vote", "pre_vote", "pre=true"].iter().any(|word| label.contains(word));
     names_it && !label.contains("vote=false")
 }
 
 /// The value of the field `term` in a label.
-pub fn term(label: &str) -> Option<u64> {
+pub(crate) fn term(label: &str) -> Option<u64> {
     let mut fields = label.split(' ').filter_map(|word| word.split_once('='));
     fields.find(|(name, _)| name.eq_ignore_ascii_case("term"))?.1.parse().ok()
 }

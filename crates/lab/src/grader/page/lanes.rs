@@ -11,7 +11,7 @@ use super::super::timeline::{Change, Events, Exchange, Message, Phase};
 use super::label::{is_pre_vote, is_vote, label, term};
 
 /// The changes of all nodes, each node's in their order.
-pub fn changes(events: &Events) -> Vec<Change> {
+pub(crate) fn changes(events: &Events) -> Vec<Change> {
     let mut changes = Vec::new();
     let mut last: BTreeMap<usize, Change> = BTreeMap::new();
     for seen in events.changes.iter().copied() {

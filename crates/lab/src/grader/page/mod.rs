@@ -3,7 +3,7 @@
 //! `label` shortens a message, `lanes` dates the roles, `rows` chooses and orders what is shown, and `svg` draws it.
 //! The page has no scripts, and all of the student's text passes through [`escape`].
 
-pub mod label;
+pub(crate) mod label;
 mod lanes;
 mod rows;
 mod svg;
@@ -17,7 +17,7 @@ use super::timeline::Events;
 const STYLE: &str = include_str!("style.css");
 
 /// Makes any string safe as the content or a quoted attribute of HTML, SVG and XML.
-pub fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let escape = |c: char| match c {
         '&' | '<' | '>' | '"' | '\'' => format!("&#{};", u32::from(c)),
         '\n' | '\t' => c.to_string(),
@@ -29,7 +29,7 @@ pub fn escape(text: &str) -> String {
 }
 
 /// The diagram of one stage, and each node's output. The box begins scrolled to the end, where the contradiction is.
-pub fn diagram(events: &Events, logs: &[Log], flaw: Option<&Flaw>) -> String {
+pub(crate) fn diagram(events: &Events, logs: &[Log], flaw: Option<&Flaw>) -> String {
     let rows = rows::arrange(events, logs, flaw.map_or(&[], |flaw| &flaw.evidence));
     let (head, body) = (svg::head(logs.len()), svg::body(&rows, logs.len()));
     let output = |(node, log): (usize, &Log)| {
@@ -46,7 +46,7 @@ pub fn diagram(events: &Events, logs: &[Log], flaw: Option<&Flaw>) -> String {
 }
 
 /// Both arguments are HTML.
-pub fn document(title: &str, body: &str) -> String {
+pub(crate) fn document(title: &str, body: &str) -> String {
     format!(
         r#"<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
@@ -57,7 +57,7 @@ pub fn document(title: &str, body: &str) -> String {
     )
 }
 
-pub fn page(report: &Report) -> String {
+pub(crate) fn page(report: &Report) -> String {
     let command = report.command.join(" ");
     let command = escape(command.strip_prefix("sh -c ").unwrap_or(&command));
     let verdict = match (report.is_complete(), report.passed) {

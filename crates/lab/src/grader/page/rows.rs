@@ -23,9 +23,9 @@ const MAX_CALLS: usize = 60;
 const MAX_LINES_OF_NODE: usize = 60;
 
 /// `None` is the client.
-pub type Lane = Option<usize>;
+pub(crate) type Lane = Option<usize>;
 
-pub struct Arrow {
+pub(crate) struct Arrow {
     pub from: Lane,
     pub to: Lane,
     pub class: &'static str,
@@ -38,7 +38,7 @@ pub struct Arrow {
     pub is_reply: bool,
 }
 
-pub enum Content {
+pub(crate) enum Content {
     Fault(String),
     Phase(usize, Phase),
     /// A line that a node has printed.
@@ -50,7 +50,7 @@ pub enum Content {
     Arrival(Arrow),
 }
 
-pub struct Row {
+pub(crate) struct Row {
     pub at: Duration,
     pub content: Content,
 }
@@ -68,7 +68,7 @@ impl Content {
 }
 
 /// The last of the `evidence` is the contradiction, and ends the diagram.
-pub fn arrange(events: &Events, logs: &[Log], evidence: &[Call]) -> Vec<Row> {
+pub(crate) fn arrange(events: &Events, logs: &[Log], evidence: &[Call]) -> Vec<Row> {
     let end = evidence.iter().map(|call| call.ended).max().unwrap_or(Duration::MAX);
     let exchanges = relevant_exchanges(events, end);
     let mut rows: Vec<Row> = Vec::new();
@@ -180,7 +180,7 @@ fn without_sender(label: &str, sender: usize) -> String {
         .join(" ")
 }
 
-pub fn is_late(message: &Message) -> bool {
+pub(crate) fn is_late(message: &Message) -> bool {
     message.arrived.is_some_and(|arrived| arrived - message.sent > MAX_INSTANT_DELAY * 2)
 }
 

@@ -34,7 +34,7 @@ fn width(nodes: usize) -> i32 {
     x_of(Some(nodes - 1)) + RIGHT
 }
 
-pub fn head(nodes: usize) -> String {
+pub(crate) fn head(nodes: usize) -> String {
     let lanes =
         [(None, "client".to_owned())].into_iter().chain((0..nodes).map(|node| (Some(node), name(node))));
     let names: String = lanes
@@ -43,7 +43,7 @@ pub fn head(nodes: usize) -> String {
     format!(r#"<svg width="{}" height="24" text-anchor="middle">{names}</svg>"#, width(nodes))
 }
 
-pub fn body(rows: &[Row], nodes: usize) -> String {
+pub(crate) fn body(rows: &[Row], nodes: usize) -> String {
     let (width, height) = (width(nodes), y_of(rows.len()));
     let mut svg = format!(r#"<svg width="{width}" height="{height}">"#);
     for lane in [None].into_iter().chain((0..nodes).map(Some)) {

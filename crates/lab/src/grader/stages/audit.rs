@@ -20,7 +20,7 @@ const NO_MARKER: &str =
 impl Trial<'_> {
     /// Checks that these nodes, which reach each other, have the result of each of the `observations`: acknowledged
     /// writes, or reads that have shown a value. The hint is that of [`Trial::set_failure_hint`].
-    pub async fn audit(&self, nodes: &[usize], observations: &[&Call]) -> Graded {
+    pub(crate) async fn audit(&self, nodes: &[usize], observations: &[&Call]) -> Graded {
         let marker = self.write_new(nodes, "marker").await?;
         let audit_node = async |node: usize| {
             self.wait_replicated_among(nodes, &[node], &marker, NO_MARKER).await?;
@@ -56,7 +56,7 @@ impl Trial<'_> {
     }
 
     /// Waits until these nodes return the same for a key, whatever that is.
-    pub async fn agree_on(&self, nodes: &[usize], key: &str, limit: Duration, hint: &str) -> Graded {
+    pub(crate) async fn agree_on(&self, nodes: &[usize], key: &str, limit: Duration, hint: &str) -> Graded {
         let are_equal = |reads: &[Call]| {
             reads.iter().all(|read| read.value().is_some() && read.value() == reads[0].value()).then_some(())
         };
@@ -73,12 +73,12 @@ impl Trial<'_> {
     }
 
     /// Like [`Trial::agree_on`], after an audit of these nodes.
-    pub async fn agree_after_audit(&self, nodes: &[usize], key: &str) -> Graded {
+    pub(crate) async fn agree_after_audit(&self, nodes: &[usize], key: &str) -> Graded {
         self.agree_on(nodes, key, SLACK * 3, "").await
     }
 
     /// Runs `steps` while a request waits for its reply, and gives that a moment more afterwards.
-    pub async fn while_pending<T>(
+    pub(crate) async fn while_pending<T>(
         &self,
         node: usize,
         request: Request,

@@ -8,7 +8,7 @@ use super::super::{Api, name};
 use super::waits::{Agreement, NO_HEARTBEATS, SLACK, agreed_leader};
 use super::{Coverage, Flaw, Graded, Trial};
 
-pub async fn leader(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn leader(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let agreement = by_policy(trial, &trial.all()).await?;
 
@@ -19,7 +19,7 @@ pub async fn leader(trial: &Trial<'_>) -> Graded<Coverage> {
     Ok(Coverage::Tested)
 }
 
-pub async fn replication(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn replication(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("city");
@@ -60,7 +60,7 @@ fn expect_refusal(trial: &Trial<'_>, status: &Call, refusal: &Call) -> Graded {
 }
 
 /// Leaves the old leader down.
-pub async fn failover(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn failover(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let before = trial.replicate(&trial.all(), &trial.key("before"), "kept").await?;
     let old = trial.start_and_agree().await?.leader;
@@ -79,7 +79,7 @@ pub async fn failover(trial: &Trial<'_>) -> Graded<Coverage> {
     Ok(Coverage::Tested)
 }
 
-pub async fn old_leader_returns(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn old_leader_returns(trial: &Trial<'_>) -> Graded<Coverage> {
     let all = trial.all();
     if all.iter().filter(|node| !trial.runs(**node)).count() != 1 {
         failover(trial).await?;

@@ -18,10 +18,10 @@ use super::waits::returned;
 use super::{Flaw, Graded, Trial};
 
 /// The pause between two requests of a client.
-pub const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
 /// One client for each node, which reads and writes one key there as long as that node calls itself leader.
-pub struct Clients<'a> {
+pub(crate) struct Clients<'a> {
     trial: &'a Trial<'a>,
     key: String,
     /// Each way to read has a history of its own, with all writes.
@@ -43,7 +43,7 @@ impl<'a> Clients<'a> {
     /// Limit of the receipts, each of which an audit reads at every node.
     const MAX_RECEIPTS: usize = 60;
 
-    pub async fn new(trial: &'a Trial<'a>) -> Graded<Self> {
+    pub(crate) async fn new(trial: &'a Trial<'a>) -> Graded<Self> {
         let key = trial.key("counter");
         Ok(Self {
             trial,
@@ -61,11 +61,11 @@ impl<'a> Clients<'a> {
         })
     }
 
-    pub fn take_receipts(&self) -> Vec<Call> {
+    pub(crate) fn take_receipts(&self) -> Vec<Call> {
         self.receipts.take()
     }
 
-    pub async fn work_during(&self, faults: impl Future<Output = Graded>) -> Graded {
+    pub(crate) async fn work_during(&self, faults: impl Future<Output = Graded>) -> Graded {
         let injecting = async {
             let injected = faults.await;
             self.is_over.set(true);
@@ -117,7 +117,7 @@ impl<'a> Clients<'a> {
     }
 
     /// `before` is the node's last status, in which it led.
-    pub async fn read(&self, node: usize, before: Option<&Call>) {
+    pub(crate) async fn read(&self, node: usize, before: Option<&Call>) {
         let read = async |(request, recorder): &(Request, Recorder)| {
             let op = recorder.begin(node as u32, &self.key, Action::Get);
             let call = self.trial.ask(node, request.clone()).await;
@@ -137,7 +137,7 @@ impl<'a> Clients<'a> {
     }
 
     /// One way to read must be linearizable.
-    pub fn check(&self) -> Graded {
+    pub(crate) fn check(&self) -> Graded {
         let verdicts = self.histories.iter().map(|(_, recorder)| self.check_history(recorder));
         verdicts
             .reduce(|first, other| first.or_else(|flaw| other.or(Err(flaw))))

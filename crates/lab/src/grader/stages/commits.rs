@@ -13,7 +13,7 @@ use super::steering::HANDLING_TIME;
 use super::waits::{NO_ELECTION, QUICK_INTERVAL};
 use super::{Coverage, Flaw, Graded, Trial};
 
-pub const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it. In a starter, this is task 10.";
+pub(crate) const NO_MAJORITY: &str = "The leader acknowledged a write that no other node had. Answer a write only when a majority has stored it. In a starter, this is task 10.";
 const NOT_SAVED: &str = "All nodes crashed after the acknowledgement, and the log was not saved. Each node, a follower too, must save its log, its term and its vote in DATA_DIR or its working directory before it answers, and read them at its start. In a starter, this is task 10.";
 const ONLY_INDEX_CHECKED: &str = "The old leader acknowledged a write whose entry was overwritten. The commit index passed that entry's index, but with the new leader's entry in its place. Before you answer, check that the entry at that index still has your term. In a starter, this is task 15.";
 const APPLIED_TOO_EARLY: &str = "The old leader applied an entry that was never committed. Apply entries only up to the commit index, and let a follower commit only entries that the leader's request has confirmed. In a starter, this is task 15.";
@@ -24,14 +24,14 @@ const APPEND_TIME: Duration = Duration::from_millis(150);
 
 /// For a write at a leader that reaches nobody: whether it has become an entry that waits for its commit. A node that
 /// no longer leads refuses it at once.
-pub fn is_uncommitted(write: &Call) -> Graded<bool> {
+pub(crate) fn is_uncommitted(write: &Call) -> Graded<bool> {
     if write.is_success() {
         return Err(acknowledged_alone(write, NO_MAJORITY));
     }
     Ok(write.ended - write.began >= HANDLING_TIME * 2)
 }
 
-pub fn acknowledged_alone(write: &Call, hint: &str) -> Box<Flaw> {
+pub(crate) fn acknowledged_alone(write: &Call, hint: &str) -> Box<Flaw> {
     let happened = format!(
         "{} acknowledged {}, of which no byte had reached another node",
         name(write.node),
@@ -40,7 +40,7 @@ pub fn acknowledged_alone(write: &Call, hint: &str) -> Box<Flaw> {
     Flaw::new("a write is acknowledged only when a majority has it", happened, hint).with_evidence([write])
 }
 
-pub async fn durability(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn durability(trial: &Trial<'_>) -> Graded<Coverage> {
     let all = trial.all();
     let old = trial.start_and_agree().await?.leader;
     let rest = trial.others(old);
@@ -70,7 +70,7 @@ pub async fn durability(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 /// A leader is cut off with a write that waits for its reply, and gets its successor's entry in its place.
-pub async fn healing(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn healing(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |trigger, number| {
         trial.converge().await?;
         trial.coup(trigger, number, async |coup| overwrite(trial, coup).await).await
@@ -123,7 +123,7 @@ async fn overwrite(trial: &Trial<'_>, coup: Coup) -> Graded<Coverage> {
 /// 2. A rival wins the next term, and appends another entry at the same index, which nobody else gets either.
 /// 3. The first leader wins again, and copies its old entry to the voter. Now a majority has it.
 /// 4. The rival still has the later last term, so it wins again, and overwrites that entry.
-pub async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn figure_8(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
         let first = trial.converge().await?;
         let [rival, voter] = trial.shuffled_others(first);

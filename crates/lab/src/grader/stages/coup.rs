@@ -14,7 +14,7 @@ use super::{Coverage, Graded, Trial};
 
 /// The event that makes the voter grant its vote, although it has just heard from the leader.
 #[derive(Clone, Copy)]
-pub enum VoteTrigger {
+pub(crate) enum VoteTrigger {
     /// Raft as described in the paper needs no trigger.
     None,
     Restart,
@@ -23,10 +23,11 @@ pub enum VoteTrigger {
     Timeout,
 }
 
-pub const VOTE_TRIGGERS: [VoteTrigger; 3] = [VoteTrigger::None, VoteTrigger::Restart, VoteTrigger::Timeout];
+pub(crate) const VOTE_TRIGGERS: [VoteTrigger; 3] =
+    [VoteTrigger::None, VoteTrigger::Restart, VoteTrigger::Timeout];
 
 /// A leader that has just been cut off, and a frozen candidate whose timer has run out.
-pub struct Coup {
+pub(crate) struct Coup {
     /// The leader's status before the cut.
     pub old: Call,
     candidate: usize,
@@ -35,7 +36,7 @@ pub struct Coup {
 
 impl Coup {
     /// Returns the new leader, if one is elected in time.
-    pub async fn elect(&self, trial: &Trial<'_>) -> Option<usize> {
+    pub(crate) async fn elect(&self, trial: &Trial<'_>) -> Option<usize> {
         let Self { candidate, voter, .. } = *self;
         for (from, to) in [(candidate, voter), (voter, candidate)] {
             trial.network.link(from, to).change(|rule| *rule = Rule::default());
@@ -55,7 +56,7 @@ impl Coup {
 
 impl Trial<'_> {
     /// Like [`Trial::rounds`], with each trigger in each round.
-    pub async fn rounds_with_any_trigger(
+    pub(crate) async fn rounds_with_any_trigger(
         &self,
         round: impl AsyncFn(VoteTrigger, usize) -> Graded<Coverage>,
     ) -> Graded<Coverage> {
@@ -72,7 +73,7 @@ impl Trial<'_> {
     }
 
     /// Prepares a coup, and hands it to `steps`. The logs must be equal.
-    pub async fn coup(
+    pub(crate) async fn coup(
         &self,
         trigger: VoteTrigger,
         round: usize,

@@ -25,7 +25,7 @@ const OLDER_DATA_WINS: &str = "The old leader won an election without the majori
 
 impl Trial<'_> {
     /// Writes at a node that cannot reach a majority.
-    pub async fn write_cut_off(&self, node: usize, request: Request) -> Call {
+    pub(crate) async fn write_cut_off(&self, node: usize, request: Request) -> Call {
         self.ask_until(sleep(self.liveness_timeout().min(MAX_CUT_OFF_WRITE)), node, request).await
     }
 
@@ -48,7 +48,7 @@ impl Trial<'_> {
     }
 }
 
-pub async fn two_down(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn two_down(trial: &Trial<'_>) -> Graded<Coverage> {
     follower_alone(trial).await?;
     leader_alone(trial).await?;
     Ok(Coverage::Tested)
@@ -111,7 +111,7 @@ async fn recovers(trial: &Trial<'_>, survivor: usize) -> Graded {
     trial.replicate(&trial.all(), &trial.key("back"), "together").await.map(drop)
 }
 
-pub async fn lag(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn lag(trial: &Trial<'_>) -> Graded<Coverage> {
     delays(trial).await?;
     trial.rounds(async |_| overtake(trial).await).await
 }
@@ -194,7 +194,7 @@ async fn overtake(trial: &Trial<'_>) -> Graded<Coverage> {
     Ok(Coverage::tested_if(is_overtaken && has_arrived))
 }
 
-pub async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn partition(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let all = trial.all();
     let key = trial.key("owner");
@@ -258,7 +258,7 @@ async fn outnumber(trial: &Trial<'_>, leader: usize, key: &str) {
     }
 }
 
-pub async fn disruption(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn disruption(trial: &Trial<'_>) -> Graded<Coverage> {
     let before = trial.start_and_agree().await?;
     let [follower, _] = trial.shuffled_others(before.leader);
     let term = before.of_leader().term();

@@ -2,10 +2,10 @@
 
 use super::super::call::Call;
 
-pub type Graded<T = ()> = Result<T, Box<Flaw>>;
+pub(crate) type Graded<T = ()> = Result<T, Box<Flaw>>;
 
 #[derive(Debug, Default)]
-pub struct Flaw {
+pub(crate) struct Flaw {
     pub expected: String,
     pub happened: String,
     pub hint: String,
@@ -20,7 +20,7 @@ pub struct Flaw {
 }
 
 impl Flaw {
-    pub fn new(
+    pub(crate) fn new(
         expected: impl Into<String>,
         happened: impl Into<String>,
         hint: impl Into<String>,
@@ -33,26 +33,26 @@ impl Flaw {
         })
     }
 
-    pub fn about(mut self: Box<Self>, node: usize) -> Box<Self> {
+    pub(crate) fn about(mut self: Box<Self>, node: usize) -> Box<Self> {
         if !self.nodes.contains(&node) {
             self.nodes.push(node);
         }
         self
     }
 
-    pub fn with_evidence<'c>(self: Box<Self>, calls: impl IntoIterator<Item = &'c Call>) -> Box<Self> {
+    pub(crate) fn with_evidence<'c>(self: Box<Self>, calls: impl IntoIterator<Item = &'c Call>) -> Box<Self> {
         calls.into_iter().fold(self, |mut flaw, call| {
             flaw.evidence.push(call.clone());
             flaw.about(call.node)
         })
     }
 
-    pub fn possibly_flaky(mut self: Box<Self>) -> Box<Self> {
+    pub(crate) fn possibly_flaky(mut self: Box<Self>) -> Box<Self> {
         self.may_be_flaky = true;
         self
     }
 
-    pub fn fatal_if(mut self: Box<Self>, is_fatal: bool) -> Box<Self> {
+    pub(crate) fn fatal_if(mut self: Box<Self>, is_fatal: bool) -> Box<Self> {
         self.is_fatal |= is_fatal;
         self
     }

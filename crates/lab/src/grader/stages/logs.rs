@@ -18,7 +18,7 @@ const LONGEST_LOG_WINS: &str = "The longest log won the election, although its l
 const NO_PREVIOUS_TERM_CHECK: &str = "The old leader kept entries of its own term in place of the new leader's. A follower must refuse entries unless it has the previous entry with the same term (prevLogIndex and prevLogTerm), and must delete an entry that conflicts with a new one, and all that follow it. In a starter, this is task 14.";
 
 /// A follower misses a write, and then asks the only other node that has it for its vote.
-pub async fn stale_candidate(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn stale_candidate(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
         let [stale, _] = trial.shuffled_others(trial.converge().await?);
         trial.network.isolate(stale);
@@ -29,7 +29,7 @@ pub async fn stale_candidate(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 /// An old leader with many entries that nobody else has asks for the vote of a node with fewer, but newer ones.
-pub async fn long_log(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn long_log(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
         let Some(fork) = Fork::make(trial).await? else { return Ok(Coverage::Untested) };
         expect_defeat(trial, fork.old_leader, &fork.write, LONGEST_LOG_WINS).await
@@ -60,7 +60,7 @@ async fn expect_defeat(
 }
 
 /// A third leader takes the old one for up to date, so its first request names an entry that differs there.
-pub async fn log_matching(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn log_matching(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
         let Some(Fork { old_leader, write, stray_key }) = Fork::make(trial).await? else {
             return Ok(Coverage::Untested);
@@ -79,7 +79,7 @@ pub async fn log_matching(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 /// The node that is neither of these.
-pub fn third(one: usize, other: usize) -> usize {
+pub(crate) fn third(one: usize, other: usize) -> usize {
     assert_ne!(one, other);
     3 - one - other
 }

@@ -24,7 +24,7 @@ const OLD_VOTE_COUNTED: &str = "A candidate counted a vote that was given for an
 impl Trial<'_> {
     /// Waits until one node sends something to another, and for the rest of that message. A leader and its follower
     /// do that several times in a timeout.
-    pub async fn next_message(&self, from: usize, to: usize) -> bool {
+    pub(crate) async fn next_message(&self, from: usize, to: usize) -> bool {
         let sent = timeout(self.longest_timeout(), self.network.until_sent(from, to)).await;
         sleep(QUICK_INTERVAL).await;
         sent.is_ok()
@@ -32,7 +32,7 @@ impl Trial<'_> {
 }
 
 /// A request with one entry is overtaken by requests with more, and arrives when the leader is gone.
-pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
     let round = async |_| {
         let leader = trial.converge().await?;
         let [follower, other] = trial.shuffled_others(leader);
@@ -75,7 +75,7 @@ pub async fn late_message(trial: &Trial<'_>) -> Graded<Coverage> {
 }
 
 /// The requests of a leader arrive when its successor has committed other entries.
-pub async fn late_leader(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn late_leader(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.rounds(async |_| late_entry(trial).await).await
 }
 
@@ -121,7 +121,7 @@ async fn late_entry(trial: &Trial<'_>) -> Graded<Coverage> {
     Ok(coverage)
 }
 
-pub async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn late_reply(trial: &Trial<'_>) -> Graded<Coverage> {
     let coverage = trial.rounds(async |_| late_confirmation(trial).await).await?;
     // Many designs rule a late vote out, for example by giving up on a request before the next term.
     trial.rounds(async |_| late_vote(trial).await).await?;

@@ -34,9 +34,9 @@ mod waits;
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 
-pub use self::flaw::{Flaw, Graded};
+pub(crate) use self::flaw::{Flaw, Graded};
 use self::trial::Trial;
-pub use self::trial::{Coverage, FLAKY_RETRIES, attempt};
+pub(crate) use self::trial::{Coverage, FLAKY_RETRIES, attempt};
 use super::Api;
 
 /// The part of the course that asks for a stage.
@@ -95,7 +95,7 @@ macro_rules! stages {
     };
 }
 
-pub static STAGES: [Stage; 23] = stages! {
+pub(crate) static STAGES: [Stage; 23] = stages! {
     Chapter "routes", "one node serves /status and /key", "Implementation", None, routes::routes,
         "a node that answers requests";
     Chapter "leader", "three nodes agree on one leader", "Leader Election; Step 2", None, chapter::leader,

@@ -25,14 +25,14 @@ const RANDOM_FAULTS: usize = 12;
 /// student's time limit, so they are left to `deposed_leader`.
 const MAX_COUPS: usize = 2;
 
-pub const STALE_READ: &str = "A leader served a stale read, because it had been replaced without knowing it. Stepping down after a timeout is not enough. Before a leader answers a read, it must hear from a majority that it still leads and must have applied everything that was committed, or it puts the read into its log. A lease instead must count from the sending of a heartbeat, and followers must refuse votes during it, even after a restart. The grader asks with ?consistency=linearizable and ?consistency=strong. In a starter, this is task 11 and task 22.";
-pub const EARLY_READ: &str = "A new leader served a stale read, because it did not know yet that the entry was committed. Before its first read, a leader must commit an entry of its own term, such as a no-op. In a starter, this is task 22.";
+pub(crate) const STALE_READ: &str = "A leader served a stale read, because it had been replaced without knowing it. Stepping down after a timeout is not enough. Before a leader answers a read, it must hear from a majority that it still leads and must have applied everything that was committed, or it puts the read into its log. A lease instead must count from the sending of a heartbeat, and followers must refuse votes during it, even after a restart. The grader asks with ?consistency=linearizable and ?consistency=strong. In a starter, this is task 11 and task 22.";
+pub(crate) const EARLY_READ: &str = "A new leader served a stale read, because it did not know yet that the entry was committed. Before its first read, a leader must commit an entry of its own term, such as a no-op. In a starter, this is task 22.";
 const ANY_RULE: &str = "One of Raft's rules is broken in a way that the earlier stages have not shown. Follow the last elections in the diagram, and compare each step with figure 2 of the paper.";
 
 impl Trial<'_> {
     /// The requests for the newest value of a key, one for each query that the node accepts. It may ignore one of them,
     /// so it fails only if all return an old value.
-    pub async fn newest(&self, key: &str) -> Graded<Vec<Request>> {
+    pub(crate) async fn newest(&self, key: &str) -> Graded<Vec<Request>> {
         let probe = self.replicate(&self.all(), &self.key("probe"), "yes").await?;
         let mut accepted = Vec::new();
         for query in QUERIES.into_iter().filter(|_| self.program.api == Api::Store) {
@@ -58,7 +58,7 @@ impl Trial<'_> {
 
     /// A follower may return an old value, so a read counts only if it is known to come from a leader. `before` is an
     /// earlier status in which the node led.
-    pub async fn is_from_leader(&self, read: &Call, before: Option<&Call>) -> bool {
+    pub(crate) async fn is_from_leader(&self, read: &Call, before: Option<&Call>) -> bool {
         if let Some(role) = read.parsed.role {
             return role == Role::Leader;
         }
@@ -67,7 +67,7 @@ impl Trial<'_> {
     }
 }
 
-pub async fn linearizability(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn linearizability(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     let clients = Clients::new(trial).await?;
     clients.work_during(replace_leaders(trial, &clients)).await?;
@@ -111,7 +111,7 @@ async fn replace_leaders(trial: &Trial<'_>, clients: &Clients<'_>) -> Graded {
     trial.start_and_agree().await.map(drop)
 }
 
-pub async fn deposed_leader(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn deposed_leader(trial: &Trial<'_>) -> Graded<Coverage> {
     let mut coverage = Coverage::Untested;
     for trigger in VOTE_TRIGGERS {
         coverage = coverage.max(trial.rounds(async |number| depose(trial, trigger, number).await).await?);
@@ -170,7 +170,7 @@ async fn depose(trial: &Trial<'_>, trigger: VoteTrigger, round: usize) -> Graded
     trial.coup(trigger, round, reading).await
 }
 
-pub async fn random(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn random(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.start_and_agree().await?;
     // Drawn first, because the clients draw as often as the nodes' timing lets them.
     let faults: Vec<[usize; 3]> =

@@ -10,7 +10,7 @@ use super::{Coverage, Flaw, Graded, Trial};
 const NO_REPLY: &str =
     "The handler probably raised an error, or ended without sending a complete HTTP response.";
 
-pub async fn routes(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn routes(trial: &Trial<'_>) -> Graded<Coverage> {
     trial.report_wait("the command to listen on its PORT");
     trial.start_all().await?;
     // A server may open its port a moment before it is ready.

@@ -19,12 +19,12 @@ use super::waits::{POLL_INTERVAL, names};
 use super::{Coverage, Trial};
 
 /// The time for a message that has passed a link to be handled, even on a busy machine.
-pub const HANDLING_TIME: Duration = Duration::from_millis(40);
+pub(crate) const HANDLING_TIME: Duration = Duration::from_millis(40);
 
 /// A node whose timeouts are spread more widely than usual gets the time for an election this often.
 const WIDE_TIMEOUTS: usize = 3;
 
-pub enum Campaign {
+pub(crate) enum Campaign {
     /// Holds the status that shows the win. The winner's calls since then are held.
     Won(Box<Call>),
     Lost,
@@ -33,23 +33,23 @@ pub enum Campaign {
 }
 
 impl Campaign {
-    pub fn is_won(&self) -> bool {
+    pub(crate) fn is_won(&self) -> bool {
         matches!(self, Self::Won(_))
     }
 
-    pub fn coverage(&self) -> Coverage {
+    pub(crate) fn coverage(&self) -> Coverage {
         Coverage::tested_if(!matches!(self, Self::Silent))
     }
 }
 
 impl Trial<'_> {
     /// The time in which a node that hears no leader begins an election. Random timeouts may be twice the nominal one.
-    pub fn longest_timeout(&self) -> Duration {
+    pub(crate) fn longest_timeout(&self) -> Duration {
         self.timeout() * 2 + POLL_INTERVAL * 2
     }
 
     /// Cuts the third node off, and returns the two others.
-    pub fn connect_pair(&self, one: usize, other: usize) -> [usize; 2] {
+    pub(crate) fn connect_pair(&self, one: usize, other: usize) -> [usize; 2] {
         let pair = [one.min(other), one.max(other)];
         self.network.set(|from, to| Rule::cut_if(!pair.contains(&from) || !pair.contains(&to)));
         self.timeline().note_fault(format!("only {} reach each other", names(pair)));
@@ -58,7 +58,7 @@ impl Trial<'_> {
 
     /// Lets the calls of `from` reach `to`, on a link that holds them, until its status satisfies `holds`. Later
     /// calls stay held.
-    pub async fn pass_calls_until(
+    pub(crate) async fn pass_calls_until(
         &self,
         from: usize,
         to: usize,
@@ -81,7 +81,7 @@ impl Trial<'_> {
     }
 
     /// Gives `candidate` its best chance to win with the vote of `voter`, while the third node is cut off.
-    pub async fn steer_election(&self, candidate: usize, voter: usize) -> Campaign {
+    pub(crate) async fn steer_election(&self, candidate: usize, voter: usize) -> Campaign {
         self.report_wait(&format!("{} to ask {} for its vote", name(candidate), name(voter)));
         self.network.set(|_, _| Rule::cut_if(true));
         self.timeline().note_fault(format!(
@@ -129,7 +129,7 @@ impl Trial<'_> {
         result
     }
 
-    pub fn has_sent(&self, node: usize, span: Range<Duration>) -> bool {
+    pub(crate) fn has_sent(&self, node: usize, span: Range<Duration>) -> bool {
         let is_its = |exchange: &Exchange| exchange.from == node && span.contains(&exchange.request.sent);
         self.timeline().read(|events| events.exchanges.iter().any(is_its))
     }

@@ -16,24 +16,24 @@ use super::super::{Options, shortage};
 use super::{Flaw, Graded, Stage};
 
 /// The number of retries of a stage that failed because of a spurious election.
-pub const FLAKY_RETRIES: usize = 2;
+pub(crate) const FLAKY_RETRIES: usize = 2;
 /// The number of attempts to set up a scenario, which an election or a timeout at the wrong moment can spoil.
-pub const ROUNDS: usize = 3;
+pub(crate) const ROUNDS: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Coverage {
+pub(crate) enum Coverage {
     /// The nodes never got into the stage's situation.
     Untested,
     Tested,
 }
 
 impl Coverage {
-    pub fn tested_if(is_tested: bool) -> Self {
+    pub(crate) fn tested_if(is_tested: bool) -> Self {
         if is_tested { Self::Tested } else { Self::Untested }
     }
 }
 
-pub struct Trial<'a> {
+pub(crate) struct Trial<'a> {
     cluster: &'a Cluster<'a>,
     pub is_chapter_only: bool,
     report_progress: &'a dyn Fn(&str),
@@ -52,7 +52,7 @@ impl<'a> Deref for Trial<'a> {
 
 /// Runs a stage once. It also fails if a node ends by itself. `report_progress` is called whenever the stage begins to
 /// wait.
-pub async fn attempt(
+pub(crate) async fn attempt(
     stage: &Stage,
     cluster: &Cluster<'_>,
     options: &Options,
@@ -100,7 +100,7 @@ impl<'a> Trial<'a> {
 
     /// Names the rule that the stage has just put to the test. A node that breaks it can fail in many ways from now on,
     /// for example by a crash, so this becomes the hint for all of them.
-    pub fn set_failure_hint(&self, hint: &'static str) {
+    pub(crate) fn set_failure_hint(&self, hint: &'static str) {
         self.failure_hint.set(Some(hint));
     }
 
@@ -117,7 +117,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Ends all faults but dead nodes, and begins a new diagram.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.network.set(|_, _| Rule::default());
         self.all().into_iter().filter(|node| self.is_frozen(*node)).for_each(|node| self.thaw(node));
         self.failure_hint.set(None);
@@ -125,7 +125,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Repeats `round` until it has reached its scenario. The argument is the number of the round.
-    pub async fn rounds(&self, round: impl AsyncFn(usize) -> Graded<Coverage>) -> Graded<Coverage> {
+    pub(crate) async fn rounds(&self, round: impl AsyncFn(usize) -> Graded<Coverage>) -> Graded<Coverage> {
         for number in 0..ROUNDS {
             self.reset();
             if round(number).await? == Coverage::Tested {
@@ -135,29 +135,29 @@ impl<'a> Trial<'a> {
         Ok(Coverage::Untested)
     }
 
-    pub fn report_wait(&self, what: &str) {
+    pub(crate) fn report_wait(&self, what: &str) {
         (self.report_progress)(what);
     }
 
     /// The node's shortest election timeout.
-    pub fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.program.timeout
     }
 
     /// A number below `limit`, which the seed decides.
-    pub fn draw(&self, limit: usize) -> usize {
+    pub(crate) fn draw(&self, limit: usize) -> usize {
         self.rng.borrow_mut().random_range(0..limit)
     }
 
     /// The two other nodes, in an order that the seed decides.
-    pub fn shuffled_others(&self, node: usize) -> [usize; 2] {
+    pub(crate) fn shuffled_others(&self, node: usize) -> [usize; 2] {
         let others = self.others(node);
         let first = self.draw(2);
         [others[first], others[1 - first]]
     }
 
     /// A new key.
-    pub fn key(&self, word: &str) -> String {
+    pub(crate) fn key(&self, word: &str) -> String {
         self.next_key.update(|next| next + 1);
         format!("{word}{}", self.next_key.get())
     }

@@ -37,7 +37,7 @@ enum Between {
     Crash,
 }
 
-pub async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn two_candidates(trial: &Trial<'_>) -> Graded<Coverage> {
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Nothing).await).await?;
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Heartbeats).await).await?;
     let crossed = trial.rounds(async |_| crossed_requests(trial).await).await?;
@@ -110,7 +110,7 @@ fn has_answered(trial: &Trial<'_>, node: usize, caller: usize, span: Range<Durat
     answered_at.is_some_and(|at| at < span.end)
 }
 
-pub async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
+pub(crate) async fn saved_vote(trial: &Trial<'_>) -> Graded<Coverage> {
     let in_turn = trial.rounds(async |_| contest(trial, Order::InTurn, Between::Crash).await).await?;
     let together = trial.rounds(async |_| contest(trial, Order::Together, Between::Crash).await).await?;
     expect_one_leader(trial, TWO_VOTES)?;
@@ -221,7 +221,7 @@ async fn freeze_until_timeout(trial: &Trial<'_>, nodes: [usize; 2], victim: Opti
 }
 
 /// Leaves the candidates frozen, and their calls to the voter held.
-pub async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
+pub(crate) async fn prepare(trial: &Trial<'_>, voter: usize, candidates: [usize; 2]) -> Graded {
     freeze_until_timeout(trial, candidates, Some(voter)).await;
     trial.start(voter).await?;
     trial.ask(voter, Request::Status).await;
@@ -261,7 +261,7 @@ fn expect_one_leader_after(trial: &Trial<'_>, old_term: Option<u64>, hint: &str)
 }
 
 /// No two nodes may have called themselves leader in the same term.
-pub fn expect_one_leader(trial: &Trial<'_>, hint: &str) -> Graded {
+pub(crate) fn expect_one_leader(trial: &Trial<'_>, hint: &str) -> Graded {
     let Some([one, other]) = trial.timeline().two_leaders() else { return Ok(()) };
     let happened = format!("{} both led term {}", names([one.node, other.node]), term_of(&one));
     Err(Flaw::new("a term has at most one leader", happened, hint).with_evidence([&one, &other]))

@@ -9,37 +9,38 @@ use super::super::{excerpt, name};
 use super::{Flaw, Graded, Trial};
 
 /// The pause between two polls. Shorter ones would fill a student's log.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The poll interval where a stage must act within a few milliseconds.
-pub const QUICK_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const QUICK_INTERVAL: Duration = Duration::from_millis(10);
 /// Added to each time for which the grader watches a node, for the node's own timer and for a busy machine.
-pub const SLACK: Duration = Duration::from_secs(1);
+pub(crate) const SLACK: Duration = Duration::from_secs(1);
 /// The least time for anything that must happen eventually, whatever the timeout.
 const MIN_LIVENESS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Without pre-votes, a node that cannot win may spoil one election after another. While the terms of a cluster that
 /// has had a leader keep rising, it gets the usual time this often.
 const SPOILED_ELECTIONS: usize = 4;
 
-pub const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
+pub(crate) const NO_ELECTION: &str = "The two nodes that reach each other are a majority, and must elect a leader. If they refuse each other, check how a voter compares logs: by the terms of the last entries, and by the lengths only if those are equal.";
 const REFUSED_READ: &str = "Every node, a follower too, must answer a plain read from its own copy, even if that is stale. The grader has no other way to see that copy.";
 const NO_REQUESTS: &str = "No node has sent anything to its PEERS. A candidate must ask for votes at exactly the URLs in that variable. In a starter, this is task 2.";
 const NO_WINNER: &str = "No candidate gets a majority. Check that a voter's reply says whether it grants its vote, that the candidate counts those replies and its own vote, and that the timeouts are random. The diagram shows each reply. In a starter, this is task 2. A winner that steps down at once, because no follower has answered it yet, looks the same (task 6).";
-pub const NO_HEARTBEATS: &str = "The leader must go on sending heartbeats. In a starter, this is task 2.";
+pub(crate) const NO_HEARTBEATS: &str =
+    "The leader must go on sending heartbeats. In a starter, this is task 2.";
 
 /// A leader on which some nodes agree, and the statuses that show it.
-pub struct Agreement {
+pub(crate) struct Agreement {
     pub leader: usize,
     pub statuses: Vec<Call>,
 }
 
 impl Agreement {
-    pub fn of_leader(&self) -> &Call {
+    pub(crate) fn of_leader(&self) -> &Call {
         self.statuses.iter().find(|status| status.node == self.leader).expect("the leader has agreed")
     }
 }
 
 /// The one node that leads, if all others name it.
-pub fn agreed_leader(statuses: &[Call]) -> Option<usize> {
+pub(crate) fn agreed_leader(statuses: &[Call]) -> Option<usize> {
     let leader = statuses.iter().find(|status| status.leads())?;
     statuses.iter().all(|status| status.node == leader.node || follows(status, leader)).then_some(leader.node)
 }
@@ -50,7 +51,7 @@ fn follows(status: &Call, leader: &Call) -> bool {
     status.parsed.role == Some(Role::Follower) && names_it && !status.is_ahead_of(leader)
 }
 
-pub fn names(nodes: impl IntoIterator<Item = usize>) -> String {
+pub(crate) fn names(nodes: impl IntoIterator<Item = usize>) -> String {
     let names: Vec<String> = nodes.into_iter().map(name).collect();
     match names.split_last() {
         Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
@@ -58,12 +59,12 @@ pub fn names(nodes: impl IntoIterator<Item = usize>) -> String {
     }
 }
 
-pub fn term_of(status: &Call) -> String {
+pub(crate) fn term_of(status: &Call) -> String {
     status.term().map_or("none".to_owned(), |term| term.to_string())
 }
 
 /// Describes the result of a read.
-pub fn returned(read: &Call) -> String {
+pub(crate) fn returned(read: &Call) -> String {
     match read.value() {
         Some(Some(value)) => format!("returns {}", excerpt(&value.to_string(), 60)),
         Some(None) => "has no such key".to_owned(),
@@ -74,12 +75,12 @@ pub fn returned(read: &Call) -> String {
 impl Trial<'_> {
     /// The time for anything that must happen eventually. Random timeouts may be twice the nominal one, and a split
     /// vote needs two of them.
-    pub fn liveness_timeout(&self) -> Duration {
+    pub(crate) fn liveness_timeout(&self) -> Duration {
         (self.timeout() * 5).max(MIN_LIVENESS_TIMEOUT)
     }
 
     /// Asks until the replies satisfy `holds`, or `limit` is over. The error has the last replies.
-    pub async fn until<T>(
+    pub(crate) async fn until<T>(
         &self,
         nodes: &[usize],
         request: &Request,
@@ -89,7 +90,7 @@ impl Trial<'_> {
         self.until_every(POLL_INTERVAL, nodes, request, limit, holds).await
     }
 
-    pub async fn until_every<T>(
+    pub(crate) async fn until_every<T>(
         &self,
         interval: Duration,
         nodes: &[usize],
@@ -109,7 +110,7 @@ impl Trial<'_> {
     }
 
     /// Starts all nodes that are down, and returns their leader.
-    pub async fn start_and_agree(&self) -> Graded<Agreement> {
+    pub(crate) async fn start_and_agree(&self) -> Graded<Agreement> {
         self.report_wait("the nodes to listen on their PORT");
         self.start_all().await?;
         let hint = "A node that hears no leader for its timeout must start an election, and so must a candidate that has not won. In a starter, this is task 2.";
@@ -118,7 +119,7 @@ impl Trial<'_> {
     }
 
     /// Waits until these nodes agree on one of them as their leader. `hint` is for the case that none leads.
-    pub async fn leader_among(&self, nodes: &[usize], hint: &str) -> Graded<Agreement> {
+    pub(crate) async fn leader_among(&self, nodes: &[usize], hint: &str) -> Graded<Agreement> {
         self.report_wait(&format!("{} to agree on a leader", names(nodes.iter().copied())));
         let mut newest_term =
             nodes.iter().filter_map(|node| self.timeline().last_status(*node)?.term()).max();
@@ -221,7 +222,7 @@ impl Trial<'_> {
     }
 
     /// Writes through whichever of these nodes leads, until one acknowledges it.
-    pub async fn write(&self, nodes: &[usize], request: Request) -> Graded<Call> {
+    pub(crate) async fn write(&self, nodes: &[usize], request: Request) -> Graded<Call> {
         let mut deadline = None;
         loop {
             let agreement = self.leader_among(nodes, NO_ELECTION).await?;
@@ -244,17 +245,17 @@ impl Trial<'_> {
     }
 
     /// Writes a new key through whichever of these nodes leads.
-    pub async fn write_new(&self, nodes: &[usize], word: &str) -> Graded<Call> {
+    pub(crate) async fn write_new(&self, nodes: &[usize], word: &str) -> Graded<Call> {
         self.write(nodes, Request::put(&self.key(word), "yes")).await
     }
 
     /// Waits until these nodes all return the result of `write`. `hint` is for the case that one does not.
-    pub async fn wait_replicated(&self, nodes: &[usize], write: &Call, hint: &str) -> Graded {
+    pub(crate) async fn wait_replicated(&self, nodes: &[usize], write: &Call, hint: &str) -> Graded {
         self.wait_replicated_among(nodes, nodes, write, hint).await
     }
 
     /// Like [`Trial::wait_replicated`], for some of the nodes in `group`, which reach each other.
-    pub async fn wait_replicated_among(
+    pub(crate) async fn wait_replicated_among(
         &self,
         group: &[usize],
         nodes: &[usize],
@@ -305,14 +306,14 @@ impl Trial<'_> {
     }
 
     /// Writes a value, and waits until these nodes all have it.
-    pub async fn replicate(&self, nodes: &[usize], key: &str, value: &str) -> Graded<Call> {
+    pub(crate) async fn replicate(&self, nodes: &[usize], key: &str, value: &str) -> Graded<Call> {
         let write = self.write(nodes, Request::put(key, value)).await?;
         let hint = "The leader must send each write to all followers that run, and they must store it. A follower that has missed a message needs the data again. In a starter, this is task 3. If you number the writes, followers must also accept those of a new leader (task 7).";
         self.wait_replicated(nodes, &write, hint).await.map(|()| write)
     }
 
     /// Waits until all nodes have the same log, and returns their leader.
-    pub async fn converge(&self) -> Graded<usize> {
+    pub(crate) async fn converge(&self) -> Graded<usize> {
         self.start_and_agree().await?;
         self.replicate(&self.all(), &self.key("first"), "yes").await?;
         Ok(self.start_and_agree().await?.leader)
@@ -320,7 +321,7 @@ impl Trial<'_> {
 
     /// The leader must keep its role and its term, now and for this time, and none of these nodes may begin a later
     /// one.
-    pub async fn expect_stable_leader(
+    pub(crate) async fn expect_stable_leader(
         &self,
         nodes: &[usize],
         before: &Agreement,

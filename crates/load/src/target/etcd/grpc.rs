@@ -49,7 +49,7 @@ impl Channel {
     }
 
     /// Whether requests can still be sent.
-    pub async fn is_alive(&mut self) -> bool {
+    pub(crate) async fn is_alive(&mut self) -> bool {
         poll_fn(|context| self.sender.poll_ready(context)).await.is_ok()
     }
 

@@ -39,7 +39,7 @@ const LEASE_SECONDS: i64 = 60;
 /// A `RangeResponse` whose rows stay encoded. They are only counted, by a client that shares its cores with the
 /// servers.
 #[derive(Clone, PartialEq, Message)]
-pub struct EncodedRows {
+pub(crate) struct EncodedRows {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub kvs: Vec<Bytes>,
 }
@@ -367,7 +367,7 @@ impl Watcher {
 }
 
 /// The value in an event.
-pub fn event_value(event: Bytes) -> Result<Bytes> {
+pub(crate) fn event_value(event: Bytes) -> Result<Bytes> {
     Ok(Event::decode(event)?.kv.unwrap_or_default().value)
 }
 

@@ -82,11 +82,11 @@ impl Link {
 
 /// One client's handle to a shared connection.
 #[derive(Clone)]
-pub struct SharedLink(http2::SendRequest<Full<Bytes>>);
+pub(crate) struct SharedLink(http2::SendRequest<Full<Bytes>>);
 
 impl SharedLink {
     /// Opens the connection. Must run within the tasks of the clients that will share it.
-    pub async fn open(address: &Address) -> Result<Self> {
+    pub(crate) async fn open(address: &Address) -> Result<Self> {
         let handshake = http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -98,7 +98,7 @@ impl SharedLink {
     }
 
     /// `request` must come from [`Address::request`] for the same `address`.
-    pub async fn exchange(
+    pub(crate) async fn exchange(
         &mut self,
         address: &Address,
         mut request: Request<Full<Bytes>>,

@@ -85,7 +85,7 @@ impl Excess {
 }
 
 /// Keeps the index within its budget. The leader compacts, and every node hurries its own sweep.
-pub async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
+pub(crate) async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
     let DiskSpace { config, store, consensus, workers, .. } = &*space;
     // A simulated node must not look at the real machine.
     if !Retention::new(config).is_default || !matches!(workers, Workers::Threads) {

@@ -31,7 +31,12 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the verdict on this node, whose state after the entry at `at` has the hash `mine`.
-pub async fn verdict(consensus: &Consensus, at: LogId, proposer: MemberId, mine: StateHash) -> Verdict {
+pub(crate) async fn verdict(
+    consensus: &Consensus,
+    at: LogId,
+    proposer: MemberId,
+    mine: StateHash,
+) -> Verdict {
     let began = Instant::now();
     let mut last_answer = began;
     let mut answers = BTreeMap::from([(consensus.me(), HashStatus::Hash(mine))]);

@@ -57,7 +57,7 @@ const KEPT_HASHES: usize = 16;
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The results of this node's recent state checks.
-pub struct Checks {
+pub(crate) struct Checks {
     /// False if this node neither asks other members nor answers them.
     on: bool,
     /// The hashes at the last marks, oldest first.
@@ -67,7 +67,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         let (known, compared) = Default::default();
         Self { on: !interval.is_zero(), known, compared }
     }
@@ -81,7 +81,7 @@ impl Checks {
     }
 
     /// The response to another member that asks for the hash at a mark.
-    pub fn hash_at(&self, at: LogId, format: u32) -> Answer {
+    pub(crate) fn hash_at(&self, at: LogId, format: u32) -> Answer {
         let known = self.known.lock();
         let found = known.iter().find(|(known, _)| *known == at);
         let passed = known.back().is_some_and(|(last, _)| last.index > at.index);
@@ -95,7 +95,7 @@ impl Checks {
 }
 
 /// The service that compares this node's state with the other members' states.
-pub struct StateComparer {
+pub(crate) struct StateComparer {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
     pub store: Store,
@@ -108,7 +108,7 @@ pub struct StateComparer {
 
 impl StateComparer {
     /// Proposes marks at intervals while this node is the leader. Only the leader's setting counts.
-    pub async fn propose_marks(self: Arc<Self>) {
+    pub(crate) async fn propose_marks(self: Arc<Self>) {
         let interval = self.local.config.hash_check_interval;
         if interval.is_zero() {
             return;
@@ -139,7 +139,7 @@ impl StateComparer {
     }
 
     /// Reads the state at each mark, compares it with the other members' and acts on the verdict.
-    pub async fn compare(self: Arc<Self>, mut marks: mpsc::Receiver<MarkedState>) {
+    pub(crate) async fn compare(self: Arc<Self>, mut marks: mpsc::Receiver<MarkedState>) {
         while let Some(marked) = marks.recv().await {
             let (at, proposer) = (marked.at, marked.proposer);
             match hash(&self.workers, marked).await {
@@ -158,7 +158,7 @@ impl StateComparer {
 
     /// Raises the alarm if a new leader's log lacks entries that were committed here. This happens if
     /// members lose entries that they have acknowledged, and then elect that leader.
-    pub async fn watch_committed(self: Arc<Self>) {
+    pub(crate) async fn watch_committed(self: Arc<Self>) {
         self.raise(Alarm::committed_is_missing(self.consensus.missing_entries().await)).await;
     }
 

@@ -18,7 +18,7 @@ use bellwether_store::StateHash;
 
 /// One member's response about its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub(crate) struct Report {
     pub id: MemberId,
     pub name: MemberName,
     pub voter: bool,
@@ -26,7 +26,7 @@ pub struct Report {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HashStatus {
+pub(crate) enum HashStatus {
     Hash(StateHash),
     /// The member has not answered yet.
     Pending,
@@ -35,7 +35,7 @@ pub enum HashStatus {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// A majority has the same state as this node, and no member is known to differ.
     Agrees,
     /// A majority has the same state as this node; these members differ.
@@ -53,7 +53,7 @@ pub enum Verdict {
 
 impl Verdict {
     /// The value of the metric's label.
-    pub fn as_str(&self) -> &'static str {
+    pub(crate) fn as_str(&self) -> &'static str {
         match self {
             Verdict::Agrees => "agrees",
             Verdict::OthersDiffer(_) => "others_differ",
@@ -65,14 +65,14 @@ impl Verdict {
     }
 
     /// Whether further responses can only add names, but not change the verdict.
-    pub fn is_final(&self) -> bool {
+    pub(crate) fn is_final(&self) -> bool {
         matches!(self, Verdict::Agrees | Verdict::OthersDiffer(_) | Verdict::Differs(_))
     }
 }
 
 /// Returns the verdict on the member whose hash is `mine`. `reports` has all members, including that one. `leader`
 /// proposed the comparison.
-pub fn compare_hashes(mine: StateHash, leader: MemberId, reports: &[Report]) -> Verdict {
+pub(crate) fn compare_hashes(mine: StateHash, leader: MemberId, reports: &[Report]) -> Verdict {
     let holding = |wanted: &dyn Fn(StateHash) -> bool| -> Vec<MemberName> {
         let holders =
             reports.iter().filter(|report| matches!(report.status, HashStatus::Hash(hash) if wanted(hash)));

@@ -10,7 +10,7 @@ use super::rivals::{OtherCluster, Rivals, Strength};
 use super::{Report, State};
 
 /// `fence` and `earlier` name the other side if it does not respond now.
-pub fn describe(
+pub(crate) fn describe(
     me: &Report,
     rivals: &Rivals<'_>,
     fence: Option<&Fence>,

@@ -20,7 +20,7 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(750);
 /// The time in which a running node asks all addresses in its settings at least twice.
 const INVITATION_TIMEOUT: Duration = Duration::from_millis(1500);
 
-pub struct EmptyNode {
+pub(crate) struct EmptyNode {
     pub me: LocalState,
     /// The way in which this directory has left its last cluster.
     pub departure: Option<Departure>,
@@ -33,7 +33,7 @@ pub struct EmptyNode {
 
 /// The result of a hello to one address.
 #[derive(Clone)]
-pub struct ProbeResult {
+pub(crate) struct ProbeResult {
     pub url: String,
     pub link: Link,
     pub response: Result<PeerResponse, NoResponse>,
@@ -44,7 +44,7 @@ pub struct ProbeResult {
 
 impl Arbiter {
     /// Decides for a node without a cluster.
-    pub fn on_search(empty_node: &EmptyNode, found: &[ProbeResult]) -> Step {
+    pub(crate) fn on_search(empty_node: &EmptyNode, found: &[ProbeResult]) -> Step {
         let EmptyNode { me, departure, .. } = empty_node;
         let is_target =
             |it: &&ProbeResult| departure.as_ref().is_some_and(|departure| departure.urls.contains(&it.url));

@@ -19,7 +19,7 @@ use bellwether_base::types::MemberId;
 use super::planted::{PlantedBug, is_planted};
 use super::{Overlap, Report, State};
 
-pub enum History {
+pub(crate) enum History {
     /// This node may take part in consensus, although these members take it for a copy.
     Current {
         overrules: BTreeSet<MemberId>,
@@ -31,7 +31,7 @@ pub enum History {
 }
 
 /// `members` are the other nodes of this cluster that have responded, and `fence` is the last decision.
-pub fn evaluate(
+pub(crate) fn evaluate(
     me: &Report,
     members: &[&Report],
     fence: Option<&Fence>,
@@ -99,7 +99,7 @@ fn quorum_with_other_history(me: &Report, members: &[&Report]) -> Option<Vec<Wit
 }
 
 /// The proof that `suspect` runs on an older copy of its directory, if `witness` has one.
-pub fn objection(witness: &Report, suspect: &Report) -> Option<String> {
+pub(crate) fn objection(witness: &Report, suspect: &Report) -> Option<String> {
     let known = witness.boots.get(&suspect.member)?;
     let boot = suspect.boots.get(&suspect.member)?;
     // The suspect may have restarted since its report.
@@ -124,7 +124,7 @@ pub fn objection(witness: &Report, suspect: &Report) -> Option<String> {
 }
 
 /// Whether a member that this node takes for a copy has not decided yet, and may be serving.
-pub fn has_unfenced_copy(me: &Report, members: &[&Report]) -> bool {
+pub(crate) fn has_unfenced_copy(me: &Report, members: &[&Report]) -> bool {
     members.iter().any(|it| !it.is_fenced() && objection(me, it).is_some())
 }
 

@@ -33,10 +33,10 @@ use bellwether_base::proto::data::{Departure, Fence, Rival, Yield};
 use bellwether_base::types::{ClusterId, MemberId};
 use bellwether_doctor::Conflict;
 
-pub use self::empty::{EmptyNode, ProbeResult};
+pub(crate) use self::empty::{EmptyNode, ProbeResult};
 use self::forks::History;
 use self::planted::{PlantedBug, is_planted};
-pub use self::report::{Contents, Link, Overlap, Report, Round, Stance, State};
+pub(crate) use self::report::{Contents, Link, Overlap, Report, Round, Stance, State};
 use self::rivals::{Contest, Rivals};
 
 /// The time for which a node that is about to serve waits for another one to notice it and yield. That is longer
@@ -50,13 +50,13 @@ const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The decisions that a restart must not undo, because the other side may be down then.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Record {
+pub(crate) struct Record {
     pub yields: Option<Yield>,
     pub fence: Option<Fence>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     Serve,
     /// Serve as soon as another node has yielded.
     Wait,
@@ -73,14 +73,14 @@ pub enum Action {
 }
 
 #[derive(Clone, Debug)]
-pub struct Decision {
+pub(crate) struct Decision {
     pub action: Action,
     pub conflict: Option<Conflict>,
 }
 
 /// The state of one boot of one node.
 #[derive(Clone, Debug, Default)]
-pub struct Arbiter {
+pub(crate) struct Arbiter {
     stance: Stance,
     record: Record,
     /// The rival for which this node is held without having yielded, and the time at which it last responded.
@@ -91,23 +91,23 @@ pub struct Arbiter {
 }
 
 impl Arbiter {
-    pub fn new(record: Record) -> Self {
+    pub(crate) fn new(record: Record) -> Self {
         let mut arbiter = Self { record, ..Self::default() };
         arbiter.publish(State::Checking);
         arbiter
     }
 
-    pub fn stance(&self) -> &Stance {
+    pub(crate) fn stance(&self) -> &Stance {
         &self.stance
     }
 
     /// This must be on disk before the node acts on the last decision.
-    pub fn record(&self) -> &Record {
+    pub(crate) fn record(&self) -> &Record {
         &self.record
     }
 
     /// The addresses of the rivals for which this node is held. They count even when they have stopped calling.
-    pub fn remembered_rivals(&self) -> Vec<(String, Link)> {
+    pub(crate) fn remembered_rivals(&self) -> Vec<(String, Link)> {
         let rivals = self.record.yields.iter().chain(self.undecided.as_ref().map(|(rival, _)| rival));
         let link = |called_as: u64| Link {
             called_as: (called_as != 0).then_some(MemberId(called_as)),
@@ -117,14 +117,14 @@ impl Arbiter {
     }
 
     /// A node that has just bootstrapped or joined has compared itself with its peers on the way.
-    pub fn on_new_cluster(&mut self, now: Instant) {
+    pub(crate) fn on_new_cluster(&mut self, now: Instant) {
         assert_eq!(self.record, Record::default(), "a new member has no past");
         self.member_since = Some(now);
         self.publish(State::Serving);
     }
 
     /// Decides for a member.
-    pub fn on_round(&mut self, now: Instant, me: &Report, round: &Round) -> Decision {
+    pub(crate) fn on_round(&mut self, now: Instant, me: &Report, round: &Round) -> Decision {
         let me = &Report { stance: self.stance.clone(), ..me.clone() };
         let peers = round.peers.iter().map(|(peer, _)| peer);
         let members: Vec<&Report> =
@@ -210,7 +210,7 @@ impl Arbiter {
 
     /// Carries out an operator's choice to keep the data of the node `keep`. Returns how this node departs, unless it
     /// continues as it is. With `recovers`, that node bootstraps a new cluster, which all others join.
-    pub fn on_choice(
+    pub(crate) fn on_choice(
         &mut self,
         me: &Report,
         round: &Round,

@@ -1,7 +1,7 @@
 //! Mistakes that `explore` plants, one at a time, to prove that it notices the violation of each rule.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlantedBug {
+pub(crate) enum PlantedBug {
     /// Two clusters serve if nothing decides between them.
     TieIgnored,
     /// The winner serves before the loser has stopped.
@@ -30,11 +30,11 @@ thread_local! {
 }
 
 #[cfg(test)]
-pub fn is_planted(mistake: PlantedBug) -> bool {
+pub(crate) fn is_planted(mistake: PlantedBug) -> bool {
     PLANTED.get() == Some(mistake)
 }
 
 #[cfg(not(test))]
-pub const fn is_planted(_: PlantedBug) -> bool {
+pub(crate) const fn is_planted(_: PlantedBug) -> bool {
     false
 }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use bellwether_base::proto::peer::report::{Overlap, State};
+pub(crate) use bellwether_base::proto::peer::report::{Overlap, State};
 use bellwether_base::types::{ClusterId, LogId, LogIndex, MemberId, MemberName, Revision};
 
 use crate::membership::boots::BootRecord;
 
 /// The result of a node's last decision, as far as the other nodes need it for theirs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stance {
+pub(crate) struct Stance {
     pub state: State,
     /// The cluster to which it has yielded.
     pub yields_to: Option<ClusterId>,
@@ -27,7 +27,7 @@ pub struct Stance {
 
 /// The contents of a node's store.
 #[derive(Clone, Debug, Default)]
-pub struct Contents {
+pub(crate) struct Contents {
     pub keys: u64,
     pub revision: Revision,
     pub newest_write_ms: Option<u64>,
@@ -43,7 +43,7 @@ pub struct Contents {
 
 /// A node that belongs to a cluster.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub(crate) struct Report {
     pub name: MemberName,
     pub url: String,
     pub client_url: String,
@@ -70,31 +70,31 @@ pub struct Report {
 }
 
 impl Report {
-    pub fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.voters.contains(&self.member)
     }
 
     /// Whether it names no other node at all.
-    pub fn is_alone(&self) -> bool {
+    pub(crate) fn is_alone(&self) -> bool {
         !self.has_peers && self.members.len() == 1
     }
 
-    pub fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.leader == Some(self.member)
     }
 
-    pub fn majority(&self) -> usize {
+    pub(crate) fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    pub fn is_fenced(&self) -> bool {
+    pub(crate) fn is_fenced(&self) -> bool {
         matches!(self.stance.state, State::RolledBack | State::LeftBehind)
     }
 }
 
 /// The reasons for which this node has asked an address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Link {
+pub(crate) struct Link {
     /// It is in `PEERS` or `JOIN`.
     pub is_in_settings: bool,
     /// This member should be there.
@@ -106,21 +106,21 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn is_configured(&self) -> bool {
+    pub(crate) fn is_configured(&self) -> bool {
         self.is_in_settings || self.member.is_some()
     }
 
     /// Whether the settings or the members of the node there have this node's address, under any name.
-    pub fn is_configured_by(&self, node: &Report) -> bool {
+    pub(crate) fn is_configured_by(&self, node: &Report) -> bool {
         self.in_settings_of == Some(node.member) || self.expected_by(node).is_some()
     }
 
     /// The member that the node there expects at this node's address.
-    pub fn expected_by<'a>(&self, node: &'a Report) -> Option<&'a MemberName> {
+    pub(crate) fn expected_by<'a>(&self, node: &'a Report) -> Option<&'a MemberName> {
         node.members.get(&self.called_as?)
     }
 
-    pub fn merge(&mut self, other: Link) {
+    pub(crate) fn merge(&mut self, other: Link) {
         self.in_settings_of = self.in_settings_of.or(other.in_settings_of);
         self.is_in_settings |= other.is_in_settings;
         self.member = self.member.or(other.member);
@@ -130,7 +130,7 @@ impl Link {
 
 /// The result of asking all addresses once.
 #[derive(Clone, Debug, Default)]
-pub struct Round {
+pub(crate) struct Round {
     /// Each node once, without this one.
     pub peers: Vec<(Report, Link)>,
     /// The addresses at which nothing has responded.
@@ -144,7 +144,7 @@ pub struct Round {
 }
 
 /// The voters among these nodes of one cluster that could take part in consensus, and whether they are a quorum.
-pub fn count_voters(nodes: &[&Report]) -> (usize, bool) {
+pub(crate) fn count_voters(nodes: &[&Report]) -> (usize, bool) {
     let Some(newest) = nodes.iter().max_by_key(|node| node.membership_index) else { return (0, false) };
     let voters =
         nodes.iter().filter(|node| newest.voters.contains(&node.member) && !node.is_fenced()).count();

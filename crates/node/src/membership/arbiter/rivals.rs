@@ -17,7 +17,7 @@ use super::{Link, Report, Round, Stance, State};
 
 /// The properties of a cluster that count in its rank.
 #[derive(Clone, Debug)]
-pub struct Strength {
+pub(crate) struct Strength {
     cluster: ClusterId,
     /// The voters that respond.
     size: usize,
@@ -86,7 +86,7 @@ fn rank_unequal(larger: &Strength, smaller: &Strength) -> Ordering {
 }
 
 /// The nodes of another cluster that respond to this node.
-pub struct OtherCluster<'a> {
+pub(crate) struct OtherCluster<'a> {
     pub nodes: Vec<&'a Report>,
     links: Vec<Link>,
     pub strength: Strength,
@@ -160,7 +160,7 @@ fn stands_in(me: &Report, node: &Report, link: &Link, round: &Round, is_new: boo
     (is_inside || listens) && !is_planted(PlantedBug::CallersIgnored)
 }
 
-pub enum Contest {
+pub(crate) enum Contest {
     /// This cluster outranks all rivals that respond, of which there may be none.
     Win,
     /// This rival wins for now, or the evidence does not decide.
@@ -171,7 +171,7 @@ pub enum Contest {
     Depart(Departure),
 }
 
-pub struct Rivals<'a> {
+pub(crate) struct Rivals<'a> {
     /// This node, and then the other members that respond.
     pub own: Vec<&'a Report>,
     strength: Strength,
@@ -182,7 +182,7 @@ pub struct Rivals<'a> {
 
 impl<'a> Rivals<'a> {
     /// Also writes into `stance` what the other nodes need to come to the same result.
-    pub fn find(
+    pub(crate) fn find(
         own: Vec<&'a Report>,
         round: &'a Round,
         earlier: Option<&Yield>,
@@ -234,7 +234,7 @@ impl<'a> Rivals<'a> {
         Self { own, strength, all, neighbours }
     }
 
-    pub fn contest(&self, may_be_new: bool) -> Contest {
+    pub(crate) fn contest(&self, may_be_new: bool) -> Contest {
         let me = self.own[0];
         let Some(rival) = self.all.iter().find(|rival| !rival.loses_to(&self.strength)) else {
             return Contest::Win;
@@ -278,7 +278,7 @@ impl<'a> Rivals<'a> {
     }
 
     /// Whether an earlier rival has left all its addresses, or one of the two no longer names the other.
-    pub fn is_gone(&self, earlier: &Yield, round: &Round) -> bool {
+    pub(crate) fn is_gone(&self, earlier: &Yield, round: &Round) -> bool {
         let cluster = ClusterId(earlier.cluster);
         let mut silent = earlier.nodes.iter().filter(|node| round.silent.contains(&node.url));
         let may_return = silent.any(|node| round.configured.contains(&node.url) || node.called_as != 0);
@@ -286,19 +286,19 @@ impl<'a> Rivals<'a> {
             || !(self.responds(cluster) || may_return)
     }
 
-    pub fn responds(&self, cluster: ClusterId) -> bool {
+    pub(crate) fn responds(&self, cluster: ClusterId) -> bool {
         self.all.iter().any(|rival| rival.strength.cluster == cluster)
     }
 
     /// A cluster that does not respond to this node, and to which another voter has yielded.
-    pub fn absent_winner(&self) -> Option<ClusterId> {
+    pub(crate) fn absent_winner(&self) -> Option<ClusterId> {
         let voters = self.own[1..].iter().filter(|it| it.is_voter());
         voters.filter_map(|it| it.stance.yields_to).find(|cluster| !self.responds(*cluster))
     }
 
     /// Whether a rival could acknowledge a write now, or a neighbour may yet turn out to be a rival. A cluster that
     /// has not seen this node may never do so, and counts only while this node `is_within_timeout`.
-    pub fn may_acknowledge(&self, is_within_timeout: bool) -> bool {
+    pub(crate) fn may_acknowledge(&self, is_within_timeout: bool) -> bool {
         let me = self.own[0];
         let is_open = |node: &&Report| {
             let is_aware = self.own.iter().any(|it| node.stance.rivals.contains(&it.member));

@@ -23,7 +23,7 @@ use crate::membership::discovery::hello::log_id;
 
 impl Registration {
     /// Refuses a message from a boot of a copied directory, and records any other boot.
-    pub async fn admit_boot(&self, from: MemberId, boot: BootRecord) -> Result<(), Status> {
+    pub(crate) async fn admit_boot(&self, from: MemberId, boot: BootRecord) -> Result<(), Status> {
         if !self.check_boot(from, &boot).await? {
             return Ok(());
         }
@@ -85,7 +85,7 @@ impl Registration {
     }
 
     /// Handles a member's request to check whether it could register, or to withdraw its registration.
-    pub async fn check_peer_boot(
+    pub(crate) async fn check_peer_boot(
         &self,
         from: MemberId,
         last: &BootRecord,
@@ -113,7 +113,7 @@ impl Registration {
     }
 
     /// Handles the registration of a member that has booted.
-    pub async fn register(
+    pub(crate) async fn register(
         &self,
         from: MemberId,
         last: BootRecord,

@@ -23,7 +23,7 @@
 //! `register` reports this node's boot to the other members, and `admission` checks theirs.
 
 mod admission;
-pub mod register;
+pub(crate) mod register;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ use crate::membership::directory::identity::MAX_BOOTS_KEPT;
 
 /// A member's last boot, and what the member reported about itself during it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BootRecord {
+pub(crate) struct BootRecord {
     pub run: Run,
     /// The nonces of the boots directly before it, oldest first.
     pub ancestors: Vec<u64>,
@@ -67,7 +67,7 @@ fn bounded(ancestors: &[u64]) -> Vec<u64> {
 
 impl BootRecord {
     /// The boot in which a member has sent this message.
-    pub fn of_sender(header: &Header) -> Self {
+    pub(crate) fn of_sender(header: &Header) -> Self {
         Self {
             run: header.run.unwrap_or_default(),
             ancestors: bounded(&header.ancestors),
@@ -79,7 +79,7 @@ impl BootRecord {
         }
     }
 
-    pub fn from_message(message: MemberRun) -> Self {
+    pub(crate) fn from_message(message: MemberRun) -> Self {
         let MemberRun { run, ancestors, first_term, log_end, applied, client_urls, .. } = message;
         let ancestors = bounded(&ancestors);
         Self {
@@ -93,7 +93,7 @@ impl BootRecord {
         }
     }
 
-    pub fn into_message(self, member: MemberId) -> MemberRun {
+    pub(crate) fn into_message(self, member: MemberId) -> MemberRun {
         let Self { run, ancestors, first_term, log_end, applied, client_urls, .. } = self;
         MemberRun { member: member.0, run: Some(run), ancestors, first_term, log_end, applied, client_urls }
     }
@@ -105,18 +105,18 @@ impl BootRecord {
     }
 
     /// Whether `old` is proven to be an earlier boot of the same directory.
-    pub fn has_ancestor(&self, old: Run) -> bool {
+    pub(crate) fn has_ancestor(&self, old: Run) -> bool {
         self.ancestor(old.starts) == Some(old.nonce)
     }
 
     /// Whether `old` may be an earlier boot of the same directory.
-    pub fn descends_from(&self, old: Run) -> bool {
+    pub(crate) fn descends_from(&self, old: Run) -> bool {
         let is_ancestor = self.ancestor(old.starts).is_none_or(|nonce| nonce == old.nonce);
         self.run.starts > old.starts && (is_ancestor || is_planted(Bug::HigherCountPasses))
     }
 
     /// Whether this boot began without entries that an earlier boot had applied.
-    pub fn has_lost_entries_of(&self, old: &Self) -> bool {
+    pub(crate) fn has_lost_entries_of(&self, old: &Self) -> bool {
         let is_shorter = self.log_end.is_some_and(|end| end < old.applied);
         self.run != old.run && is_shorter && !is_planted(Bug::HigherCountPasses)
     }
@@ -130,7 +130,7 @@ impl BootRecord {
     }
 }
 
-pub struct PeerBoots {
+pub(crate) struct PeerBoots {
     disk: Arc<dyn Disk>,
     /// Not held during a sync, because every member's message reads it, and a sync may hang. Changes are jobs of
     /// `SmallFiles`, so they run one at a time.
@@ -159,7 +159,7 @@ impl MemberBoots {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// The boot that this node already knows.
     Known,
     /// A new boot, which is accepted unless another boot of the member is running.
@@ -171,12 +171,12 @@ pub enum Verdict {
 }
 
 impl PeerBoots {
-    pub fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
+    pub(crate) fn load(disk: Arc<dyn Disk>) -> io::Result<Self> {
         let stored = data_dir::load_peers(disk.as_ref())?.unwrap_or_default();
         Ok(Self { disk, members: Mutex::new(stored.runs.into_iter().map(decode).collect()) })
     }
 
-    pub fn classify(&self, member: MemberId, last: &BootRecord) -> Verdict {
+    pub(crate) fn classify(&self, member: MemberId, last: &BootRecord) -> Verdict {
         match self.members.lock().get(&member).and_then(MemberBoots::last) {
             None => Verdict::Newer,
             Some(known) if last.supersedes(&known) => Verdict::Newer,
@@ -187,7 +187,7 @@ impl PeerBoots {
     }
 
     /// The counter for the last index that a member applies during an accepted boot. The caller only raises it.
-    pub fn applied_by(&self, member: MemberId, run: Run) -> Arc<AtomicU64> {
+    pub(crate) fn applied_by(&self, member: MemberId, run: Run) -> Arc<AtomicU64> {
         let mut members = self.members.lock();
         let entry = &mut members.entry(member).or_default().applied;
         if entry.0 != run {
@@ -197,27 +197,27 @@ impl PeerBoots {
     }
 
     /// Whether a member has applied more than is recorded.
-    pub fn has_unsaved(&self, member: MemberId) -> bool {
+    pub(crate) fn has_unsaved(&self, member: MemberId) -> bool {
         self.members.lock().get(&member).is_some_and(|boots| boots.saved != boots.last())
     }
 
     /// Persists the applied index of each member.
-    pub fn save(&self) -> io::Result<()> {
+    pub(crate) fn save(&self) -> io::Result<()> {
         self.store(self.all())
     }
 
     /// Every member's last boot that this node knows of.
-    pub fn all(&self) -> BTreeMap<MemberId, BootRecord> {
+    pub(crate) fn all(&self) -> BTreeMap<MemberId, BootRecord> {
         self.members.lock().iter().filter_map(|(member, boots)| Some((*member, boots.last()?))).collect()
     }
 
     /// Every member's addresses for clients, as far as this node knows them.
-    pub fn client_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
+    pub(crate) fn client_urls(&self) -> BTreeMap<MemberId, Vec<String>> {
         self.all().into_iter().map(|(member, last)| (member, last.client_urls)).collect()
     }
 
     /// Durably records those boots that descend from the known ones.
-    pub fn learn(&self, runs: impl IntoIterator<Item = (MemberId, BootRecord)>) -> io::Result<()> {
+    pub(crate) fn learn(&self, runs: impl IntoIterator<Item = (MemberId, BootRecord)>) -> io::Result<()> {
         let mut next = self.all();
         for (member, last) in runs {
             let mut members = self.members.lock();
@@ -236,7 +236,7 @@ impl PeerBoots {
     }
 
     /// Durably reverts to the record from before this boot.
-    pub fn withdraw(&self, member: MemberId, run: Run) -> io::Result<()> {
+    pub(crate) fn withdraw(&self, member: MemberId, run: Run) -> io::Result<()> {
         let mut next = self.all();
         self.members.lock().entry(member).or_default().withdrawn = Some(run);
         let replaced = self.members.lock()[&member].replaced.clone().filter(|(by, _)| *by == run);

@@ -83,7 +83,7 @@ enum RegisterError {
 
 /// The members that know of this boot.
 #[derive(Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// A cell is set when its member has recorded the boot, and says whether that member could reach this node.
     members: Mutex<BTreeMap<MemberId, Arc<OnceCell<bool>>>>,
     /// The node became a member in this boot, so no earlier boot can have promised anything.
@@ -99,7 +99,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub fn new(is_first_run: bool, log: &Log) -> Self {
+    pub(crate) fn new(is_first_run: bool, log: &Log) -> Self {
         Self { is_first_run, initial_state: (log.vote(), log.last_id()), ..Self::default() }
     }
 
@@ -122,7 +122,7 @@ fn not_found(url: &str) -> String {
 
 /// The service that registers this boot with the other members, and responds to them when they do the same. Both
 /// sides are one service, because they share the knowledge of boots, addresses and versions.
-pub struct Registration {
+pub(crate) struct Registration {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
     pub locator: Arc<Locator>,
@@ -137,7 +137,7 @@ pub struct Registration {
 
 impl Registration {
     /// Registers with all members, and again with those that did not respond, until all have.
-    pub async fn keep_registering(self: Arc<Self>) {
+    pub(crate) async fn keep_registering(self: Arc<Self>) {
         let began = Instant::now();
         let silent = self.check_start().await;
         if !is_planted(Bug::StartNotChecked) {
@@ -240,7 +240,7 @@ impl Registration {
     }
 
     /// Runs `task`, which sends messages to members, once no member has objected to this boot.
-    pub fn after_check<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+    pub(crate) fn after_check<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
         let (mut checked, mut all_asked) =
             (self.progress.checked.subscribe(), self.progress.all_asked.subscribe());
         // Only its registration tells a member's version.
@@ -278,7 +278,7 @@ impl Registration {
     }
 
     /// Acts on a member's refusal.
-    pub fn note_refusal(&self, member: MemberId, kind: RefusalKind, why: &str) {
+    pub(crate) fn note_refusal(&self, member: MemberId, kind: RefusalKind, why: &str) {
         match kind {
             RefusalKind::CopiedDirectory => self.guard.note_refusal(member, why),
             RefusalKind::TooOld => self.health.fail(why.to_owned()),
@@ -290,7 +290,7 @@ impl Registration {
     /// silent in the first round, so others may have recorded it, and would refuse the original.
     ///
     /// A boot that has voted or taken entries stays on record, because the original knows nothing of these promises.
-    pub async fn withdraw_if_refused(&self) {
+    pub(crate) async fn withdraw_if_refused(&self) {
         let has_registered = *self.progress.checked.borrow();
         let has_promised = (self.log.vote(), self.log.last_id()) != self.progress.initial_state;
         if !self.local.identity.lock().is_copy() || !has_registered || has_promised {
@@ -309,13 +309,13 @@ impl Registration {
 
     /// The time for which a restarted node has been responding to the members. It is zero until the first round is
     /// over.
-    pub fn answering_for(&self) -> Option<Duration> {
+    pub(crate) fn answering_for(&self) -> Option<Duration> {
         let since = *self.progress.all_asked.borrow();
         (!self.progress.is_first_run).then(|| since.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
     /// Returns once this boot may respond to `member`.
-    pub async fn register_before_answering(
+    pub(crate) async fn register_before_answering(
         &self,
         member: MemberId,
         place: &SenderAddress,

@@ -8,7 +8,7 @@ use super::initial_cluster::{InitialCluster, InitialMember};
 
 /// The bootstrap state of this node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LocalState {
+pub(crate) struct LocalState {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub advertise: Option<String>,
@@ -29,7 +29,7 @@ pub struct LocalState {
 
 /// The node that responded at a peer URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DiscoveredPeer {
+pub(crate) struct DiscoveredPeer {
     pub url: String,
     pub name: MemberName,
     pub incarnation: Incarnation,
@@ -37,7 +37,7 @@ pub struct DiscoveredPeer {
 
 /// A peer's response to a hello.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PeerResponse {
+pub(crate) struct PeerResponse {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub advertise: Option<String>,
@@ -51,14 +51,14 @@ pub struct PeerResponse {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BootstrappedCluster {
+pub(crate) struct BootstrappedCluster {
     pub cluster: ClusterId,
     pub members: Vec<(MemberName, Incarnation)>,
 }
 
 /// The reason why a hello has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NoResponse {
+pub(crate) enum NoResponse {
     /// Nothing responds at the URL, or not in time.
     Silent,
     /// A process listens there and refuses this node. The string continues a sentence that starts with the URL, and
@@ -67,10 +67,10 @@ pub enum NoResponse {
 }
 
 /// All peer URLs, in the order of `PEERS`, each with its response.
-pub type PeerResponses = [(String, Result<PeerResponse, NoResponse>)];
+pub(crate) type PeerResponses = [(String, Result<PeerResponse, NoResponse>)];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     /// Run another round. The string says what the node is waiting for.
     Wait(String),
     /// Persist this initial cluster, and permanently reject the one in `refuse`, if any.
@@ -85,7 +85,7 @@ pub enum Step {
     Fail(String),
 }
 
-pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
+pub(crate) fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
     let responded: Vec<(&str, &PeerResponse)> = responses
         .iter()
         .filter_map(|(url, response)| Some((url.as_str(), response.as_ref().ok()?)))
@@ -122,7 +122,7 @@ pub fn decide(me: &LocalState, responses: &PeerResponses) -> Step {
 }
 
 /// Says which peers do not respond, and which ones refuse this node.
-pub fn describe_missing_peers(responses: &PeerResponses) -> String {
+pub(crate) fn describe_missing_peers(responses: &PeerResponses) -> String {
     let silent = responses.iter().filter(|(_, response)| matches!(response, Err(NoResponse::Silent)));
     let silent: Vec<&str> = silent.map(|(url, _)| url.as_str()).collect();
     let refusals = refusals(responses).join(". ");
@@ -313,7 +313,7 @@ fn has_new_incarnation_this_round(me: &LocalState, recorded: &InitialCluster, se
 /// For a bootstrapped node whose log holds only the seed entry: whether its initial cluster never had a majority and
 /// never can have one, because initial members have rejected it or were wiped. No write can have been acknowledged in
 /// such a cluster, so the node may start over.
-pub fn must_abandon(me: &LocalState, set: &InitialCluster, responses: &PeerResponses) -> bool {
+pub(crate) fn must_abandon(me: &LocalState, set: &InitialCluster, responses: &PeerResponses) -> bool {
     let cluster = set.cluster();
     let answer_of = |initial_member: &InitialMember| {
         responses

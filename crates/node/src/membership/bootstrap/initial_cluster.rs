@@ -9,14 +9,14 @@ use bellwether_raft::types::{Member, PromotionPlan, decode_member};
 
 /// An initial member: its name, the incarnation of its data directory, and its peer URL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct InitialMember {
+pub(crate) struct InitialMember {
     pub name: MemberName,
     pub incarnation: Incarnation,
     pub url: String,
 }
 
 impl InitialMember {
-    pub fn decode(member: &log::Member) -> io::Result<Self> {
+    pub(crate) fn decode(member: &log::Member) -> io::Result<Self> {
         let (_, Member { name, incarnation, url, .. }) = decode_member(member)?;
         Ok(Self { name, incarnation, url })
     }
@@ -24,36 +24,36 @@ impl InitialMember {
 
 /// The members a cluster starts with, in natural order of their names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct InitialCluster {
+pub(crate) struct InitialCluster {
     initial_members: Vec<InitialMember>,
     cluster: ClusterId,
 }
 
 impl InitialCluster {
-    pub fn new(mut initial_members: Vec<InitialMember>) -> Self {
+    pub(crate) fn new(mut initial_members: Vec<InitialMember>) -> Self {
         initial_members.sort();
         let cluster = hash_initial_members(&initial_members);
         Self { initial_members, cluster }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &InitialMember> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &InitialMember> {
         self.initial_members.iter()
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.initial_members.len()
     }
 
-    pub fn names(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn names(&self, incarnation: Incarnation) -> bool {
         self.initial_members.iter().any(|initial_member| initial_member.incarnation == incarnation)
     }
 
-    pub fn cluster(&self) -> ClusterId {
+    pub(crate) fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
     /// The members with their ids, as the first log entry names them.
-    pub fn members(&self) -> BTreeMap<MemberId, Member> {
+    pub(crate) fn members(&self) -> BTreeMap<MemberId, Member> {
         let cluster = self.cluster;
         let member = |initial_member: &InitialMember| {
             let InitialMember { name, incarnation, url } = initial_member.clone();
@@ -77,7 +77,7 @@ fn hash_initial_members(initial_members: &[InitialMember]) -> ClusterId {
 }
 
 /// A node's id in a cluster. Another incarnation of the same name is another member.
-pub fn member_id(cluster: ClusterId, name: &MemberName, incarnation: Incarnation) -> MemberId {
+pub(crate) fn member_id(cluster: ClusterId, name: &MemberName, incarnation: Incarnation) -> MemberId {
     let mut hasher = blake3::Hasher::new_derive_key("bellwether 2026 member id");
     hasher.update(&cluster.0.to_le_bytes());
     hash_str(&mut hasher, name.as_str());

@@ -14,7 +14,7 @@
 //! `decide` is pure, and `explore` tests it exhaustively. `run` sends the hellos, carries out the decisions and logs
 //! what the node is waiting for.
 
-pub mod decide;
+pub(crate) mod decide;
 mod explore;
-pub mod initial_cluster;
-pub mod run;
+pub(crate) mod initial_cluster;
+pub(crate) mod run;

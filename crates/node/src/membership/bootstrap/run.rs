@@ -34,10 +34,10 @@ const LOG_DELAY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Every peer URL with its response.
-pub type Hellos = [(String, Result<Hello, NoResponse>)];
+pub(crate) type Hellos = [(String, Result<Hello, NoResponse>)];
 
 /// Runs one round: sends a hello to all URLs concurrently.
-pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<Hello, NoResponse>)> {
+pub(crate) async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<Hello, NoResponse>)> {
     let ask = async |url: &String| (url.clone(), refused::ask(local, url).await);
     let hellos = join_all(urls.iter().map(ask)).await;
 
@@ -54,11 +54,11 @@ pub async fn ask_all(local: &LocalNode, urls: &[String]) -> Vec<(String, Result<
 }
 
 /// The peers that have responded.
-pub fn responded(hellos: &Hellos) -> impl Iterator<Item = (&String, &Hello)> {
+pub(crate) fn responded(hellos: &Hellos) -> impl Iterator<Item = (&String, &Hello)> {
     hellos.iter().filter_map(|(url, hello)| Some((url, hello.as_ref().ok()?)))
 }
 
-pub fn responses(hellos: &Hellos) -> Vec<(String, Result<PeerResponse, NoResponse>)> {
+pub(crate) fn responses(hellos: &Hellos) -> Vec<(String, Result<PeerResponse, NoResponse>)> {
     let response = |hello: &Result<Hello, NoResponse>| hello.clone().map(|hello| hello.response);
     hellos.iter().map(|(url, hello)| (url.clone(), response(hello))).collect()
 }
@@ -98,7 +98,7 @@ impl WaitLogger {
 }
 
 /// Finds the cluster of this node, or bootstraps it.
-pub struct Bootstrap {
+pub(crate) struct Bootstrap {
     pub guard: Arc<Guard>,
     pub local: Arc<LocalNode>,
     pub log: Log,
@@ -108,7 +108,7 @@ pub struct Bootstrap {
 impl Bootstrap {
     /// Returns when the directory holds a cluster's log, because the node has bootstrapped, has joined, or already was
     /// a member.
-    pub async fn find_cluster(&self) -> Result<(ClusterId, MemberId), Exit> {
+    pub(crate) async fn find_cluster(&self) -> Result<(ClusterId, MemberId), Exit> {
         let local = &*self.local;
         let mut waiting = WaitLogger { since: tokio::time::Instant::now(), last_logged: None };
         loop {
@@ -222,7 +222,7 @@ impl Bootstrap {
 
     /// Persists the member id that a leader has assigned. `backup` is the digest of the backup from which the cluster
     /// was restored.
-    pub async fn persist_join(
+    pub(crate) async fn persist_join(
         &self,
         cluster: ClusterId,
         member: MemberId,
@@ -241,7 +241,7 @@ impl Bootstrap {
     }
 
     /// Returns only if this node has bootstrapped a cluster that can never have a majority, and has committed nothing.
-    pub async fn until_abandoned(&self, consensus: &Consensus) -> Exit {
+    pub(crate) async fn until_abandoned(&self, consensus: &Consensus) -> Exit {
         let local = &*self.local;
         let initial_members = local.identity.lock().initial_cluster().cloned();
         let has_only_seed = || self.log.last_id().is_some_and(|last| last.index == 0);

@@ -32,7 +32,7 @@ impl Members {
     }
 
     /// Fails if authentication must stay off. Otherwise no member is added while the result lives, if that matters.
-    pub async fn allow_authentication(&self) -> Result<Option<MutexGuard<'_, ()>>> {
+    pub(crate) async fn allow_authentication(&self) -> Result<Option<MutexGuard<'_, ()>>> {
         if !self.local.config.lets_clients_pose_as_members() {
             return Ok(None);
         }

@@ -31,13 +31,13 @@ use crate::membership::discovery::hello::LocalNode;
 // ---- the newcomer's side
 
 /// The result of a join request that was not refused.
-pub enum JoinOutcome {
+pub(crate) enum JoinOutcome {
     Accepted(MemberId),
     Wait(String),
 }
 
 /// Sends a join request to the leader of `cluster`, which it finds through the members in `hellos`.
-pub async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<JoinOutcome, Exit> {
+pub(crate) async fn ask(local: &LocalNode, cluster: ClusterId, hellos: &Hellos) -> Result<JoinOutcome, Exit> {
     let members = Vec::from_iter(
         responded(hellos).filter(|(_, it)| it.report.as_ref().is_some_and(|it| it.cluster == cluster)),
     );
@@ -189,7 +189,7 @@ struct Slot {
 
 /// Handles a join request. An accepted node is a member from then on. `members` is `None` until this node has a
 /// cluster.
-pub async fn handle_join(
+pub(crate) async fn handle_join(
     members: Option<&Members>,
     request: pb::JoinRequest,
     from: Option<IpAddr>,

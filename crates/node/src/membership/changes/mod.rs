@@ -5,7 +5,7 @@
 //! has caught up ([`Members::reconcile`]).
 
 mod authorize;
-pub mod join;
+pub(crate) mod join;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +109,7 @@ fn unfit(why: Unfit, text: impl Into<String>) -> Error {
 }
 
 /// The service that lists the members and changes them.
-pub struct Members {
+pub(crate) struct Members {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
     pub leader_transfer: Arc<LeaderTransfer>,
@@ -124,7 +124,7 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn list(&self, view: &View) -> Vec<MemberStatus> {
+    pub(crate) fn list(&self, view: &View) -> Vec<MemberStatus> {
         let version = |id: MemberId| match id == self.consensus.me() {
             true => Some(env!("CARGO_PKG_VERSION").to_owned()),
             false => self.versions.of(id).map(|version| version.name),
@@ -140,7 +140,7 @@ impl Members {
     }
 
     /// Asks the leader to change the membership, and retries until `timeout` while there is no leader.
-    pub async fn change(
+    pub(crate) async fn change(
         self: &Arc<Self>,
         change: Change,
         caller: &Caller,
@@ -230,7 +230,7 @@ impl Members {
     }
 
     /// Handles a change that another member has forwarded.
-    pub async fn handle_forwarded_change(
+    pub(crate) async fn handle_forwarded_change(
         self: &Arc<Self>,
         request: pb::ChangeMembersRequest,
     ) -> pb::ChangeMembersReply {
@@ -328,7 +328,7 @@ impl Members {
 
     /// On the leader: completes changes that a crash has interrupted, promotes learners that have caught up, and writes
     /// the new addresses of moved members to the membership.
-    pub async fn reconcile(self: Arc<Self>) {
+    pub(crate) async fn reconcile(self: Arc<Self>) {
         let mut silent = SilentMembers::default();
         let mut ticks = self.consensus.ticks(POLL_INTERVAL);
         loop {
@@ -418,12 +418,12 @@ fn refused(why: Unfit, text: String) -> pb::ChangeMembersReply {
 }
 
 /// A leader that has removed itself may change nothing more: openraft forbids it.
-pub fn leads_as_voter(me: MemberId, view: &View) -> bool {
+pub(crate) fn leads_as_voter(me: MemberId, view: &View) -> bool {
     view.engine_leads && view.leader == Some(me) && view.member(me).is_some_and(|me| me.voter)
 }
 
 /// A placeholder for a member that has not started yet. The node supplies its real name when it joins.
-pub fn placeholder_member(new: &NewMember) -> Result<Member> {
+pub(crate) fn placeholder_member(new: &NewMember) -> Result<Member> {
     let address = new.url.split("://").last().unwrap_or_default();
     let name = address.replace(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '-', "-");
     Ok(Member {

@@ -14,7 +14,7 @@ use bellwether_raft::ProposeError;
 use bellwether_raft::types::Member;
 use bellwether_raft::view::View;
 
-pub enum Step {
+pub(crate) enum Step {
     /// Adds a learner or updates a member, in place of these other learners.
     Set(MemberId, Member, BTreeSet<MemberId>),
     DropLearner(MemberId),
@@ -27,7 +27,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Cause {
+pub(crate) enum Cause {
     /// The node that received the request writes its record, because only that node knows the user.
     Request,
     Cluster,
@@ -35,7 +35,7 @@ pub enum Cause {
 
 impl Members {
     /// The caller holds [`Members::changing`].
-    pub async fn take_step(&self, step: Step, cause: Cause) -> Result<(), ProposeError> {
+    pub(crate) async fn take_step(&self, step: Step, cause: Cause) -> Result<(), ProposeError> {
         debug_assert!(self.changing.try_lock().is_err(), "only one change may run at a time");
         let consensus = &self.consensus;
         let effects = if cause == Cause::Cluster { step.effects(&consensus.view()) } else { Vec::new() };

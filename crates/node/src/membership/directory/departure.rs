@@ -26,7 +26,7 @@ const BACKUP: &str = "recovery.db";
 const UNFINISHED_BACKUP: &str = "recovery.db.next";
 
 /// Completes the departure that the identity records, if there is one.
-pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
+pub(crate) async fn complete(config: &Config, world: &World) -> io::Result<()> {
     let disk = &*world.disk;
     // If the identity is unreadable or belongs to another node, opening the directory reports that.
     let identity = Identity::read(disk).ok().flatten().filter(|identity| identity.name == config.name);
@@ -54,7 +54,7 @@ pub async fn complete(config: &Config, world: &World) -> io::Result<()> {
 }
 
 /// Sets aside the files of a member that has departed or was removed, and gives the directory a new identity.
-pub fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
+pub(crate) fn replace_member(disk: &dyn Disk, old: Identity) -> io::Result<()> {
     let (cluster, member, subdirectory) = match old.membership {
         Membership::Removed { cluster, member } => (cluster, member, format!("removed-{member}")),
         // An operator may put the same member's snapshot back more than once.

@@ -25,14 +25,14 @@ use crate::membership::invalid;
 const ACCEPTED_BOOTS_KEPT: usize = 32;
 /// The number of boots that it remembers until then. They expose a copy, however often it restarts before it meets a
 /// member: at one boot every two seconds, they last for five hours.
-pub const MAX_BOOTS_KEPT: usize = 10_000;
+pub(crate) const MAX_BOOTS_KEPT: usize = 10_000;
 
 /// Stored as the refusal during a conflict, because older versions know no other way to keep a member from starting.
 const NEEDS_NEWER_VERSION: &str =
     "its history differs from that of other nodes, which only a newer version can resolve";
 
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub name: MemberName,
     pub incarnation: Incarnation,
     /// This boot of the directory.
@@ -66,7 +66,7 @@ pub struct Identity {
 
 /// The membership state of this directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Membership {
+pub(crate) enum Membership {
     None,
     /// An initial cluster is persisted, but this node has not bootstrapped it yet.
     Agreed(InitialCluster),
@@ -84,7 +84,7 @@ pub enum Membership {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     InitialMember(InitialCluster),
     /// The node joined later, and received its data from the leader.
     Joined,
@@ -92,7 +92,7 @@ pub enum Origin {
 
 impl Identity {
     /// The identity of a directory that has none yet.
-    pub fn new(name: &MemberName) -> Self {
+    pub(crate) fn new(name: &MemberName) -> Self {
         Self {
             name: name.clone(),
             run: Run { starts: 0, nonce: rand::Rng::next_u64(&mut rng()) },
@@ -114,12 +114,12 @@ impl Identity {
     }
 
     /// Returns `None` if the directory has no identity.
-    pub fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+    pub(crate) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
         data_dir::load_identity(disk)?.map(Self::decode).transpose()
     }
 
     /// Counts this boot, durably.
-    pub fn count_boot(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) fn count_boot(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.run.starts += 1;
         self.nonces.push(self.run.nonce);
         self.keep_boots(MAX_BOOTS_KEPT);
@@ -127,26 +127,26 @@ impl Identity {
     }
 
     /// The nonces of the boots before this one, oldest first.
-    pub fn ancestors(&self) -> &[u64] {
+    pub(crate) fn ancestors(&self) -> &[u64] {
         let (own, ancestors) = self.nonces.split_last().expect("this start is counted");
         assert_eq!(*own, self.run.nonce, "this start is counted");
         ancestors
     }
 
     /// The last boot of a directory that was only read. `None` if an older version has run there.
-    pub fn last_boot(&self) -> Option<BootRecord> {
+    pub(crate) fn last_boot(&self) -> Option<BootRecord> {
         let (nonce, ancestors) = self.nonces.split_last()?;
         let run = Run { starts: self.run.starts, nonce: *nonce };
         Some(BootRecord { run, ancestors: ancestors.to_vec(), ..BootRecord::default() })
     }
 
     /// Whether to prune old boots. Pruning waits for twice as many as are kept, so that few boots pay for the fsync.
-    pub fn has_old_boots(&self) -> bool {
+    pub(crate) fn has_old_boots(&self) -> bool {
         self.nonces.len() > 2 * ACCEPTED_BOOTS_KEPT
     }
 
     /// Forgets old boots, because a member has accepted this one.
-    pub fn note_accepted(&mut self) {
+    pub(crate) fn note_accepted(&mut self) {
         self.keep_boots(ACCEPTED_BOOTS_KEPT);
     }
 
@@ -179,11 +179,11 @@ impl Identity {
         })
     }
 
-    pub fn save(&self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) fn save(&self, disk: &dyn Disk) -> io::Result<()> {
         data_dir::store_identity(disk, &self.encode())
     }
 
-    pub fn encode(&self) -> pb::Identity {
+    pub(crate) fn encode(&self) -> pb::Identity {
         let is_in_conflict = self.record != Record::default() || self.is_departing();
         let refusal = self.refusal.as_deref().or(is_in_conflict.then_some(NEEDS_NEWER_VERSION));
         pb::Identity {
@@ -209,21 +209,21 @@ impl Identity {
     }
 
     /// Whether this is a member whose data the next boot sets aside.
-    pub fn is_departing(&self) -> bool {
+    pub(crate) fn is_departing(&self) -> bool {
         self.departure.is_some() && self.member_ids().is_some()
     }
 
     /// Whether a member has proven that this directory is an older copy.
-    pub fn is_copy(&self) -> bool {
+    pub(crate) fn is_copy(&self) -> bool {
         self.refusal.is_some() || self.record.fence.as_ref().is_some_and(|fence| !fence.is_left_behind)
     }
 
     /// Permanently rejects an initial cluster.
-    pub fn refuse(&mut self, cluster: ClusterId) {
+    pub(crate) fn refuse(&mut self, cluster: ClusterId) {
         self.refused.insert(cluster);
     }
 
-    pub fn initial_cluster(&self) -> Option<&InitialCluster> {
+    pub(crate) fn initial_cluster(&self) -> Option<&InitialCluster> {
         match &self.membership {
             Membership::Agreed(set) | Membership::Bootstrapped { origin: Origin::InitialMember(set), .. } => {
                 Some(set)
@@ -233,11 +233,11 @@ impl Identity {
     }
 
     /// The log format with which this node has bootstrapped its cluster, or 0.
-    pub fn bootstrap_format(&self) -> u32 {
+    pub(crate) fn bootstrap_format(&self) -> u32 {
         if self.initial_cluster().is_some() { self.first_format } else { 0 }
     }
 
-    pub fn member_ids(&self) -> Option<(ClusterId, MemberId)> {
+    pub(crate) fn member_ids(&self) -> Option<(ClusterId, MemberId)> {
         match self.membership {
             Membership::Bootstrapped { cluster, member, .. } => Some((cluster, member)),
             _ => None,

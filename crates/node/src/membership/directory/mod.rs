@@ -20,12 +20,12 @@
 //! A node deletes a log and a database in two cases only: it has read that they hold no data, or the file `restoring`
 //! says that a restore or a takeover was still writing them. A corrupt database is kept when `repair` replaces it.
 
-pub mod departure;
-pub mod identity;
-pub mod repair;
-pub mod restore;
-pub mod small_files;
-pub mod survivors;
+pub(crate) mod departure;
+pub(crate) mod identity;
+pub(crate) mod repair;
+pub(crate) mod restore;
+pub(crate) mod small_files;
+pub(crate) mod survivors;
 
 use std::io;
 
@@ -51,10 +51,10 @@ const UNFINISHED_MARKER: &str = "restoring";
 #[error(
     "{0}. Nothing was changed. Starting the node repairs the database if another member is running, and says what to do otherwise"
 )]
-pub struct NeedsRepair(pub String);
+pub(crate) struct NeedsRepair(pub String);
 
 #[derive(Debug)]
-pub enum State {
+pub(crate) enum State {
     /// No node has used the directory.
     Empty,
     /// A node has started here, but has no cluster yet. The log has at most the seed entry.
@@ -96,7 +96,7 @@ pub enum State {
 }
 
 /// The contents of a directory, read without changing any file.
-pub struct Directory {
+pub(crate) struct Directory {
     pub state: State,
     /// A new identity, which is not on disk yet, if the directory has none.
     pub identity: Identity,
@@ -106,7 +106,7 @@ pub struct Directory {
 
 impl Directory {
     /// Reads the whole directory for the node with this name.
-    pub fn inspect(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> Self {
+    pub(crate) fn inspect(disk: &dyn Disk, name: &MemberName, workers: &Workers) -> Self {
         let mut found = Self {
             state: State::Empty,
             identity: Identity::new(name),
@@ -251,7 +251,7 @@ impl Directory {
     }
 
     /// Why no node may start on this directory, and what to do. `None` if a node may start.
-    pub fn refusal(&self) -> Option<String> {
+    pub(crate) fn refusal(&self) -> Option<String> {
         let name = &self.identity.name;
         let cause = match &self.state {
             State::Empty | State::WithoutCluster | State::Member | State::UnfinishedTakeover => return None,
@@ -294,7 +294,7 @@ impl Directory {
     }
 
     /// Fails unless a node may start on this directory.
-    pub fn usable(self) -> io::Result<Self> {
+    pub(crate) fn usable(self) -> io::Result<Self> {
         if let State::DatabaseCorrupt(why) = self.state {
             return Err(io::Error::new(io::ErrorKind::InvalidData, NeedsRepair(why)));
         }
@@ -302,7 +302,7 @@ impl Directory {
     }
 
     /// Removes the unfinished work of earlier boots from a usable directory.
-    pub fn discard_unfinished(&mut self, disk: &dyn Disk) -> io::Result<()> {
+    pub(crate) fn discard_unfinished(&mut self, disk: &dyn Disk) -> io::Result<()> {
         if matches!(self.state, State::WithoutCluster | State::UnfinishedTakeover) {
             assert!(
                 self.identity.member_ids().is_none(),
@@ -317,7 +317,7 @@ impl Directory {
 
     /// Prepares a directory without data for the database and the log of a new cluster. Until
     /// [`PendingImport::finish`], they count as unfinished.
-    pub fn begin_import(self, disk: &dyn Disk) -> io::Result<PendingImport> {
+    pub(crate) fn begin_import(self, disk: &dyn Disk) -> io::Result<PendingImport> {
         let has_no_data = matches!(
             self.state,
             State::Empty | State::WithoutCluster | State::UnfinishedRestore | State::UnfinishedTakeover
@@ -347,13 +347,13 @@ impl Directory {
 }
 
 /// A directory that gets its first database and log from a backup, or from etcd.
-pub struct PendingImport {
+pub(crate) struct PendingImport {
     pub identity: Identity,
 }
 
 impl PendingImport {
     /// Commits the directory as a member's. The database and the log must already be durable.
-    pub fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
+    pub(crate) fn finish(mut self, disk: &dyn Disk, membership: Membership) -> io::Result<()> {
         assert!(matches!(membership, Membership::Bootstrapped { .. }), "an import ends with a cluster");
         self.identity.membership = membership;
         self.identity.departure = None;
@@ -371,7 +371,7 @@ fn outdated(database: LogIndex, reached: LogIndex) -> String {
 }
 
 /// The message for a node that is no longer a member.
-pub fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> String {
+pub(crate) fn removed(name: &MemberName, cluster: ClusterId, member: MemberId) -> String {
     format!(
         "{name} was removed from cluster {cluster}, where it was member {member}, and cannot return as the same member. {JOIN_AGAIN}"
     )

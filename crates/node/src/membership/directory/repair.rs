@@ -47,7 +47,7 @@ struct Repair {
 }
 
 /// Repairs the database of a directory that is intact otherwise. `cause` describes the corruption.
-pub async fn repair_database(config: &Config, world: &World, cause: &str) -> io::Result<()> {
+pub(crate) async fn repair_database(config: &Config, world: &World, cause: &str) -> io::Result<()> {
     let disk = world.disk.clone();
     let read = move || io::Result::Ok((Identity::read(&*disk)?, CheckedLog::read(&*disk)?));
     let (identity, log) = world.workers.run_blocking(read).await??;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use bellwether_base::env::Workers;
 
 /// Runs jobs one at a time, in the order of the calls, so a disk that hangs holds only one thread.
-pub struct SmallFiles {
+pub(crate) struct SmallFiles {
     workers: Workers,
     /// Held by the job that is running.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -19,22 +19,25 @@ pub struct SmallFiles {
 }
 
 impl SmallFiles {
-    pub fn new(workers: Workers) -> Self {
+    pub(crate) fn new(workers: Workers) -> Self {
         Self { workers, turn: Arc::default(), since: Arc::default() }
     }
 
     /// Another queue on the same workers, whose jobs do not wait for these.
-    pub fn separate(&self) -> Self {
+    pub(crate) fn separate(&self) -> Self {
         Self::new(self.workers.clone())
     }
 
     /// A job that has begun is finished even if the caller stops waiting: it must itself publish what it has written.
-    pub async fn write(&self, job: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+    pub(crate) async fn write(
+        &self,
+        job: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
         self.run(job).await
     }
 
     /// Like [`SmallFiles::write`], for a job with a result.
-    pub async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -52,7 +55,7 @@ impl SmallFiles {
     }
 
     /// The age of the job that is running.
-    pub fn stalled_for(&self) -> Duration {
+    pub(crate) fn stalled_for(&self) -> Duration {
         // A job whose thread could not be started has left its time behind.
         let is_running = self.turn.try_lock().is_err();
         self.since.lock().filter(|_| is_running).map_or(Duration::ZERO, |since| since.elapsed())

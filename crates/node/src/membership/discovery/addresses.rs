@@ -36,7 +36,7 @@ use crate::membership::discovery::hello::{Hello, LocalNode};
 
 /// The hints in a message about the address of its sender.
 #[derive(Clone, Debug, Default)]
-pub struct SenderAddress {
+pub(crate) struct SenderAddress {
     /// The URL that the sender believes it has. Empty from version 0.2.0.
     pub url: String,
     /// The source address of the connection.
@@ -45,7 +45,7 @@ pub struct SenderAddress {
 
 impl SenderAddress {
     /// The URLs to try, the best first.
-    pub fn urls(&self) -> Vec<String> {
+    pub(crate) fn urls(&self) -> Vec<String> {
         if self.url.is_empty() {
             return Vec::new();
         }
@@ -61,7 +61,7 @@ const RESPONSES_IN_A_ROW: usize = 12;
 /// The limit of remembered senders that the log does not list. There are a few new members at most.
 const MAX_UNNAMED: usize = 16;
 
-pub fn load(disk: &dyn Disk) -> io::Result<Addresses> {
+pub(crate) fn load(disk: &dyn Disk) -> io::Result<Addresses> {
     let stored = data_dir::load_addresses(disk)?.unwrap_or_default();
     let moved = |moved: pb::MovedMember| (MemberId(moved.member), Move { from: moved.from, to: moved.to });
     Ok(Addresses::new(stored.moved.into_iter().map(moved).collect()))
@@ -93,7 +93,7 @@ fn is_advertised((url, hello): &(String, Hello)) -> bool {
 }
 
 /// Finds the other members, and remembers where they are.
-pub struct Locator {
+pub(crate) struct Locator {
     pub local: Arc<LocalNode>,
     pub consensus: Consensus,
     /// Members that the log does not name yet, and where they responded.
@@ -103,18 +103,18 @@ pub struct Locator {
 }
 
 impl Locator {
-    pub fn new(local: Arc<LocalNode>, consensus: Consensus) -> Self {
+    pub(crate) fn new(local: Arc<LocalNode>, consensus: Consensus) -> Self {
         Self { local, consensus, unnamed: Mutex::default(), failed_advertised_urls: Mutex::default() }
     }
 
     /// The URL of a member, from the membership or from this node's own search.
-    pub fn url_of(&self, member: MemberId) -> Option<String> {
+    pub(crate) fn url_of(&self, member: MemberId) -> Option<String> {
         let peer = self.consensus.peer(member).map(|peer| peer.url());
         peer.or_else(|| self.unnamed.lock().get(&member).cloned())
     }
 
     /// Looks for members that this node called and did not reach, though they may be alive elsewhere.
-    pub async fn relocate_silent_members(self: Arc<Self>) {
+    pub(crate) async fn relocate_silent_members(self: Arc<Self>) {
         loop {
             tokio::time::sleep(RELOCATE_INTERVAL).await;
             for member in self.consensus.view().members {
@@ -160,7 +160,7 @@ impl Locator {
     }
 
     /// Finds the URL of a member that has just registered. `None` if it is unreachable.
-    pub async fn locate(&self, member: MemberId, request: &RegisterRequest) -> Option<String> {
+    pub(crate) async fn locate(&self, member: MemberId, request: &RegisterRequest) -> Option<String> {
         let known = self.consensus.peer(member)?.url();
         let run = request.header.as_ref().and_then(|header| header.run);
         self.failed_advertised_urls.lock().remove(&member);
@@ -189,7 +189,7 @@ impl Locator {
 
     /// Finds the URL of a node that is the only member, and so has no peer to report it. Returns false if the node is
     /// unreachable. A node that serves no hello cannot try the URLs, and believes its settings.
-    pub async fn locate_itself(&self, serves_hello: bool) -> bool {
+    pub(crate) async fn locate_itself(&self, serves_hello: bool) -> bool {
         let me = self.consensus.me();
         let config = &self.local.config;
         let Some(known) = self.consensus.url_in_membership(me) else { return false };
@@ -208,7 +208,7 @@ impl Locator {
 
     /// Locates a sender that this node's log does not list yet: at the URL that it reports, at its source address, or
     /// at the URL that other members have for it.
-    pub async fn find_unnamed(&self, member: MemberId, place: &SenderAddress) {
+    pub(crate) async fn find_unnamed(&self, member: MemberId, place: &SenderAddress) {
         let found = match self.responding_urls(member, None, &place.urls()).await.into_iter().next() {
             Some((url, _)) => Some(url),
             None => self.search(member).await.into_iter().next(),
@@ -221,12 +221,12 @@ impl Locator {
         unnamed.insert(member, url);
     }
 
-    pub fn forget_unnamed(&self, member: MemberId) {
+    pub(crate) fn forget_unnamed(&self, member: MemberId) {
         self.unnamed.lock().remove(&member);
     }
 
     /// Searches for a member that does not respond at its known URL. Returns whether it was found.
-    pub async fn relocate(&self, member: MemberId) -> bool {
+    pub(crate) async fn relocate(&self, member: MemberId) -> bool {
         if self.is_fixed(member) {
             return false;
         }
@@ -268,7 +268,7 @@ impl Locator {
     }
 
     /// Uses another address for a member from now on, also after a restart.
-    pub async fn note_move(&self, member: MemberId, url: &str) {
+    pub(crate) async fn note_move(&self, member: MemberId, url: &str) {
         let addresses = self.consensus.addresses().clone();
         let Some(from) = self.consensus.url_in_membership(member).filter(|_| !self.is_fixed(member)) else {
             return;

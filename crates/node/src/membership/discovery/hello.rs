@@ -32,7 +32,7 @@ use crate::membership::invalid;
 
 /// A peer's response: the input of the bootstrap decision, and the identity of the process.
 #[derive(Clone, Debug)]
-pub struct Hello {
+pub(crate) struct Hello {
     pub response: PeerResponse,
     pub run: Run,
     pub member: Option<MemberId>,
@@ -48,11 +48,11 @@ pub struct Hello {
     pub kept: Vec<String>,
 }
 
-pub fn log_id(id: pb::LogId) -> LogId {
+pub(crate) fn log_id(id: pb::LogId) -> LogId {
     LogId { term: id.term, index: id.index }
 }
 
-pub fn log_id_message(id: LogId) -> pb::LogId {
+pub(crate) fn log_id_message(id: LogId) -> pb::LogId {
     pb::LogId { term: id.term, index: id.index }
 }
 
@@ -107,7 +107,7 @@ fn decode(url: &str, reply: pb::HelloReply) -> io::Result<Hello> {
 }
 
 /// The members, with the addresses at which they are reached.
-pub fn membership(consensus: &Consensus) -> Membership {
+pub(crate) fn membership(consensus: &Consensus) -> Membership {
     let mut membership = consensus.membership_message();
     for member in &mut membership.members {
         member.url = consensus.addresses().find(MemberId(member.id), &member.url);
@@ -116,7 +116,7 @@ pub fn membership(consensus: &Consensus) -> Membership {
 }
 
 /// This node, as the other nodes know it.
-pub struct LocalNode {
+pub(crate) struct LocalNode {
     pub config: Arc<Config>,
     pub net: Arc<dyn Net>,
     pub disk: Arc<dyn Disk>,
@@ -131,7 +131,7 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
-    pub fn new(config: Arc<Config>, world: &World, identity: Identity) -> Self {
+    pub(crate) fn new(config: Arc<Config>, world: &World, identity: Identity) -> Self {
         Self {
             config,
             net: world.net.clone(),
@@ -146,40 +146,47 @@ impl LocalNode {
     }
 
     /// The deadlines for a node whose RTT is not known.
-    pub fn timing(&self) -> Timing {
+    pub(crate) fn timing(&self) -> Timing {
         crate::config::timing(&self.config)
     }
 
     /// Connects for a single call.
-    pub fn dial(&self, url: &str) -> impl Future<Output = Result<Client, tonic::transport::Error>> + use<> {
+    pub(crate) fn dial(
+        &self,
+        url: &str,
+    ) -> impl Future<Output = Result<Client, tonic::transport::Error>> + use<> {
         let (net, url, timing) = (self.net.clone(), url.to_owned(), self.timing());
         async move { dial(&net, &url, timing).await }
     }
 
     /// Asks once.
-    pub async fn ask(&self, url: &str) -> Option<Hello> {
+    pub(crate) async fn ask(&self, url: &str) -> Option<Hello> {
         self.attempt(url).await.ok()
     }
 
     /// Asks all URLs at the same time. Returns those that respond, in their order.
-    pub async fn ask_each(&self, urls: impl IntoIterator<Item = String>) -> Vec<(String, Hello)> {
+    pub(crate) async fn ask_each(&self, urls: impl IntoIterator<Item = String>) -> Vec<(String, Hello)> {
         let ask = |url: String| async move { self.ask(&url).await.map(|hello| (url, hello)) };
         join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// The URLs at which other members may respond: those of the membership, and `PEERS`.
-    pub fn known_urls(&self, consensus: &Consensus) -> BTreeSet<String> {
+    pub(crate) fn known_urls(&self, consensus: &Consensus) -> BTreeSet<String> {
         let others = consensus.view().members.into_iter().filter(|member| member.id != consensus.me());
         others.map(|member| member.url).chain(self.config.peers.iter().cloned()).collect()
     }
 
     /// Asks once. The error is `None` if nothing responds in time, or if the peer is still starting.
-    pub async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
+    pub(crate) async fn attempt(&self, url: &str) -> Result<Hello, Option<String>> {
         self.attempt_as(url, pb::HelloRequest::default()).await
     }
 
     /// With a header in the `request`, the peer learns the caller's cluster, and which member the caller expects.
-    pub async fn attempt_as(&self, url: &str, request: pb::HelloRequest) -> Result<Hello, Option<String>> {
+    pub(crate) async fn attempt_as(
+        &self,
+        url: &str,
+        request: pb::HelloRequest,
+    ) -> Result<Hello, Option<String>> {
         let request = pb::HelloRequest { me: Some(self.introduction()), ..request };
         let dialling = self.dial(url);
         let asked = url.to_owned();
@@ -196,7 +203,7 @@ impl LocalNode {
     }
 
     /// The identity of this node in its messages.
-    pub fn introduction(&self) -> pb::Identity {
+    pub(crate) fn introduction(&self) -> pb::Identity {
         let identity = self.identity.lock();
         pb::Identity {
             name: identity.name.to_string(),
@@ -208,7 +215,7 @@ impl LocalNode {
 
     /// Changes the identity, and blocks until the change is on disk. A node that takes part in consensus calls this
     /// on a worker, unless it is about to end.
-    pub fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
+    pub(crate) fn change_identity(&self, change: impl FnOnce(&mut Identity)) -> io::Result<()> {
         let _saving = self.saving_identity.lock();
         let mut next = self.identity.lock().clone();
         change(&mut next);
@@ -220,7 +227,7 @@ impl LocalNode {
 
     /// The reply to another node's hello, without the guard's report. `consensus` is `None` before this node has a
     /// cluster.
-    pub fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
+    pub(crate) fn hello_reply(&self, consensus: Option<&Consensus>) -> pb::HelloReply {
         let me = self.introduction();
         let knows = self.discovered_peers.lock().clone();
         let identity = self.identity.lock();

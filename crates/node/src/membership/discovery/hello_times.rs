@@ -21,16 +21,16 @@ const MAX_URLS: usize = 1024;
 
 /// The time of the last response from each URL. Clones share them.
 #[derive(Clone, Default)]
-pub struct HelloTimes(Arc<Mutex<BTreeMap<String, Duration>>>);
+pub(crate) struct HelloTimes(Arc<Mutex<BTreeMap<String, Duration>>>);
 
 impl HelloTimes {
     /// `None` before the first response.
-    pub fn longest(&self) -> Option<Duration> {
+    pub(crate) fn longest(&self) -> Option<Duration> {
         self.0.lock().values().max().copied()
     }
 
     /// Runs `call` for up to `limit`. Returns `None` if its result does not come in the time for this URL.
-    pub async fn wait<T: Send + 'static, E: Send + 'static>(
+    pub(crate) async fn wait<T: Send + 'static, E: Send + 'static>(
         &self,
         url: &str,
         limit: Duration,

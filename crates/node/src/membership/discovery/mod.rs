@@ -4,8 +4,8 @@
 //! `refused` finds out why a peer does not respond, and `addresses` finds members that have moved.
 //! `roster` notices settings that no longer lead to the members.
 
-pub mod addresses;
-pub mod hello;
+pub(crate) mod addresses;
+pub(crate) mod hello;
 mod hello_times;
-pub mod refused;
-pub mod roster;
+pub(crate) mod refused;
+pub(crate) mod roster;

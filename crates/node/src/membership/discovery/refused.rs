@@ -24,7 +24,7 @@ const REPLY_BYTES: u64 = 2048;
 const OUR_VERSION: &str = "\"bellwether\"";
 
 /// Sends a hello to a peer. If the peer listens but refuses it, the error has the reason.
-pub async fn ask(local: &LocalNode, url: &str) -> Result<Hello, NoResponse> {
+pub(crate) async fn ask(local: &LocalNode, url: &str) -> Result<Hello, NoResponse> {
     let first = local.attempt(url).await;
     let Err(Some(_)) = first else { return first.map_err(|_| NoResponse::Silent) };
     let plain_response = plain_reply(local, authority(url)).await;

@@ -14,7 +14,7 @@ const LOG_AFTER: Duration = Duration::from_secs(2);
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub struct Conflicts {
+pub(crate) struct Conflicts {
     pub present: Option<Conflict>,
     /// The time at which it is logged, unless its sides change.
     log_at: Option<Instant>,
@@ -26,7 +26,7 @@ pub struct Conflicts {
 
 impl Conflicts {
     /// Takes the result of a round of the node `me`. The statistics of a serving side change in every round.
-    pub fn update(&mut self, me: &str, conflict: Option<Conflict>) {
+    pub(crate) fn update(&mut self, me: &str, conflict: Option<Conflict>) {
         let now = Instant::now();
         let before = std::mem::replace(&mut self.present, conflict);
         if before.as_ref().map(outline) != self.present.as_ref().map(outline) {
@@ -50,7 +50,7 @@ impl Conflicts {
 
     /// The last conflict in which this node has heard from `node`, or else the `newest`. A neighbour counts only in
     /// that one, because this cluster may have regained its quorum.
-    pub fn about(&self, node: &str, newest: Option<Conflict>) -> Option<Conflict> {
+    pub(crate) fn about(&self, node: &str, newest: Option<Conflict>) -> Option<Conflict> {
         let ended = self.ended.iter().rev().filter(|(at, _)| at.elapsed() < CHOICE_TIMEOUT);
         let earlier = self.present.iter().chain(ended.map(|(_, conflict)| conflict));
         let recent = newest.iter().chain(earlier.filter(|it| !it.is_between_neighbours()));

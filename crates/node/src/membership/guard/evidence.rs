@@ -17,14 +17,14 @@ use crate::membership::invalid;
 
 /// The state of a store that was restored from the backup with this digest. Any write of a client changes it,
 /// except the renewal of a lease.
-pub fn restore_point(store: &Store, digest: u64) -> Restore {
+pub(crate) fn restore_point(store: &Store, digest: u64) -> Restore {
     // A sum, because the order of the leases changes with each renewal.
     let leases = store.leases_by_deadline(None, usize::MAX).into_iter();
     let leases_digest = leases.fold(0, |sum: u64, (id, _)| sum.wrapping_add(id.cast_unsigned()));
     Restore { digest, revision: store.revision(), users_revision: store.users().revision(), leases_digest }
 }
 
-pub fn contents(store: &Store, log: &Log, restore: Option<Restore>) -> Contents {
+pub(crate) fn contents(store: &Store, log: &Log, restore: Option<Restore>) -> Contents {
     // The log is read last, so that it has at least what the store has.
     let applied = store.applied();
     let stats = store.stats();
@@ -50,7 +50,7 @@ pub fn contents(store: &Store, log: &Log, restore: Option<Restore>) -> Contents 
 }
 
 /// Leaves out the fields that come from neither argument.
-pub fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
+pub(crate) fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
     pb::Report {
         state: stance.state.into(),
         keys: contents.keys,
@@ -73,7 +73,7 @@ pub fn encode(contents: &Contents, stance: &Stance) -> pb::Report {
 }
 
 /// `reply` is from a node with a cluster, which has responded at `url`.
-pub fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
+pub(crate) fn decode(url: &str, reply: &pb::HelloReply) -> io::Result<Report> {
     let name = MemberName::parse(reply.me.as_ref().map_or("", |me| &me.name)).map_err(invalid)?;
     let member = MemberId(reply.member);
     let leader = nonzero(reply.leader).map(MemberId);

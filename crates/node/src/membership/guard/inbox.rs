@@ -15,7 +15,7 @@ const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_CALLS: usize = 64;
 
 #[derive(Default)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     /// The last call from each address for each reason, the oldest first.
     calls: Vec<(String, Link, Instant)>,
     pub refusals: BTreeMap<MemberId, String>,
@@ -25,7 +25,12 @@ pub struct Inbox {
 
 impl Inbox {
     /// Returns whether the call says something new.
-    pub fn note_call(&mut self, url: String, called_as: MemberId, in_settings_of: Option<MemberId>) -> bool {
+    pub(crate) fn note_call(
+        &mut self,
+        url: String,
+        called_as: MemberId,
+        in_settings_of: Option<MemberId>,
+    ) -> bool {
         let link =
             Link { called_as: Some(called_as).filter(|id| id.0 != 0), in_settings_of, ..Link::default() };
         let before = self.callers();
@@ -37,7 +42,7 @@ impl Inbox {
         self.callers() != before
     }
 
-    pub fn callers(&mut self) -> BTreeMap<String, Link> {
+    pub(crate) fn callers(&mut self) -> BTreeMap<String, Link> {
         self.calls.retain(|(.., at)| at.elapsed() < CALLER_TIMEOUT);
         let mut callers: BTreeMap<String, Link> = BTreeMap::new();
         for (url, link, _) in self.calls.iter().rev() {

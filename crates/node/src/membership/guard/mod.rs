@@ -5,7 +5,7 @@
 //! [`Guard::cleared`]. A decision closes a gate before it is published, and opens one only after it is on disk.
 
 mod conflicts;
-pub mod evidence;
+pub(crate) mod evidence;
 mod inbox;
 mod rounds;
 mod samples;
@@ -54,7 +54,7 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The time in which the reply to an operator's choice leaves this node, before it closes its ports.
 const REPLY_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
-pub struct Guard {
+pub(crate) struct Guard {
     local: Arc<LocalNode>,
     log: Log,
     log_reads: SmallFiles,
@@ -76,7 +76,12 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub fn new(local: Arc<LocalNode>, log: Log, store: Store, health: Arc<Health>) -> io::Result<Self> {
+    pub(crate) fn new(
+        local: Arc<LocalNode>,
+        log: Log,
+        store: Store,
+        health: Arc<Health>,
+    ) -> io::Result<Self> {
         let record = local.identity.lock().record.clone();
         let last = log.last_id().max(store.applied().last);
         Ok(Self {
@@ -107,7 +112,7 @@ impl Guard {
     /// The reply to another node's hello. `consensus` is `None` while this node takes no part in it.
     ///
     /// A node that is about to set its data aside gives none, because nobody must count on that data.
-    pub async fn handle_hello(
+    pub(crate) async fn handle_hello(
         &self,
         consensus: Option<&Consensus>,
         request: &pb::HelloRequest,
@@ -161,7 +166,7 @@ impl Guard {
     }
 
     /// Notes a message from a node that is not a member, as far as this node knows.
-    pub fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>, is_in_its_settings: bool) {
+    pub(crate) fn note_stranger(&self, header: &pb::Header, ip: Option<IpAddr>, is_in_its_settings: bool) {
         let in_settings_of = is_in_its_settings.then_some(MemberId(header.from));
         for url in (SenderAddress { url: header.url.clone(), ip }).urls() {
             if self.inbox.lock().note_call(url, MemberId(header.to), in_settings_of) {
@@ -173,7 +178,7 @@ impl Guard {
     /// Notes that a member has started with a log that ends at this index. If it lacks applied entries and no leader
     /// is there to send them, it may elect one without them, so this node responds to no new call until the next
     /// decision.
-    pub fn note_start(&self, consensus: &Consensus, log_end: LogIndex) {
+    pub(crate) fn note_start(&self, consensus: &Consensus, log_end: LogIndex) {
         let applied = self.store.applied().last.map_or(0, |last| last.index);
         if log_end < applied && consensus.leader().is_none() {
             self.demand_round(&mut self.inbox.lock());
@@ -186,12 +191,12 @@ impl Guard {
         self.news.notify_one();
     }
 
-    pub fn callers(&self) -> BTreeMap<String, Link> {
+    pub(crate) fn callers(&self) -> BTreeMap<String, Link> {
         self.inbox.lock().callers()
     }
 
     /// Notes that a member takes this node for a copy. This node responds to no new call until the arbiter has decided.
-    pub fn note_refusal(&self, member: MemberId, why: &str) {
+    pub(crate) fn note_refusal(&self, member: MemberId, why: &str) {
         // The advice depends on that decision.
         let why = why.strip_suffix(MOVE_ASIDE).map_or(why, |why| why.trim_end_matches(['.', ' ']));
         let mut inbox = self.inbox.lock();
@@ -203,18 +208,18 @@ impl Guard {
     // ---- results
 
     /// Returns when this node may talk to the other members.
-    pub async fn cleared(&self) {
+    pub(crate) async fn cleared(&self) {
         let cleared = self.is_cleared.subscribe().wait_for(|is_cleared| *is_cleared).await.map(drop);
         cleared.expect("the guard has the sender");
     }
 
-    pub fn conflict(&self) -> Option<Conflict> {
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
         let is_departing = self.local.identity.lock().is_departing();
         self.conflicts.lock().present.clone().filter(|_| !is_departing)
     }
 
     /// The addresses in `PEERS` or `JOIN`, if this node was restored and none of them has ever joined it.
-    pub fn absent_peers(&self) -> Vec<String> {
+    pub(crate) fn absent_peers(&self) -> Vec<String> {
         let is_restored = self.local.identity.lock().restore.is_some_and(|restore| restore.revision > 0);
         let has_grown = self.store.applied().membership.at.is_some_and(|at| at.index > 0);
         let config = &self.local.config;
@@ -223,7 +228,7 @@ impl Guard {
     }
 
     /// Opens both gates for a node that has just bootstrapped or joined its cluster.
-    pub fn note_new_cluster(&self) {
+    pub(crate) fn note_new_cluster(&self) {
         let ids = self.local.identity.lock().member_ids().expect("it has a cluster");
         assert_eq!(*self.ids.get_or_init(|| ids), ids, "a boot has one cluster");
         self.arbiter.lock().on_new_cluster(Instant::now());
@@ -232,7 +237,7 @@ impl Guard {
     }
 
     /// Returns when this node may start consensus, which is at once unless it is fenced.
-    pub async fn until_unfenced(&self) -> Result<(), Exit> {
+    pub(crate) async fn until_unfenced(&self) -> Result<(), Exit> {
         while self.arbiter.lock().record().fence.is_some() {
             let (is_changing, _) = self.decide(None).await?;
             if self.arbiter.lock().record().fence.is_some() {
@@ -243,7 +248,7 @@ impl Guard {
     }
 
     /// Runs until this node must stop or start again.
-    pub async fn watch(&self, consensus: &Consensus) -> Exit {
+    pub(crate) async fn watch(&self, consensus: &Consensus) -> Exit {
         let mut confirmed = Confirmed::new();
         loop {
             let is_quiet = *self.is_cleared.borrow()
@@ -406,7 +411,12 @@ impl Guard {
     // ---- an operator's choice
 
     /// Keeps the data of the node `keep`, as [`Arbiter::on_choice`] describes. Returns whether this node departs.
-    pub async fn resolve(&self, consensus: Option<&Consensus>, keep: &str, recovers: bool) -> Result<bool> {
+    pub(crate) async fn resolve(
+        &self,
+        consensus: Option<&Consensus>,
+        keep: &str,
+        recovers: bool,
+    ) -> Result<bool> {
         let no_conflict = || Error::Invalid("this node knows of no conflict".to_owned());
         self.ids.get().ok_or_else(no_conflict)?;
         let (round, _) = self.round(consensus).await;

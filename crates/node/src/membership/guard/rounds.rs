@@ -20,7 +20,7 @@ use crate::membership::discovery::hello::Hello;
 
 type Targets = BTreeMap<String, Link>;
 /// The member that has responded at each address in a round.
-pub type Confirmed = BTreeMap<String, MemberId>;
+pub(crate) type Confirmed = BTreeMap<String, MemberId>;
 
 impl Guard {
     /// All addresses that a round asks.
@@ -143,6 +143,6 @@ impl Guard {
 }
 
 /// Whether the last ping to this member has failed, or was refused.
-pub fn is_failing(consensus: &Consensus, member: MemberId) -> bool {
+pub(crate) fn is_failing(consensus: &Consensus, member: MemberId) -> bool {
     consensus.peer(member).is_some_and(|peer| peer.health().failure().is_some())
 }

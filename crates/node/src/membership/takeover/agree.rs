@@ -65,7 +65,7 @@ fn choose<'a>(me: &'a EtcdData, others: impl Iterator<Item = &'a EtcdData>) -> C
 
 impl Bootstrap {
     /// Takes the next step towards a cluster with etcd's data. Returns what it has to wait for, if anything.
-    pub async fn continue_etcd(&self, etcd: &EtcdData) -> Result<Option<String>, Exit> {
+    pub(crate) async fn continue_etcd(&self, etcd: &EtcdData) -> Result<Option<String>, Exit> {
         let local = &*self.local;
         let hellos = ask_all(local, &urls(etcd, &local.config.peers)).await;
         let me = local.identity.lock().incarnation;

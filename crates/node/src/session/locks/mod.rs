@@ -214,7 +214,7 @@ impl Session {
     /// Returns when all contenders before this place are gone, or when the place itself is gone.
     /// This member's store is enough to decide that, even if it is behind: no contender can come in
     /// before this place, and a deleted key does not come back.
-    pub async fn await_turn(&self, name: &[u8], place: &Place, timeout: Duration) -> Result<()> {
+    pub(crate) async fn await_turn(&self, name: &[u8], place: &Place, timeout: Duration) -> Result<()> {
         let queue = Queue::of(name);
         let min_revision = Some(place.created);
         let options =
@@ -262,7 +262,7 @@ impl Session {
 
     /// Keeps the lease of this place alive, and returns when it is lost. Never returns for a lease that its client
     /// renews.
-    pub async fn keep_own_lease(&self, place: &Place, timeout: Duration) -> Error {
+    pub(crate) async fn keep_own_lease(&self, place: &Place, timeout: Duration) -> Error {
         let Some(ttl_s) = place.renewed_ttl_s else { return std::future::pending().await };
         loop {
             tokio::time::sleep(Duration::from_secs(ttl_s.unsigned_abs()) / RENEWALS).await;

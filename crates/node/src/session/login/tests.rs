@@ -92,7 +92,7 @@ fn user_of(session: Result<Session>) -> Option<String> {
 
 #[test]
 fn a_password_matches_only_its_own_hash() {
-    let hash = hash_of("secret").expect("hashed");
+    let hash = password_hash("secret").expect("hashed");
     assert!(hash.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{hash}");
     assert!(
         password_matches("secret", &hash) && !password_matches("Secret", &hash) && !password_matches("", "")

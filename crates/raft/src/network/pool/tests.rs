@@ -7,7 +7,7 @@ use bellwether_base::env::net::{self, BoxStream, Listener};
 use super::*;
 
 /// The pool of a node without faults.
-pub fn pool() -> (PeerPool, PeerEvents) {
+pub(crate) fn pool() -> (PeerPool, PeerEvents) {
     pool_on(Arc::new(bellwether_base::env::net::RealNet))
 }
 

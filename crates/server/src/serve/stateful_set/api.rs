@@ -28,7 +28,7 @@ struct Refusal {
 }
 
 #[derive(Default)]
-pub struct Scale {
+pub(crate) struct Scale {
     pub size: u32,
     /// Distinguishes two StatefulSets of the same name.
     pub uid: String,
@@ -37,31 +37,31 @@ pub struct Scale {
     pub selector: Option<String>,
 }
 
-pub struct Claim {
+pub(crate) struct Claim {
     pub name: String,
     pub ordinal: u32,
     pub created: String,
 }
 
 /// The status with which the API has refused a request, if it has responded at all.
-pub fn refusal_status(error: &anyhow::Error) -> Option<StatusCode> {
+pub(crate) fn refusal_status(error: &anyhow::Error) -> Option<StatusCode> {
     StatusCode::from_u16(error.downcast_ref::<Refusal>()?.status).ok()
 }
 
 /// Whether the set or its namespace is being deleted and only waits for the pods to end. The role of an earlier chart
 /// does not allow these requests.
-pub async fn is_being_deleted(pod: &Pod) -> bool {
+pub(crate) async fn is_being_deleted(pod: &Pod) -> bool {
     let set = format!("statefulsets/{}", pod.set);
     let (set, namespace) =
         tokio::join!(get("apis/apps/v1", &set, "StatefulSet"), get("api/v1", "", "Namespace"));
     [set, namespace].iter().flatten().any(|object| !metadata(object, "deletionTimestamp").is_empty())
 }
 
-pub fn namespace() -> anyhow::Result<String> {
+pub(crate) fn namespace() -> anyhow::Result<String> {
     read_account("namespace")
 }
 
-pub async fn scale(pod: &Pod) -> anyhow::Result<Scale> {
+pub(crate) async fn scale(pod: &Pod) -> anyhow::Result<Scale> {
     let scale = get("apis/apps/v1", &format!("statefulsets/{}/scale", pod.set), "Scale").await;
     let scale = scale.with_context(|| format!("cannot get the size of the StatefulSet {}", pod.set))?;
     Ok(Scale {
@@ -74,7 +74,7 @@ pub async fn scale(pod: &Pod) -> anyhow::Result<Scale> {
 }
 
 /// The claims are those of all pods that the set has or has had. They have the labels that the set selects.
-pub async fn scale_and_claims(pod: &Pod) -> anyhow::Result<(Scale, Vec<Claim>)> {
+pub(crate) async fn scale_and_claims(pod: &Pod) -> anyhow::Result<(Scale, Vec<Claim>)> {
     let scale = scale(pod).await?;
     let selector = scale.selector.as_deref().context("the StatefulSet has no selector")?;
     let selector = encode_key(selector).map_err(anyhow::Error::msg)?;
@@ -91,7 +91,9 @@ pub async fn scale_and_claims(pod: &Pod) -> anyhow::Result<(Scale, Vec<Claim>)> 
 }
 
 /// Retries a request until `START_TIMEOUT` has passed.
-pub async fn retry<T, F: Future<Output = anyhow::Result<T>>>(attempt: impl Fn() -> F) -> anyhow::Result<T> {
+pub(crate) async fn retry<T, F: Future<Output = anyhow::Result<T>>>(
+    attempt: impl Fn() -> F,
+) -> anyhow::Result<T> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
         match attempt().await {

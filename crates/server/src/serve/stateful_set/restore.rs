@@ -27,12 +27,12 @@ const REQUEST_VARIABLE: &str = "RESTORE_REQUESTED";
 const BEGUN: &str = "begun";
 const IGNORED: &str = "ignored";
 
-pub fn is_requested() -> bool {
+pub(crate) fn is_requested() -> bool {
     std::env::var_os(REQUEST_VARIABLE).is_some()
 }
 
 /// Whether the release asks for a restore that has not happened, and will not.
-pub fn is_ignored(config: &Config) -> bool {
+pub(crate) fn is_ignored(config: &Config) -> bool {
     is_requested() && config.data_dir.join(IGNORED_FILE).exists()
 }
 

@@ -52,13 +52,13 @@ enum Step {
 }
 
 /// A member that must leave its cluster before it ends.
-pub struct Departure {
+pub(crate) struct Departure {
     pod: Pod,
     deadline: Instant,
 }
 
 /// Returns when the node may drain. It serves as usual until then.
-pub async fn until_safe_to_stop(node: &Node) -> Option<Departure> {
+pub(crate) async fn until_safe_to_stop(node: &Node) -> Option<Departure> {
     let pod = node.config().pod.as_ref()?;
     // The kubelet does not shorten a grace period that has begun, and repeats SIGTERM when it restarts.
     tokio::select! {
@@ -163,7 +163,7 @@ impl SetState {
 
 impl Departure {
     /// A removal is refused while it would cost the quorum, or until other changes are complete.
-    pub async fn leave(self, node: &Node) {
+    pub(crate) async fn leave(self, node: &Node) {
         let mut set = SetState::default();
         loop {
             let Err(error) = node.leave().await else {

@@ -39,7 +39,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     /// What messages call the cluster.
     name: &'static str,
     /// The URLs of the nodes. `channel` leads to the first, unless connecting to it has failed.
@@ -60,7 +60,7 @@ struct Shared {
 
 impl Cluster {
     /// Connects to the first node that responds.
-    pub async fn open(name: &'static str, access: &Access) -> Result<Self, Failure> {
+    pub(crate) async fn open(name: &'static str, access: &Access) -> Result<Self, Failure> {
         let tls = access.tls_config()?;
         let token = access.token.clone().filter(|_| access.password.is_none());
         let shared = Shared { password: access.password.clone(), token, is_in_outage: false };
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Prepares another attempt if the error is transient, and otherwise returns it.
-    pub async fn recover_from(&mut self, status: &Status) -> Result<(), Failure> {
+    pub(crate) async fn recover_from(&mut self, status: &Status) -> Result<(), Failure> {
         if status.code() == Code::Unauthenticated && self.forget_token() {
             return Ok(());
         }
@@ -114,12 +114,12 @@ impl Cluster {
         Ok(())
     }
 
-    pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {
+    pub(crate) async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {
         self.call(request, RESPONSE_TIMEOUT, async |channel, request| kv(channel).range(request).await).await
     }
 
     /// Applies the operations in one transaction.
-    pub async fn write(&mut self, success: Vec<RequestOp>) -> Result<(), Failure> {
+    pub(crate) async fn write(&mut self, success: Vec<RequestOp>) -> Result<(), Failure> {
         // A large value is alone in its transaction, so an error about its size can name the key.
         let only_key = match &success[..] {
             [RequestOp { request: Some(request_op::Request::RequestPut(put)) }] => Some(put.key.clone()),
@@ -138,20 +138,20 @@ impl Cluster {
         }
     }
 
-    pub async fn grant(&mut self, id: i64, ttl: i64) -> Result<(), Failure> {
+    pub(crate) async fn grant(&mut self, id: i64, ttl: i64) -> Result<(), Failure> {
         let grant = async |channel, request| LeaseClient::new(channel).lease_grant(request).await;
         self.call(LeaseGrantRequest { id, ttl }, RESPONSE_TIMEOUT, grant).await?;
         Ok(())
     }
 
-    pub async fn revoke(&mut self, id: i64) -> Result<(), Failure> {
+    pub(crate) async fn revoke(&mut self, id: i64) -> Result<(), Failure> {
         let revoke = async |channel, request| LeaseClient::new(channel).lease_revoke(request).await;
         self.call(LeaseRevokeRequest { id }, RESPONSE_TIMEOUT, revoke).await?;
         Ok(())
     }
 
     /// The TTL with which a lease was granted, or `None` if the lease is gone.
-    pub async fn granted_ttl(&mut self, id: i64) -> Result<Option<i64>, Failure> {
+    pub(crate) async fn granted_ttl(&mut self, id: i64) -> Result<Option<i64>, Failure> {
         let ask = async |channel, request| LeaseClient::new(channel).lease_time_to_live(request).await;
         let lease = self.call(LeaseTimeToLiveRequest { id, keys: false }, RESPONSE_TIMEOUT, ask).await?;
         // With 0, less than a second is left. A lease that is gone has -1.
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// Renews a lease, and returns whether it still exists.
-    pub async fn keep_alive(&mut self, id: i64) -> Result<bool, Failure> {
+    pub(crate) async fn keep_alive(&mut self, id: i64) -> Result<bool, Failure> {
         let renew = async |channel, request: Request<LeaseKeepAliveRequest>| {
             // A server may end the call as soon as the client has, so the stream stays open until the response has
             // arrived. Dropping the sender then ends it, which dropping the responses would not.
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     /// Opens a watch stream with its first request. It tries for as long as the errors are transient.
-    pub async fn watch(
+    pub(crate) async fn watch(
         &mut self,
         first: WatchRequest,
     ) -> Result<(UnboundedSender<WatchRequest>, Streaming<WatchResponse>), Failure> {

@@ -25,11 +25,11 @@ struct CopiedLease {
 
 /// The copies by their id, which is also that of the original. Clones share them.
 #[derive(Clone, Default)]
-pub struct Leases(Arc<Mutex<BTreeMap<i64, CopiedLease>>>);
+pub(crate) struct Leases(Arc<Mutex<BTreeMap<i64, CopiedLease>>>);
 
 impl Leases {
     /// Copies a lease unless that is done already. Returns false if etcd no longer has it.
-    pub async fn copy(&self, id: i64, from: &mut Cluster, to: &mut Cluster) -> Result<bool, Failure> {
+    pub(crate) async fn copy(&self, id: i64, from: &mut Cluster, to: &mut Cluster) -> Result<bool, Failure> {
         if self.0.lock().contains_key(&id) {
             return Ok(true);
         }
@@ -49,7 +49,7 @@ impl Leases {
     }
 
     /// Revokes the copies whose original is gone. Call it between writes, because a write may still name such a lease.
-    pub async fn revoke_ended(&self, from: &mut Cluster, to: &mut Cluster) -> Result<(), Failure> {
+    pub(crate) async fn revoke_ended(&self, from: &mut Cluster, to: &mut Cluster) -> Result<(), Failure> {
         for id in self.due(|lease| lease.confirmed_at) {
             if from.granted_ttl(id).await?.is_some() {
                 self.0.lock().entry(id).and_modify(|lease| lease.confirmed_at = Instant::now());
@@ -62,7 +62,7 @@ impl Leases {
     }
 
     /// Renews the copies until that fails.
-    pub async fn keep_renewing(self, mut to: Cluster) -> Failure {
+    pub(crate) async fn keep_renewing(self, mut to: Cluster) -> Failure {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             for id in self.due(|lease| lease.renewed_at) {

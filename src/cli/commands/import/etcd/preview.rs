@@ -15,7 +15,7 @@ use crate::cli::ui::output::Format;
 use crate::cli::ui::preview::{Action, Difference, Preview};
 
 impl Mirror {
-    pub async fn preview(self, format: Format) -> Result<(), Failure> {
+    pub(crate) async fn preview(self, format: Format) -> Result<(), Failure> {
         let (mut source, mut target) = (Rows::new(self.from, &self.range), Rows::new(self.to, &self.range));
         let (mut preview, mut tally) = (Preview::new(format), Tally::default());
         while let Some(key) =

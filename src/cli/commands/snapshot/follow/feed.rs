@@ -26,7 +26,7 @@ const MAX_NODE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The pause after all nodes have failed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-pub struct Feed<'a> {
+pub(crate) struct Feed<'a> {
     client: &'a Client,
     /// For messages.
     dir: &'a Path,
@@ -34,7 +34,7 @@ pub struct Feed<'a> {
     node: usize,
 }
 
-pub struct FetchedPage {
+pub(crate) struct FetchedPage {
     pub cluster: String,
     pub page: ChangePage,
     pub requested_at: Instant,
@@ -42,12 +42,12 @@ pub struct FetchedPage {
 }
 
 impl<'a> Feed<'a> {
-    pub fn new(client: &'a Client, dir: &'a Path) -> Self {
+    pub(crate) fn new(client: &'a Client, dir: &'a Path) -> Self {
         Self { client, dir, node: 0 }
     }
 
     /// The changes after `since`. If the cluster does not have them, the page starts at another revision.
-    pub async fn next(&mut self, since: Option<Revision>) -> Result<FetchedPage, Failure> {
+    pub(crate) async fn next(&mut self, since: Option<Revision>) -> Result<FetchedPage, Failure> {
         let (mut failures, mut idle_timeout, mut reported) =
             (FailureStreak::default(), INITIAL_TIMEOUT, BTreeSet::new());
         loop {

@@ -47,7 +47,7 @@ struct SeriesEnd {
     requested_at: Instant,
 }
 
-pub fn run(options: &Save, access: &Access) -> Result<(), Failure> {
+pub(crate) fn run(options: &Save, access: &Access) -> Result<(), Failure> {
     let (client, dir) = (access.client()?, &options.file);
     if dir == Path::new("-") {
         return Err(Failure::usage("--follow needs a directory"));

@@ -29,7 +29,7 @@ struct Wrapped<'a, T> {
 }
 
 /// Ends with this node's own stream: when the client loses its permission, or the node stops.
-pub fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
+pub(crate) fn listen(session: Session) -> impl Stream<Item = Vec<u8>> + Send {
     async_stream::stream! {
         let own_name = session.config().name.to_string();
         let mut own = Box::pin(super::listen(session.clone()));

@@ -7,7 +7,7 @@ use bellwether_base::types::Term;
 use bellwether_node::session::observe::{ElectionLine, ElectionStep};
 
 #[derive(Serialize)]
-pub struct ElectionEvent<'a> {
+pub(crate) struct ElectionEvent<'a> {
     ms: u64,
     line: &'a str,
     election: Election<'a>,
@@ -21,7 +21,7 @@ struct Election<'a> {
 }
 
 impl<'a> ElectionEvent<'a> {
-    pub fn of(ms: u64, line: &'a ElectionLine) -> Self {
+    pub(crate) fn of(ms: u64, line: &'a ElectionLine) -> Self {
         let step = match line.step {
             ElectionStep::Started => "started",
             ElectionStep::Voted => "voted",

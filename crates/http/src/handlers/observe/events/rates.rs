@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Rates {
+pub(crate) struct Rates {
     /// Requests that were answered since the node started.
     writes: u64,
     reads: u64,
@@ -41,7 +41,7 @@ struct PerSecond {
 }
 
 /// The counters at the start of the current window, and the rates of the last one.
-pub struct RateTracker {
+pub(crate) struct RateTracker {
     since: Instant,
     writes: Buckets,
     reads: Buckets,
@@ -57,7 +57,7 @@ fn quantiles(now: &Buckets, before: &Buckets) -> Option<Quantiles> {
 }
 
 impl RateTracker {
-    pub fn new(session: &Session) -> Self {
+    pub(crate) fn new(session: &Session) -> Self {
         let metrics = session.metrics();
         Self {
             since: Instant::now(),
@@ -70,7 +70,7 @@ impl RateTracker {
         }
     }
 
-    pub fn sample(&mut self, session: &Session) -> Rates {
+    pub(crate) fn sample(&mut self, session: &Session) -> Rates {
         if self.since.elapsed() >= WINDOW {
             let now = Self::new(session);
             *self = Self { last: now.since(self), ..now };
@@ -97,7 +97,7 @@ impl RateTracker {
 }
 
 /// An entry as the page reads it: index, term, kind, bytes.
-pub fn entry(head: &EntryHead) -> (LogIndex, Term, &'static str, u32) {
+pub(crate) fn entry(head: &EntryHead) -> (LogIndex, Term, &'static str, u32) {
     let kind = match head.kind {
         EntryKind::Blank => "blank",
         EntryKind::Batch => "batch",

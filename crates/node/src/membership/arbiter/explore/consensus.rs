@@ -12,7 +12,7 @@ fn majority(members: &[Member]) -> usize {
 
 impl Site {
     /// Commits a change on the leader and all who follow it.
-    pub fn append(&mut self, leader: usize, change: Change) {
+    pub(crate) fn append(&mut self, leader: usize, change: Change) {
         let term = self.machines[leader].dir.term;
         self.machines[leader].dir.log.push((term, change));
         let log = self.machines[leader].dir.log.clone();
@@ -54,7 +54,7 @@ impl Site {
     }
 
     /// Connects the members, and elects leaders.
-    pub fn replicate(&mut self) {
+    pub(crate) fn replicate(&mut self) {
         let count = self.machines.len();
         let mut connected = vec![vec![false; count]; count];
         for (a, b) in (0..count).flat_map(|a| (0..count).map(move |b| (a, b))) {

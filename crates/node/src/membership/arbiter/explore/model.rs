@@ -21,7 +21,7 @@ use crate::membership::bootstrap::decide::{
 use crate::membership::bootstrap::initial_cluster::InitialCluster;
 
 /// The machines of one cluster. Further ones repeat their names.
-pub const NODES: usize = 4;
+pub(crate) const NODES: usize = 4;
 const ROUND: Duration = Duration::from_millis(100);
 /// Longer than every timeout of the arbiter.
 const LONG: Duration = Duration::from_secs(6);
@@ -29,21 +29,21 @@ const LONG: Duration = Duration::from_secs(6);
 const MAX_ROUNDS: usize = 80;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Member {
+pub(crate) struct Member {
     pub id: MemberId,
     pub node: usize,
     pub is_voter: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     Blank,
     Members(Vec<Member>),
     Write(u64),
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Directory {
+pub(crate) struct Directory {
     incarnation: u64,
     nonces: Vec<u64>,
     recorded: Option<InitialCluster>,
@@ -64,7 +64,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub fn writes(&self) -> Vec<u64> {
+    pub(crate) fn writes(&self) -> Vec<u64> {
         self.log
             .iter()
             .filter_map(|(_, change)| if let Change::Write(id) = change { Some(*id) } else { None })
@@ -80,17 +80,17 @@ impl Directory {
         found.unwrap_or((0, &[]))
     }
 
-    pub fn members(&self) -> &[Member] {
+    pub(crate) fn members(&self) -> &[Member] {
         self.membership().1
     }
 
-    pub fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.log.last().map(|(term, _)| LogId { term: *term, index: self.log.len() as u64 - 1 })
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Settings {
+pub(crate) enum Settings {
     /// `PEERS` names the first three nodes.
     Peers,
     /// The same, in a StatefulSet.
@@ -102,7 +102,7 @@ pub enum Settings {
 }
 
 #[derive(Clone, Debug)]
-pub struct Process {
+pub(crate) struct Process {
     arbiter: Arbiter,
     started: Instant,
     pub boot: BootRecord,
@@ -114,7 +114,7 @@ pub struct Process {
 }
 
 #[derive(Clone, Debug)]
-pub struct Machine {
+pub(crate) struct Machine {
     pub dir: Directory,
     pub settings: Settings,
     /// Its supervisor runs.
@@ -123,7 +123,7 @@ pub struct Machine {
 }
 
 #[derive(Clone, Debug)]
-pub struct Site {
+pub(crate) struct Site {
     pub machines: Vec<Machine>,
     now: Instant,
     /// The source of all nonces and ids.
@@ -132,11 +132,11 @@ pub struct Site {
     pub violation: Option<String>,
 }
 
-pub fn name(node: usize) -> MemberName {
+pub(crate) fn name(node: usize) -> MemberName {
     MemberName::parse(&format!("n{}", node % NODES)).expect("a name")
 }
 
-pub fn node_of(name_or_url: &str) -> usize {
+pub(crate) fn node_of(name_or_url: &str) -> usize {
     name_or_url[1..].parse().expect("a name or a URL of the model")
 }
 
@@ -149,23 +149,23 @@ fn incarnation(dir: &Directory) -> Incarnation {
 }
 
 impl Site {
-    pub fn new(settings: [Settings; NODES]) -> Self {
+    pub(crate) fn new(settings: [Settings; NODES]) -> Self {
         let machine = |settings| Machine { dir: Directory::default(), settings, is_on: false, process: None };
         Self { machines: settings.map(machine).into(), now: Instant::now(), counter: 0, violation: None }
     }
 
-    pub fn nodes(&self) -> std::ops::Range<usize> {
+    pub(crate) fn nodes(&self) -> std::ops::Range<usize> {
         0..self.machines.len()
     }
 
-    pub fn next(&mut self) -> u64 {
+    pub(crate) fn next(&mut self) -> u64 {
         self.counter += 1;
         // Ids are compared, so they must not be ordered by their age.
         self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8
     }
 
     /// The directory that `snapshot restore` or `recover` makes.
-    pub fn restored(&mut self, node: usize, writes: &[u64]) -> Directory {
+    pub(crate) fn restored(&mut self, node: usize, writes: &[u64]) -> Directory {
         let (cluster, id) = (ClusterId(self.next()), MemberId(self.next()));
         let first = Change::Members(vec![Member { id, node, is_voter: true }]);
         let digest = writes.iter().fold(1, |sum: u64, write| sum.wrapping_add(*write));
@@ -181,23 +181,23 @@ impl Site {
         }
     }
 
-    pub fn state(&self, node: usize) -> Option<State> {
+    pub(crate) fn state(&self, node: usize) -> Option<State> {
         let machine = &self.machines[node];
         machine.process.as_ref().filter(|_| machine.dir.ids.is_some()).map(|it| it.arbiter.stance().state)
     }
 
     /// The leader through which this node acknowledges a write now.
-    pub fn acknowledges(&self, node: usize) -> Option<usize> {
+    pub(crate) fn acknowledges(&self, node: usize) -> Option<usize> {
         let serves =
             |node: &usize| self.state(*node) == Some(State::Serving) && !self.machines[*node].dir.is_in_alarm;
         self.machines[node].process.as_ref()?.leader.filter(|leader| serves(leader) && serves(&node))
     }
 
-    pub fn leaders(&self) -> Vec<usize> {
+    pub(crate) fn leaders(&self) -> Vec<usize> {
         self.nodes().filter(|node| self.acknowledges(*node) == Some(*node)).collect()
     }
 
-    pub fn peers(&self, node: usize) -> Vec<usize> {
+    pub(crate) fn peers(&self, node: usize) -> Vec<usize> {
         match self.machines[node].settings {
             Settings::Peers | Settings::Pod => (0..3).filter(|peer| *peer != node).collect(),
             Settings::PeersOf(all) => all.into_iter().filter(|peer| *peer != node).collect(),
@@ -211,7 +211,7 @@ impl Site {
     }
 
     /// Runs until nothing changes, even after all timeouts.
-    pub fn run_until_stable(&mut self) {
+    pub(crate) fn run_until_stable(&mut self) {
         let mut quiet_rounds = 0;
         for round in 0..MAX_ROUNDS {
             let before = self.outline();
@@ -418,7 +418,7 @@ impl Site {
     }
 
     /// Carries out `bellwether resolve` on one node, which has seen this `conflict`.
-    pub fn resolve(
+    pub(crate) fn resolve(
         &mut self,
         node: usize,
         conflict: &Conflict,
