@@ -77,15 +77,6 @@ def test_the_list_ends_where_the_history_is_compacted(page, cluster):
     expect(page.locator(".changes")).to_contain_text(f"compacted at revision {revisions[5]}")
 
 
-@pytest.mark.expects("status of 400")
-def test_an_older_node_is_not_taken_for_an_empty_history(page, cluster):
-    page.route("**/v1/history/**", lambda route: route.continue_(url=f"{route.request.url}&newer"))
-    entries_of(page, cluster, "older/")
-    expect(page.locator(".changes")).to_contain_text("has an older version")
-    page.unroute("**/v1/history/**")
-    expect(page.locator(".changes")).not_to_contain_text("has an older version")
-
-
 def test_the_open_key_does_not_wait_for_the_list(page, cluster):
     cluster.put("waits/a", 0)
     page.goto(f"{cluster.url}/#keys/waits%2Fa")

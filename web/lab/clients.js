@@ -23,7 +23,6 @@ export async function setClientsAck(ack, options = {}) {
 /** What the checker has found in the replies to the clients. */
 export async function findings() {
   const reply = await ask(anyMember(), "/v1/lab/verdict", { quiet: true });
-  // A `bellwether up` of an earlier version does not report the acknowledgement.
   if (reply.ok) acknowledgement = reply.json.ack ?? acknowledgement;
   return reply;
 }

@@ -23,7 +23,7 @@ const SPANS = [
 
 const rate = (value) => number(Number(value.toFixed(value < 10 ? 1 : 0)));
 
-/** Each chart is [title, format, the value of a point]. Older members report no percentiles. */
+/** Each chart is [title, format, the value of a point]. */
 const CHARTS = [
   ["Writes per second", rate, (point) => point.writesPerSecond],
   ["Reads per second", rate, (point) => point.readsPerSecond],

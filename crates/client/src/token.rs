@@ -19,7 +19,7 @@ use crate::{Error, reply};
 
 /// The pause after an attempt at which some node could not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause if no node renews this token, because it is of another kind, or they have an older version.
+/// The pause if no node renews this token, because it is of another kind.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A callback that receives the old token and the new one.

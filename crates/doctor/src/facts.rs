@@ -343,7 +343,7 @@ pub struct Certificate {
     /// Negative once the first certificate in the file has expired.
     pub expires_in_seconds: i64,
     /// The total validity period of that certificate.
-    pub lifetime_seconds: Option<i64>,
+    pub lifetime_seconds: i64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

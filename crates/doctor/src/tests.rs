@@ -76,7 +76,7 @@ fn memory_counts_against_the_container_or_the_machine_but_without_the_page_cache
         let evidence = "It uses 110 MB, and its machine has only 10 MB left.";
         assert_eq!(verdict(Some(105), limit, 10), finding(Severity::Serious, evidence));
     }
-    assert!(verdict(None, Some(128), 4000).is_some(), "an older version");
+    assert!(verdict(None, Some(128), 4000).is_some(), "macOS");
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn clean_restarts_are_only_a_warning() {
 fn certificate_severity_depends_on_the_remaining_share_of_its_lifetime() {
     const HOUR: i64 = 3600;
     const DAY: i64 = 24 * HOUR;
-    let severity_for = |certificates: &[(i64, Option<i64>)]| {
+    let severity_for = |certificates: &[(i64, i64)]| {
         let certificate = |&(expires_in_seconds, lifetime_seconds)| Certificate {
             expires_in_seconds,
             lifetime_seconds,
@@ -305,14 +305,12 @@ fn certificate_severity_depends_on_the_remaining_share_of_its_lifetime() {
 
     // Automatic issuers renew when a third is left.
     assert_eq!(
-        [24, 8, 5, 2, -1].map(|hours| severity_for(&[(hours * HOUR, Some(DAY))])),
+        [24, 8, 5, 2, -1].map(|hours| severity_for(&[(hours * HOUR, DAY)])),
         [None, None, warning, serious, serious]
     );
-    for lifetime in [Some(365 * DAY), None] {
-        assert_eq!([31, 29, 6].map(|days| severity_for(&[(days * DAY, lifetime)])), [None, warning, serious]);
-    }
+    assert_eq!([31, 29, 6].map(|days| severity_for(&[(days * DAY, 365 * DAY)])), [None, warning, serious]);
     // A fresh certificate that ends sooner does not hide its CA.
-    assert_eq!(severity_for(&[(DAY, Some(DAY)), (5 * DAY, Some(3650 * DAY))]), serious);
+    assert_eq!(severity_for(&[(DAY, DAY), (5 * DAY, 3650 * DAY)]), serious);
 }
 
 #[test]

@@ -310,14 +310,7 @@ async fn saving_following_and_reverting_work(state: State) {
     let Some(scenario) = Scenario::start(state, &[]).await else { return };
     let (cluster, root) = (scenario.cluster(), tempfile::tempdir().expect("a directory"));
     let (dir, file) = (root.path().join("backups"), root.path().join("one.db"));
-    // A leader of 0.5.0 ends the lease of a `ttl=` soon after its key is deleted, and a revert then skips that key.
-    let lease = if state == State::BesidePreviousRelease {
-        let granted = cluster.ask_until(NODE, Request::post("/v1/leases?forward=true&ttl=1h", ""), 200).await;
-        format!("lease={}", granted.json()["lease"].as_str().expect("an id"))
-    } else {
-        "ttl=1h".to_owned()
-    };
-    cluster.ask_until(NODE, Request::put(format!("/key/k/0?forward=true&{lease}"), "1"), 200).await;
+    cluster.ask_until(NODE, Request::put("/key/k/0?forward=true&ttl=1h", "1"), 200).await;
     cluster.wait_equal_hashes().await;
     let endpoints = [NODE, 0, 1].map(|i| cluster.url(i)).join(",");
     let _archiver = follow(cluster, &dir, &["--endpoint", &endpoints]);

@@ -12,7 +12,6 @@ A session refuses endpoints that belong to different clusters, because these hav
 begun, it stays with its cluster and skips strangers, unless another cluster has replaced that at most endpoints.
 """
 
-import hashlib
 import math
 import uuid
 from collections.abc import Mapping
@@ -329,9 +328,6 @@ class Session:
 
 
 def _fingerprint(status: Json) -> str | None:
-    """An older node has only the id itself, and shows it only if authentication is off."""
-    if cluster_id := status.get("clusterId"):
-        return hashlib.sha256(str(cluster_id).encode()).hexdigest()[:16]
     return str(fingerprint) if (fingerprint := status.get("clusterFingerprint")) else None
 
 

@@ -86,8 +86,7 @@ pub(crate) fn certificates(cluster: &Cluster<'_>) -> Vec<Finding> {
 }
 
 fn severity_of(certificate: &Certificate) -> Option<Severity> {
-    // An older node does not report the lifetime.
-    match Renewal::of(certificate.expires_in_seconds, certificate.lifetime_seconds.unwrap_or(i64::MAX)) {
+    match Renewal::of(certificate.expires_in_seconds, certificate.lifetime_seconds) {
         Renewal::NotDue => None,
         Renewal::Due => Some(Severity::Warning),
         Renewal::Urgent => Some(Severity::Serious),

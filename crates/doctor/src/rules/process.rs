@@ -87,7 +87,7 @@ pub(crate) fn starved(cluster: &Cluster<'_>) -> Vec<Finding> {
 
 pub(crate) fn memory(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
-        // Older versions report only a size that includes the page cache of their program.
+        // macOS reports only a size that includes the page cache of the program.
         let used = facts.anonymous_bytes.or(facts.resident_bytes)?;
         let on_machine = facts.machine_available_bytes.map(|available| used.saturating_add(available));
         let limit = facts.memory_limit_bytes.into_iter().chain(on_machine).min()?;

@@ -72,10 +72,10 @@ pub(crate) fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
 }
 
 pub(crate) fn elections(cluster: &Cluster<'_>) -> Option<Finding> {
-    // A node misses the elections that take place while it is down, and older versions report only a number.
+    // A node misses the elections that take place while it is down.
     let terms: BTreeSet<u64> =
         cluster.nodes.iter().flat_map(|facts| facts.election_terms.iter().copied()).collect();
-    let elections = cluster.nodes.iter().map(|facts| facts.elections).max()?.max(terms.len() as u64);
+    let elections = terms.len();
     Some(Finding {
         severity: grade(elections as f64, ELECTIONS)?,
         cause: Cause::Elections,

@@ -301,7 +301,7 @@ impl Session {
         ends.map(|(name, validity)| Certificate {
             file: path_of(&name).unwrap_or(name),
             expires_in_seconds: validity.not_after - now,
-            lifetime_seconds: Some(validity.lifetime_seconds()),
+            lifetime_seconds: validity.lifetime_seconds(),
         })
         .collect()
     }

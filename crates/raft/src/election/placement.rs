@@ -10,8 +10,7 @@
 //! 3. the shortest round trip to the last leader, if that was well placed, because its clients are probably there;
 //! 4. the lowest name.
 //!
-//! Round trips that differ only a little count as equal, so on a LAN the names decide. They also decide the turns
-//! in an election while some voter has an older version, which knows no other order.
+//! Round trips that differ only a little count as equal, so on a LAN the names decide.
 
 use std::collections::BTreeMap;
 use std::fmt;

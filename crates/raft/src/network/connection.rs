@@ -173,7 +173,7 @@ impl Connection {
         let answer = self.ask(Question::Ping(ping));
         async move {
             match answer.await {
-                // An older version says that it does not know the question.
+                // Even a refusal shows that the member is there.
                 Err(status) if !is_about_one_question(&status) => Err(status),
                 _ => Ok(()),
             }

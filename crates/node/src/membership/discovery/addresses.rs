@@ -37,7 +37,7 @@ use crate::membership::discovery::hello::{Hello, LocalNode};
 /// The hints in a message about the address of its sender.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SenderAddress {
-    /// The URL that the sender believes it has. Empty from version 0.2.0.
+    /// The URL that the sender believes it has.
     pub url: String,
     /// The source address of the connection.
     pub ip: Option<IpAddr>,
