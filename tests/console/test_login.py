@@ -15,7 +15,7 @@ def secured(plain):
     plain.put("secret", "classified")
     plain.run("user", "add", LONG_USER, text="rabbit")
     plain.run("role", "add", "reader")
-    plain.run("role", "grant-permission", "reader", "read", "", "--prefix")
+    plain.run("role", "grant-permission", "reader", "read", "", "--prefix", "--all")
     plain.run("user", "add", "bob", text="rabbit")
     plain.run("user", "grant-role", "bob", "reader")
     plain.run("role", "add", "configured")

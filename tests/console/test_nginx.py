@@ -87,7 +87,7 @@ def test_the_console_works_below_a_path_behind_a_login(page, own, proxy, has_use
 def test_the_console_tries_the_login_that_a_proxy_adds(page, own, proxy, is_right):
     own.run("put", "a", "1")
     own.run("role", "add", "reader")
-    own.run("role", "grant-permission", "reader", "read", "", "--prefix")
+    own.run("role", "grant-permission", "reader", "read", "", "--prefix", "--all")
     own.run("user", "add", "guest", text="rabbit")
     own.run("user", "grant-role", "guest", "reader")
     own.run("auth", "enable", text="change-me")

@@ -159,7 +159,7 @@ def test_a_holder_that_writes_nothing_is_told_of_a_deleted_key(client, waits):
 def test_an_operator_sees_the_holder_and_releases_its_lock(cluster):
     async def main():
         async with bellwether.AsyncClient() as client, client.lock("a", label="nightly", cancel_on_loss=True) as lock:
-            holder = json.loads(cluster.cli("lock", "a", "--json"))["holder"]
+            holder = json.loads(cluster.cli("lock", "a", "--show", "--json"))["holder"]
             assert (holder["host"], holder["pid"], holder["label"]) == (socket.gethostname(), os.getpid(), "nightly")
             cluster.cli("lock", "a", "--release", "--token", str(lock.token))
             await asyncio.sleep(DEADLINE_SECONDS)

@@ -45,7 +45,7 @@ pub(crate) struct Del {
     #[arg(long, requires = "prefix")]
     compact: bool,
 
-    /// Delete every key of the store: --prefix '' --all
+    /// Allow the prefix '', which is the whole store, or /
     #[arg(long, requires = "prefix")]
     all: bool,
 
@@ -63,6 +63,10 @@ impl Del {
             let range = if self.prefix { self.range()? } else { KeyRange::key(&self.key) };
             return endpoints::run(Call::Read, self.preview(&client, &range));
         }
+        if self.compact && !self.yes && !io::stdin().is_terminal() {
+            return Err(Failure::usage("--compact deletes the history of all keys, which cannot be undone")
+                .hint("without a terminal, add --yes"));
+        }
         if self.prefix {
             return self.delete_range(&client, &self.range()?);
         }
@@ -72,18 +76,9 @@ impl Del {
         output::written(&written, &self.key, self.write.format)
     }
 
-    /// An empty prefix means every key. It needs a second flag, because it may come from a variable that a script
-    /// has forgotten to set.
     fn range(&self) -> Result<KeyRange, Failure> {
-        match (self.key.is_empty(), self.all) {
-            (false, false) => Ok(KeyRange::prefix(&self.key)),
-            (true, true) => Ok(KeyRange::All),
-            (true, false) => {
-                Err(Failure::usage("the prefix is empty").hint("to delete every key of the store, add --all"))
-            }
-            (false, true) => Err(Failure::usage("--all deletes every key, whatever its prefix")
-                .hint("to delete every key of the store, write --prefix '' --all")),
-        }
+        ranges::check_scope(&self.key, self.all)?;
+        Ok(if self.key.is_empty() { KeyRange::All } else { KeyRange::prefix(&self.key) })
     }
 
     fn delete_range(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
@@ -113,6 +108,9 @@ impl Del {
             ReadOptions { linearizable: true, timeout: self.write.timeout, ..ReadOptions::default() };
         let mut preview = Preview::new(self.write.format.format());
         preview.add_deletions(client.pages(range, &options).with_rows(ranges::PAGE_ROWS)).await?;
+        if preview.count() == 0 && !self.prefix {
+            return Err(Failure::not_a_key(&self.key));
+        }
         if preview.count() == 0 {
             pointers::note_pattern(&self.key);
         }
@@ -163,6 +161,7 @@ mod tests {
         assert_eq!(range(&["--prefix", "config/"]), Ok(KeyRange::prefix("config/")));
         assert_eq!(range(&["--prefix", ""]), Err(Exit::Usage));
         assert_eq!(range(&["--prefix", "", "--all"]), Ok(KeyRange::All));
+        assert_eq!(range(&["--prefix", "/", "--all"]), Ok(KeyRange::prefix("/")));
         assert_eq!(range(&["--prefix", "config/", "--all"]), Err(Exit::Usage));
         for bad in [&["--all", "a"][..], &["--prefix", "a", "--if-match", "7"]] {
             assert!(crate::cli::parse::<Del>(bad).is_err(), "{bad:?}");

@@ -13,7 +13,6 @@ use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::follow::{Outage, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs};
-use crate::cli::ui::pointers;
 use crate::cli::{Exit, Failure};
 
 /// A candidate that has won learns that within this time.
@@ -22,7 +21,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(5);
 const EXAMPLES: &str = "\
 Examples:
   bellwether elect scheduler -- ./scheduler     run the scheduler on one machine at a time
-  bellwether elect scheduler                    show the machine that leads
+  bellwether elect scheduler --show             show the machine that leads
   bellwether elect scheduler --watch            print a line whenever that changes
 
 The command gets BELLWETHER_FENCING_TOKEN: a number that is higher for each later leader. It also gets \
@@ -46,6 +45,10 @@ pub(crate) struct Elect {
     #[arg(long)]
     raw: bool,
 
+    /// Show the leader, without taking part
+    #[arg(long, conflicts_with_all = ["command", "value", "raw", "watch"])]
+    show: bool,
+
     /// Show the leader now and after each change, without taking part
     #[arg(long, conflicts_with_all = ["command", "value", "raw", "timeout", "ttl"])]
     watch: bool,
@@ -53,7 +56,7 @@ pub(crate) struct Elect {
     #[command(flatten)]
     hold: HoldArgs,
 
-    /// The command and its arguments. Without a command, shows the leader
+    /// The command and its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
 
@@ -73,21 +76,22 @@ impl Elect {
                 follow(&client, &self.name, self.hold.start, self.format.format()),
             );
         }
-        if self.command.is_empty() {
+        if self.show {
             let leader = endpoints::request(
                 Call::Read,
                 self.hold.start.begin(async || client.leader(&self.name).await),
             )?;
             let Some(leader) = leader else {
-                pointers::note_verb(
-                    &self.name,
-                    "an election",
-                    "`bellwether ls elections/` lists the elections",
-                );
                 return Err(Failure::new(Exit::NotFound, format!("nobody leads {:?}", self.name)));
             };
             return show(&self.name, &leader, self.format.format());
         }
+        // In `bellwether elect scheduler && job`, the job must not run while somebody else leads.
+        if self.command.is_empty() {
+            return Err(Failure::usage("a candidate takes part only while a command runs")
+                .hint("add -- COMMAND. --show shows the leader"));
+        }
+
         let machine = || rustix::system::uname().nodename().to_string_lossy().into_owned();
         let text = self.value.unwrap_or_else(machine);
         let value = if self.raw { Value::bytes(text) } else { Value::string(&text) };

@@ -18,7 +18,7 @@ use crate::cli::connect::ranges::is_queue_entry;
 use crate::cli::connect::source::{Pages, Selection, Source};
 use crate::cli::ui::output::shell;
 use crate::cli::ui::{output, pointers};
-use crate::cli::{Failure, cannot};
+use crate::cli::{Exit, Failure, cannot};
 use bellwether_backup::KeyFilter;
 use bellwether_base::env::target::Target;
 use bellwether_formats::{FileFormat, Losses, Writer, decode};
@@ -33,8 +33,8 @@ Examples:
   bellwether export app/ --output docker-env    print variables for `docker run --env-file`
 
 All keys are those of one revision. `bellwether import` reads the same formats, and a note says if it \
-would not restore a name or a value. Locks and elections are left out. Only jsonl marks the keys that have a lease; \
-from another format, an import keeps them forever. \
+would not restore a name or a value. Locks and elections are left out. Only jsonl can mark the keys that have a lease or a time to live, so \
+the other formats leave them out. Without any key, nothing is written, and the exit code is 3. \
 `bellwether snapshot save` saves everything, also the history.";
 
 #[derive(Debug, clap::Args)]
@@ -63,9 +63,14 @@ pub(crate) struct Export {
     #[arg(long)]
     flat: bool,
 
-    /// Leave out the keys that have a lease or a time to live
+    /// Leave out the keys that have a lease or a time to live, also in jsonl
     #[arg(long)]
     skip_leased: bool,
+
+    /// Write the keys that have a lease or a time to live, also in a format that cannot mark them. After an import,
+    /// they will never expire
+    #[arg(long, conflicts_with = "skip_leased")]
+    permanent: bool,
 
     #[command(flatten)]
     at: AtArgs,
@@ -122,12 +127,14 @@ impl Export {
         let mut losses = Losses::new(self.format(), self.flat);
         let (mut count, mut leases, mut revision, mut bar) = (0, 0, 0, None);
         let (mut queue_entries, mut left_out) = (0, 0);
+        let marks_leases = self.format() == FileFormat::Jsonl;
+        let skips_leased = self.skip_leased || !(marks_leases || self.permanent);
         while let Some(mut page) = pages.next().await? {
             let bar = bar.get_or_insert_with(|| out.progress(page.count as u64));
             bar.inc(page.entries.len() as u64);
             queue_entries += page.entries.extract_if(.., |entry| is_queue_entry(entry)).count() as u64;
             left_out +=
-                page.entries.extract_if(.., |entry| self.skip_leased && entry.lease.is_some()).count() as u64;
+                page.entries.extract_if(.., |entry| skips_leased && entry.lease.is_some()).count() as u64;
             for entry in &page.entries {
                 let name = self.name(&entry.key);
                 writer.add(&name, &entry.value, entry.lease, &mut text)?;
@@ -140,8 +147,6 @@ impl Export {
             }
             (count, revision) = (count + page.entries.len(), page.revision);
         }
-        writer.end(&mut text);
-        out.write(&mut text)?;
         if let Some(bar) = bar {
             bar.finish_and_clear();
         }
@@ -154,30 +159,34 @@ impl Export {
             ));
         }
         if left_out > 0 {
-            output::note(format_args!("note: left out, because of a lease: {}", output::keys(left_out)));
+            let advice =
+                if self.skip_leased { "" } else { ". To keep them, use --output jsonl, or --permanent" };
+            output::note(format_args!(
+                "note: left out, because of a lease: {}{advice}",
+                output::keys(left_out)
+            ));
         }
-        if leases > 0 {
+        // A mistyped prefix must not replace a good file.
+        if count == 0 {
+            pointers::note_pattern(&self.prefix);
+            let why = format!("there are no keys to export with the prefix {:?}", self.prefix);
+            return Err(Failure::new(Exit::NotFound, why).hint("nothing was written"));
+        }
+
+        writer.end(&mut text);
+        out.write(&mut text)?;
+        if leases > 0 && marks_leases {
             let leased = output::keys(leases);
-            output::note(match self.format() {
-                FileFormat::Jsonl => {
-                    format!("note: an import skips {leased} with a lease, unless it has --permanent")
-                }
-                _ => format!(
-                    "note: the export has no leases, so an import would keep {leased} with a lease forever. \
-                     Add --skip-leased, or use --output jsonl"
-                ),
-            });
+            output::note(format_args!(
+                "note: an import skips {leased} with a lease, unless it has --permanent"
+            ));
         }
         if out.is_file() {
             self.note_flags_of_import();
         }
-        if count == 0 {
-            pointers::note_pattern(&self.prefix);
-        }
-        // Scripts read this line, so it keeps the older spelling of `--into`.
         let goes_back = match self.left_out() {
             "" => String::new(),
-            prefix => format!(", to import with {}", shell::flag("--prefix", prefix)),
+            prefix => format!(", to import with {}", shell::flag("--into", prefix)),
         };
         out.finish(format_args!("{count} keys at revision {revision}{goes_back}"))
     }

@@ -24,8 +24,7 @@ use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
 use crate::cli::connect::context::Context;
 use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
-use crate::cli::connect::ranges::PAGE_ROWS;
-use crate::cli::connect::ranges::is_queue_entry;
+use crate::cli::connect::ranges::{PAGE_ROWS, check_scope, is_queue_entry};
 use crate::cli::ui::output::{self, FormatArgs, shell};
 use crate::cli::ui::preview::Preview;
 use crate::cli::{Exit, Failure};
@@ -114,15 +113,15 @@ pub(crate) struct Import {
     #[arg(long, requires = "place")]
     delete: bool,
 
-    /// Let --delete remove keys from the whole store: --into '' --delete --all
-    #[arg(long, requires = "delete", conflicts_with = "etcd")]
+    /// Allow --delete with the prefix '', which is the whole store, or /
+    #[arg(long, requires = "delete")]
     all: bool,
 
     /// Also import the keys that had a lease, or are named like a lock's queue entry. They will never expire
     #[arg(long, conflicts_with = "etcd")]
     permanent: bool,
 
-    /// Leave keys that were changed after this revision, such as that of an export
+    /// Leave keys that were changed or deleted after this revision, such as that of an export
     #[arg(long, value_name = "REVISION")]
     since: Option<u64>,
 
@@ -135,7 +134,9 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        self.check_delete_scope()?;
+        if self.delete {
+            check_scope(if self.etcd.is_some() { self.copied_prefix() } else { self.prefix() }, self.all)?;
+        }
         if let Some(etcd) = &self.etcd {
             return endpoints::block_on(self.copy(etcd));
         }
@@ -171,28 +172,20 @@ impl Import {
                 (output::keys(tally.lost_ttls), if self.dry_run { "would remove" } else { "has removed" });
             output::note(format_args!("note: the import {removes} the time to live (TTL) of {keys}"));
         }
+        let conflict = Failure::new(Exit::PreconditionFailed, "some keys were changed by somebody else");
         match tally.conflicts {
             0 => Ok(()),
-            _ => Err(Failure::new(Exit::PreconditionFailed, "some keys were changed by somebody else")
-                .hint("the other keys were imported; --dry-run shows the rest")),
+            _ if self.dry_run => Err(conflict.hint("an import would write only the other keys")),
+            _ => Err(conflict.hint("the other keys were imported; --dry-run shows the rest")),
         }
     }
 
-    /// An empty prefix is more often an unset variable than intended.
-    fn check_delete_scope(&self) -> Result<(), Failure> {
-        match (self.delete && self.into.as_deref() == Some(""), self.all) {
-            (true, false) => {
-                Err(Failure::usage("the prefix is empty, so --delete would remove all other keys")
-                    .hint("to make the whole store equal to the file, add --all"))
-            }
-            (false, true) => Err(Failure::usage("--all is for the whole store, whatever the prefix")
-                .hint("leave it out, or write --into '' --delete --all")),
-            _ => Ok(()),
-        }
+    fn copied_prefix(&self) -> &str {
+        self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default()
     }
 
     async fn copy(&self, etcd: &str) -> Result<(), Failure> {
-        let prefix = self.file.to_str().filter(|prefix| *prefix != "-").unwrap_or_default();
+        let prefix = self.copied_prefix();
         let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
         let signals = &mut Signals::ending()?;
         let mirror =
@@ -313,7 +306,7 @@ impl Import {
                 page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
                     // Only clients of etcd can delete a key that is not text.
                     let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
-                    // Only an exact format can mark a lease, so the others are exported with --skip-leased.
+                    // Only an exact format can mark a lease, so an export leaves such keys out of the others.
                     if entry.lease.is_some() && writes.kinds.format.is_some() {
                         spared += 1;
                         return None;

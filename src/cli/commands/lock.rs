@@ -13,7 +13,6 @@ use crate::cli::child::hold::{self, HoldArgs};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::ui::output::{self, Format, FormatArgs, List};
-use crate::cli::ui::pointers;
 use crate::cli::{Exit, Failure};
 
 /// A shorter wait is not worth a note.
@@ -24,7 +23,7 @@ Examples:
   bellwether lock backup -- ./backup.sh            wait for the lock, then run the script
   bellwether lock backup --timeout 10s -- make     give up after 10 seconds
   bellwether lock backup --timeout 0s -- make      give up if somebody holds the lock
-  bellwether lock backup                           show whether somebody holds the lock
+  bellwether lock backup --show                    show whether somebody holds the lock
   bellwether lock --list                           list all locks with their holders
   bellwether lock backup --release --token 42      take the lock away from a holder that hangs
 
@@ -47,6 +46,10 @@ pub(crate) struct Lock {
     #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl", "wait_for_cluster"])]
     list: bool,
 
+    /// Show who holds the lock, without taking it
+    #[arg(long, conflicts_with_all = ["list", "release", "command"])]
+    show: bool,
+
     /// A label that others see next to this machine's name and the id of this process, such as the name of a job
     #[arg(long, value_name = "TEXT", requires = "command")]
     label: Option<String>,
@@ -62,7 +65,7 @@ pub(crate) struct Lock {
     #[command(flatten)]
     hold: HoldArgs,
 
-    /// The command and its arguments. Without a command, shows the state of the lock
+    /// The command and its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
 
@@ -80,15 +83,18 @@ impl Lock {
         if self.release {
             return endpoints::run(Call::Write, release(&client, name, self.token, self.format));
         }
-        if self.command.is_empty() {
+        if self.show {
             let (status, holder) = endpoints::request(
                 Call::Read,
                 self.hold.start.begin(async || client.lock_holder(name).await),
             )?;
-            if status.fencing_token.is_none() {
-                pointers::note_verb(name, "a lock", "`bellwether lock --list` lists the locks");
-            }
             return show(name, &status, &holder, self.format.format());
+        }
+        // In `bellwether lock backup && job`, the job must not run.
+        if self.command.is_empty() {
+            return Err(Failure::usage("a lock is held only while a command runs").hint(
+                "add -- COMMAND. --show shows the holder, and `bellwether lock --list` lists all locks",
+            ));
         }
 
         let lock = self.hold.acquire(async |options| match &self.label {

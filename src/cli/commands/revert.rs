@@ -22,6 +22,7 @@ use crate::cli::connect::at::{self, AtArgs};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::from::FromArgs;
+use crate::cli::connect::ranges::check_scope;
 use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, FormatArgs};
@@ -73,7 +74,7 @@ pub(crate) struct Revert {
     #[arg(long, value_name = "REVISIONS", requires = "prefix", conflicts_with_all = ["at", "revision", "since", "from"])]
     only: Option<Revisions>,
 
-    /// Revert every key of the store: --prefix '' --all
+    /// Allow the prefix '', which is the whole store, or /
     #[arg(long, requires = "prefix")]
     all: bool,
 
@@ -148,14 +149,7 @@ impl Revert {
             return Err(Failure::usage("--prefix needs a time or a revision")
                 .hint("add --only REVISION, --at '10 minutes ago', or --from BACKUP"));
         }
-        // An empty prefix may come from a variable that a script has forgotten to set.
-        if self.key.is_empty() != self.all {
-            let message =
-                if self.all { "--all reverts every key, whatever its prefix" } else { "the prefix is empty" };
-            return Err(
-                Failure::usage(message).hint("to revert every key of the store, write --prefix '' --all")
-            );
-        }
+        check_scope(&self.key, self.all)?;
 
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::prefix(&self.key))?;

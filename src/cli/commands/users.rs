@@ -13,6 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints, ROOT};
+use crate::cli::connect::ranges::check_scope;
 use crate::cli::ui::input::{self, new_password};
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::ui::pointers;
@@ -140,6 +141,9 @@ enum RoleAction {
         kind: Kind,
         #[command(flatten)]
         keys: Keys,
+        /// Allow the prefix '', which is the whole store, or /
+        #[arg(long)]
+        all: bool,
     },
     /// Revoke a permission from a role. Name the same keys as when it was granted
     RevokePermission {
@@ -370,18 +374,59 @@ impl Permission {
         let decoded = |text: &str| BASE64.decode(text).unwrap_or_default();
         let shown = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
         let (key, end) = (decoded(&self.key), decoded(&self.range_end));
-        let kind = self.kind();
+        let (kind, first) = (self.kind(), shown(&key));
         let keys = match end.as_slice() {
-            [] => shown(&key),
+            [] => format!("key {first}"),
             [0] if key.as_slice() <= [0].as_slice() => "every key".to_owned(),
-            [0] => format!("{} and all after it", shown(&key)),
+            [0] => format!("range {first} and all after it"),
             end if KeyRange::end_of_prefix(&key).is_some_and(|prefix_end| prefix_end == end) => {
-                format!("{}*", shown(&key))
+                format!("prefix {first}")
             }
-            end => format!("{} up to {}", shown(&key), shown(end)),
+            end => format!("range {first} up to {}", shown(end)),
         };
         format!("{kind:<9} {keys}")
     }
+}
+
+fn permissions_of(client: &Client, role: &str) -> Result<Vec<Permission>, Failure> {
+    let mut response = call(client, "role/get", &json!({"role": role}))?;
+    Ok(serde_json::from_value(response["perm"].take()).unwrap_or_default())
+}
+
+fn grant(
+    client: &Client,
+    format: FormatArgs,
+    role: &str,
+    kind: Kind,
+    keys: &Keys,
+    all: bool,
+) -> Result<(), Failure> {
+    let is_one_key = !keys.prefix && !keys.from_key && keys.range_end.is_none();
+    if !is_one_key {
+        check_scope(&keys.key, all)?;
+    }
+    if keys.key.ends_with('*') {
+        pointers::note_pattern(&keys.key);
+    }
+
+    // As in etcd, a role has one permission for the same keys.
+    let (key, range_end) = keys.range();
+    let kind = format!("{kind:?}").to_lowercase();
+    let mut earlier = permissions_of(client, role)?.into_iter();
+    let replaced = earlier.find(|it| it.key == key && it.range_end == range_end).map(|it| it.kind());
+
+    let permission = json!({"permType": kind.to_uppercase(), "key": key, "range_end": range_end});
+    let done = format!("Permission granted to role {role}");
+    change(client, format, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
+    if let Some(replaced) = replaced.filter(|replaced| *replaced != kind && kind != "readwrite") {
+        output::note(format_args!(
+            "note: {kind} replaces {replaced} for these keys. For both, grant readwrite"
+        ));
+    }
+    if is_one_key && keys.key.ends_with('/') {
+        output::note("note: this is one key. For all keys that begin with it, add --prefix");
+    }
+    Ok(())
 }
 
 impl Role {
@@ -390,9 +435,7 @@ impl Role {
         match self.action {
             RoleAction::List => print_all(&call(client, "role/list", &json!({}))?, "roles", format)?,
             RoleAction::Get { role } => {
-                let mut response = call(client, "role/get", &json!({"role": role}))?;
-                let permissions: Vec<Permission> =
-                    serde_json::from_value(response["perm"].take()).unwrap_or_default();
+                let permissions = permissions_of(client, &role)?;
                 print_list(format, permissions.iter().map(|it| (it.to_json(), it.line())))?;
             }
             RoleAction::Add { role } => {
@@ -407,15 +450,8 @@ impl Role {
                     &format!("Role {role} deleted"),
                 )?;
             }
-            RoleAction::GrantPermission { role, kind, keys } => {
-                if keys.key.ends_with('*') {
-                    pointers::note_pattern(&keys.key);
-                }
-                let (key, range_end) = keys.range();
-                let kind = format!("{kind:?}").to_uppercase();
-                let permission = json!({"permType": kind, "key": key, "range_end": range_end});
-                let done = format!("Permission granted to role {role}");
-                change(client, format, "role/grant", &json!({"name": role, "perm": permission}), &done)?;
+            RoleAction::GrantPermission { role, kind, keys, all } => {
+                grant(client, format, &role, kind, &keys, all)?
             }
             RoleAction::RevokePermission { role, keys } => {
                 let (key, range_end) = keys.range();
@@ -442,10 +478,10 @@ mod tests {
         let line = |key: &str, end: &[u8]| {
             Permission { kind: None, key: BASE64.encode(key), range_end: BASE64.encode(end) }.line()
         };
-        assert_eq!(line("a", b""), "read      a");
-        assert_eq!(line("a/", b"a0"), "read      a/*");
-        assert_eq!(line("a", b"c"), "read      a up to c");
-        assert_eq!(line("a", &[0]), "read      a and all after it");
+        assert_eq!(line("a", b""), "read      key a");
+        assert_eq!(line("a/", b"a0"), "read      prefix a/");
+        assert_eq!(line("a", b"c"), "read      range a up to c");
+        assert_eq!(line("a", &[0]), "read      range a and all after it");
         assert_eq!(line("", &[0]), "read      every key");
     }
 }

@@ -4,9 +4,25 @@ use bellwether_base::limits::MAX_ROWS;
 use bellwether_client::internal::Admin;
 use bellwether_client::{Cause, Client, Error, KeyRange, KeyValue, ReadOptions};
 
+use crate::cli::Failure;
+
 /// The keys that a command reads at once if it reads many. For each page, a node may count all keys after it, so there
 /// are as few pages as possible.
 pub(crate) const PAGE_ROWS: usize = MAX_ROWS as usize;
+
+/// Deleting, replacing or granting the prefix `''` or `/` needs `--all`, because an unset variable in `"$NAME"` or
+/// `"$NAME/"` gives these, and Kubernetes keeps its keys below `/`.
+pub(crate) fn check_scope(prefix: &str, has_all: bool) -> Result<(), Failure> {
+    let wide = match prefix {
+        "" => "the prefix is empty, so this affects every key",
+        "/" => "the prefix is only /, so this affects every key that begins with /",
+        _ if has_all => {
+            return Err(Failure::usage("--all is only for the prefixes '' and /").hint("leave it out"));
+        }
+        _ => return Ok(()),
+    };
+    if has_all { Ok(()) } else { Err(Failure::usage(wide).hint("if you mean that, add --all")) }
+}
 
 /// The number of keys in a range.
 pub(crate) async fn count(client: &Client, range: &KeyRange, options: &ReadOptions) -> Result<u64, Error> {

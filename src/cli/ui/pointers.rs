@@ -297,13 +297,6 @@ pub(crate) fn note_pattern(key: &str) {
     for_pattern(key).iter().for_each(|advice| output::note(format_args!("hint: {advice}")));
 }
 
-/// Adds a note if the name of a lock or an election that nobody holds looks like an action.
-pub(crate) fn note_verb(name: &str, kind: &str, advice: &str) {
-    if ["list", "ls", "status", "show"].contains(&name) {
-        output::note(format_args!("hint: {name:?} was taken as the name of {kind}. {advice}"));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;

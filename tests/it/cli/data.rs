@@ -69,7 +69,7 @@ async fn each_format_round_trips() {
     for file in ["keys.json", "keys.yaml", "keys.jsonl"] {
         let printed = run_ok(&cluster, dir, &format!("export c/ --file {file}")).await;
         assert!(printed.starts_with(&format!("{file}: 3 keys at revision ")), "{printed}");
-        assert!(printed.ends_with(", to import with --prefix c/\n"), "{printed}");
+        assert!(printed.ends_with(", to import with --into c/\n"), "{printed}");
         let printed = run_ok(&cluster, dir, &format!("import {file} --prefix {file}/")).await;
         assert!(
             printed.starts_with("3 added, 0 changed, 0 removed, 0 unchanged\nnote: this run wrote"),

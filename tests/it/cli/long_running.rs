@@ -144,7 +144,7 @@ async fn a_lock_survives_a_failover_and_is_granted_in_turn() {
     log(dir, 1).await;
     let mut second = lock("second", 0);
     eventually(WAIT_TIMEOUT, || async {
-        let (_, state) = run(&cluster, &["lock", "a b", "--json"]).await;
+        let (_, state) = run(&cluster, &["lock", "a b", "--show", "--json"]).await;
         if state.contains("\"waiting\":1") { Ok(()) } else { Err(state) }
     })
     .await;
@@ -162,7 +162,7 @@ async fn a_lock_survives_a_failover_and_is_granted_in_turn() {
     let [first, ended, second, _] = &log[..] else { panic!("{log:?}") };
     assert!(first.starts_with("begin first") && second.starts_with("begin second"), "{log:?}");
     assert!(ended == "end first" && token(first) < token(second), "{log:?}");
-    assert_eq!(run(&cluster, &["lock", "a b"]).await, (Some(0), "free".to_owned()));
+    assert_eq!(run(&cluster, &["lock", "a b", "--show"]).await, (Some(0), "free".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,17 +193,20 @@ async fn a_command_ends_when_its_lock_is_lost() {
 async fn an_election_shows_its_leader() {
     let (cluster, dir) = (Cluster::started(3, &[]).await, tempfile::tempdir().expect("a directory"));
     let dir = dir.path();
-    assert_eq!(run(&cluster, &["elect", "db"]).await.0, Some(3), "nobody leads");
+    assert_eq!(run(&cluster, &["elect", "db", "--show"]).await.0, Some(3), "nobody leads");
     let command = script(dir, "leader", 0);
     let mut leader = start(&cluster, &["elect", "db", "--value", "host 1", "--", "sh", "-c", &command]);
     let token = log(dir, 1).await[0].rsplit(' ').next().expect("a token").to_owned();
     replace_leader(&cluster).await;
-    assert_eq!(run(&cluster, &["elect", "db", "--output", "raw"]).await, (Some(0), "host 1".to_owned()));
-    let (_, shown) = run(&cluster, &["elect", "db", "--json"]).await;
+    assert_eq!(
+        run(&cluster, &["elect", "db", "--show", "--output", "raw"]).await,
+        (Some(0), "host 1".to_owned())
+    );
+    let (_, shown) = run(&cluster, &["elect", "db", "--show", "--json"]).await;
     assert!(shown.contains(&format!("\"fencingToken\":{token},")), "{shown}");
     std::fs::write(dir.join("go"), "").expect("written");
     assert!(end(&mut leader).await.success());
-    assert_eq!(run(&cluster, &["elect", "db"]).await.0, Some(3), "it has resigned");
+    assert_eq!(run(&cluster, &["elect", "db", "--show"]).await.0, Some(3), "it has resigned");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,4 +7,5 @@ mod dry_runs;
 mod keys;
 mod long_running;
 pub mod revert;
+mod slips;
 mod top_and_slow_log;

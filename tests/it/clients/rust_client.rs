@@ -72,9 +72,12 @@ async fn a_key_without_a_lease_holds_a_lock_until_it_is_released() {
     let url = cluster.url(0);
     for key in ["7fa", "copied"] {
         cluster.put(0, &format!("/key/locks/job/{key}"), "1").await.expect(200);
-        assert!(run_ok(&["lock", "job", "--endpoint", &url]).starts_with("held by a key without a lease"));
+        assert!(
+            run_ok(&["lock", "job", "--show", "--endpoint", &url])
+                .starts_with("held by a key without a lease")
+        );
         run_ok(&["lock", "job", "--release", "--endpoint", &url]);
-        assert_eq!(run_ok(&["lock", "job", "--endpoint", &url]), "free\n");
+        assert_eq!(run_ok(&["lock", "job", "--show", "--endpoint", &url]), "free\n");
     }
 }
 

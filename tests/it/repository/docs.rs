@@ -204,7 +204,13 @@ async fn the_examples_of_the_generated_reference() {
     }
 }
 
-/// Each difference breaks a program that follows the last manual, and needs its step in the changelog.
+/// What the steps in the changelog change in the examples of the last release.
+const BREAKS: [(&str, &str); 2] = [
+    ("-- bellwether elect scheduler\n", "-- bellwether elect scheduler --show\n"),
+    ("read      app/*", "read      prefix app/"),
+];
+
+/// Each other difference breaks a program that follows the last manual, and needs its step in the changelog.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an earlier release: .ci/full upgrade"]
 async fn the_examples_of_the_last_release() {
@@ -225,7 +231,8 @@ async fn the_examples_of_the_last_release() {
 
     let mut steps = 0;
     for page in guides.lines().chain(others) {
-        steps += run_text(page, &git(&["show", &format!("{commit}:{page}")])).await;
+        let text = git(&["show", &format!("{commit}:{page}")]);
+        steps += run_text(page, &BREAKS.iter().fold(text, |text, (old, new)| text.replace(old, new))).await;
     }
     assert!(steps > 100, "only {steps} steps were found");
 }

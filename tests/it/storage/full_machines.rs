@@ -69,7 +69,7 @@ async fn a_deletion_that_does_not_fit_is_refused_and_works_in_parts() {
 
     let revision = async || cluster.get(0, "/key/none?consistency=linearizable").await.store_revision();
     let before = revision().await.expect("a revision");
-    run_ok(&[&del[..], &["--compact"]].concat());
+    run_ok(&[&del[..], &["--compact", "--yes"]].concat());
     let parts = revision().await.expect("a revision") - before;
     assert!(parts < 60, "{parts} parts, each with a compaction, where 220 of the smallest would do");
     cluster
@@ -95,7 +95,7 @@ async fn keys_and_locks_can_go_far_below_the_reserve() {
     let release = format!("/v1/locks/job?lease={}", lock["lease"].as_str().expect("an id"));
     cluster.ask_until(0, Request::delete(release), 200).await;
     cluster.ask_until(0, Request::get("/key/service?consistency=linearizable"), 404).await;
-    run_ok(&["del", "--prefix", "junk/", "--compact", "--endpoint", &cluster.url(0)]);
+    run_ok(&["del", "--prefix", "junk/", "--compact", "--yes", "--endpoint", &cluster.url(0)]);
     cluster.wait_equal_hashes().await;
 }
 
@@ -106,7 +106,7 @@ async fn a_member_with_a_full_disk_catches_up_on_a_deletion_in_parts() {
     leak_keys(&cluster, None).await;
     cluster.stop(2).await;
     disks[2].fill(6 << 20);
-    run_ok(&["del", "--prefix", "leak/", "--compact", "--endpoint", &cluster.url(0)]);
+    run_ok(&["del", "--prefix", "leak/", "--compact", "--yes", "--endpoint", &cluster.url(0)]);
 
     cluster.start(2).await;
     cluster.ask_until(2, Request::get("/key/none?consistency=linearizable"), 404).await;
@@ -176,7 +176,14 @@ async fn keys_that_are_not_text_are_deleted_in_parts_too() {
     for key in ["cy/9", "cy/+", "cy//"] {
         node.post(0, "/v3/kv/put", &json!({"key": key}).to_string()).await.expect(200);
     }
-    let printed =
-        output_text(&bellwether(&["del", "--prefix", "s/", "--compact", "--endpoint", &node.url(0)]));
+    let printed = output_text(&bellwether(&[
+        "del",
+        "--prefix",
+        "s/",
+        "--compact",
+        "--yes",
+        "--endpoint",
+        &node.url(0),
+    ]));
     assert!(printed.contains("revision 6, 3 keys deleted"), "{printed}");
 }

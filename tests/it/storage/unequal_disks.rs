@@ -163,7 +163,7 @@ async fn a_large_deletion_at_the_newest_revision_does_not_block_the_way_out() {
     cluster.delete(leader, "/v1/keys?prefix=k/10").await.expect(200);
     cluster.kill9(leader);
     let survivor = cluster.url(cluster.wait_leader_other_than(leader).await);
-    run_ok(&["del", "--prefix", "k/", "--compact", "--endpoint", &survivor]);
+    run_ok(&["del", "--prefix", "k/", "--compact", "--yes", "--endpoint", &survivor]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,7 +181,7 @@ async fn a_part_of_keys_that_are_not_text_is_halved_too() {
     }
     let leader = fill_equally(&cluster, &disks, 12 * MIB).await;
 
-    run_ok(&["del", "--prefix", "k/", "--compact", "--endpoint", &cluster.url(leader)]);
+    run_ok(&["del", "--prefix", "k/", "--compact", "--yes", "--endpoint", &cluster.url(leader)]);
     cluster.get(leader, "/v1/keys?prefix=k/").await.expect_json(200, json!({"count": 0}));
 }
 

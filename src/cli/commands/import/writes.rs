@@ -9,7 +9,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use bellwether_client::{Client, Compare, Error, Is, KeyValue, Op, OpReply, Txn, Value, WriteOptions};
+use bellwether_client::{
+    Client, Compare, Error, Is, KeyValue, Op, OpReply, ReadOptions, Txn, Value, WriteOptions,
+};
 use indicatif::ProgressBar;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -228,7 +230,7 @@ impl Writes<'_> {
         for change in changes {
             if change.after.is_some() && change.is_applied(change.before.as_ref()) {
                 tally.unchanged += 1;
-            } else if self.since.is_some_and(|since| change.revision() > Some(since)) {
+            } else if self.is_overtaken(&change).await? {
                 self.report(&change, change.revision(), &mut tally);
             } else {
                 rest.push(change);
@@ -241,6 +243,31 @@ impl Writes<'_> {
             self.write(rest, &mut tally).await?;
         }
         Ok(tally)
+    }
+
+    /// Whether somebody has written or deleted the key after the revision of `--since`.
+    async fn is_overtaken(&self, change: &Change) -> Result<bool, Failure> {
+        let Some(since) = self.since else { return Ok(false) };
+        if change.before.is_some() || since == 0 {
+            return Ok(change.revision() > Some(since));
+        }
+
+        let then = ReadOptions {
+            linearizable: true,
+            revision: Some(since),
+            timeout: self.options.timeout,
+            ..ReadOptions::default()
+        };
+        match self.client.get(&change.key, &then).await {
+            Err(Error::Compacted { .. }) => {
+                let key = &change.key;
+                let why = format!(
+                    "revision {since} is compacted, so it is unknown whether {key:?} was deleted since"
+                );
+                Err(Failure::usage(why).hint("export again, or leave out --since"))
+            }
+            found => Ok(found?.is_some()),
+        }
     }
 
     pub(crate) fn require_running(&self) -> Result<(), Failure> {

@@ -183,9 +183,10 @@ impl PrefixRevert {
         if keys == 0 {
             let summary = format!("nothing to revert {goal}{}", planned.left_out());
             if self.is_dry {
-                return listed.end(summary);
+                listed.end(summary)?;
+            } else {
+                self.format.done(summary, planned.to_json())?;
             }
-            self.format.done(summary, planned.to_json())?;
             return self.goal.require_no_conflicts(&planned);
         }
 
@@ -209,7 +210,7 @@ impl PrefixRevert {
             output::note(format_args!(
                 "note: nothing was changed. To write exactly this, use {same} without --dry-run"
             ));
-            return Ok(());
+            return self.goal.require_no_conflicts(&planned);
         }
         if !self.is_confirmed && io::stdin().is_terminal() {
             let question = format!("Revert {} {goal}?", output::keys(keys));

@@ -92,7 +92,7 @@ async fn a_likely_mistake_gets_a_pointer() {
     let user = User::new().await;
     user.put("app/a", "1").await;
     for (command, code, pointer) in [
-        ("lock list", 0, "lock --list"),
+        ("lock list", 2, "lock --list"),
         ("ls 'app/*'", 0, "--prefix app/"),
         ("del --prefix 'app/*'", 0, "--prefix app/"),
         ("get 'app/*'", 3, "--prefix app/"),

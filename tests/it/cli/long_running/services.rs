@@ -37,7 +37,8 @@ async fn an_operator_sees_who_holds_a_lock_and_releases_it() {
     let (_, table) = run(&cluster, &["lock", "--list"]).await;
     let pid = holder.id().expect("it runs");
     assert!(table.contains(&format!("pid {pid} \"night")) && !table.contains('\x1b'), "{table}");
-    let shown: Json = serde_json::from_str(&run(&cluster, &["lock", "job", "--json"]).await.1).expect("JSON");
+    let shown: Json =
+        serde_json::from_str(&run(&cluster, &["lock", "job", "--show", "--json"]).await.1).expect("JSON");
     assert!(shown["holder"]["age"].is_u64() && shown["holder"]["host"].is_string(), "{shown}");
 
     assert_eq!(run(&cluster, &["lock", "job", "--release", "--token=999"]).await.0, Some(4));
