@@ -4,7 +4,11 @@ use serde_json::value::RawValue;
 
 /// Checks that the text is one JSON value. An error has the parser's message, with the line and the column.
 pub fn check(text: &str) -> Result<&RawValue, String> {
-    serde_json::from_str(text).map_err(|error| error.to_string())
+    serde_json::from_str(text).map_err(|error| {
+        // Only a parser that builds the value tells a trailing comma from a missing name.
+        let fuller = serde_json::from_str::<serde_json::Value>(text).err();
+        fuller.filter(|fuller| fuller.line() == error.line()).unwrap_or(error).to_string()
+    })
 }
 
 /// A part of valid JSON.

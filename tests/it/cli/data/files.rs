@@ -19,7 +19,7 @@ async fn a_wrong_file_is_refused_with_its_line_and_changes_nothing() {
         (import, "a.env", b"A=1\nA=2\n", "twice"),
         (import, "a.env", b"A=1\nB=caf\xe9\n", "UTF-8"),
         ("bellwether txn", "txn.json", b"{\n/* all */\"then\":[{\"deletePrefix\":\"a\"}]}", "column 1"),
-        ("bellwether put app/db/host - <", "value.json", b"{\"a\":1,\n}", "column 1"),
+        ("bellwether put app/db/host - <", "value.json", b"{\"a\":1,\n}", "trailing comma"),
         ("bellwether template", "a.tmpl", b"a\ncaf\xe9\n", "UTF-8"),
     ];
     for (command, name, content, cause) in files {
