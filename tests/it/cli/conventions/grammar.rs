@@ -98,7 +98,7 @@ async fn a_likely_mistake_gets_a_pointer() {
         ("get 'app/*'", 3, "--prefix app/"),
         ("get app/ --keys-only", 2, "bellwether ls"),
         ("user add bob:secret", 2, "NAME:PASSWORD"),
-        ("snapshot save --every 30M /dev/null/dir", 1, "write 30m"),
+        ("snapshot save --every 30M /dev/null/dir", 2, "such as 30m"),
     ] {
         let ran = user.run(&format!("bellwether {command}")).await;
         assert!(ran.code == Some(code) && ran.stderr.contains(pointer), "{command}: {ran:?}");

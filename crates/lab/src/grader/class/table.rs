@@ -164,10 +164,10 @@ fn note(grade: &Grade, assignment: &Assignment) -> String {
 pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
     let stages: Vec<&str> = assignment.counting_stages().iter().map(|stage| stage.name).collect();
     // Without the byte-order mark, Excel garbles names outside of ASCII.
-    let mut csv =
-        csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).from_writer(Vec::from("\u{feff}"));
-    let first = ["submission", "points", "max_points", "status", "first_failure", "untested"];
-    csv.write_record([&first[..], &stages, &["directory"]].concat()).expect("memory takes it");
+    let mut csv = format!(
+        "\u{feff}submission,points,max_points,status,first_failure,untested,{},directory\r\n",
+        stages.join(",")
+    );
     for row in rows {
         let mut fields = vec![
             text_field(&row.name),
@@ -180,9 +180,9 @@ pub(super) fn csv(assignment: &Assignment, rows: &[Row]) -> String {
         let points = |place| row.cells.get(place).map(|cell: &Cell| Points(cell.points).to_string());
         fields.extend((0..stages.len()).map(|place| points(place).unwrap_or_default()));
         fields.push(if row.is_graded() { text_field(&row.directory) } else { String::new() });
-        csv.write_record(fields).expect("each row has all columns");
+        csv += &(fields.join(",") + "\r\n");
     }
-    String::from_utf8(csv.into_inner().expect("memory takes it")).expect("the fields are text")
+    csv
 }
 
 /// A spreadsheet would run a name such as `=1+1`, and change `007` or `3-4`. An apostrophe before it prevents both.
@@ -193,7 +193,7 @@ fn text_field(name: &str) -> String {
     // A student's number comes back as it is, and must still match in other tables.
     let stays = name.len() <= 11 && !name.starts_with('0') && name.chars().all(|c| c.is_ascii_digit());
     let guard = if is_formula || (is_numeric && !stays) { "'" } else { "" };
-    format!("{guard}{}", cell(name))
+    format!("\"{guard}{}\"", cell(name).replace('"', "\"\""))
 }
 
 #[cfg(test)]
@@ -203,15 +203,15 @@ mod tests {
     #[test]
     fn a_name_stays_text_in_a_spreadsheet() {
         for (name, field) in [
-            ("Zoë, \"Z\"", "Zoë, \"Z\""),
-            ("=HYPERLINK(1)", r"'=HYPERLINK(1)"),
-            (" @x", r"' @x"),
-            ("a\n=1", r"a\u000a=1"),
-            ("007", r"'007"),
-            ("3-4", r"'3-4"),
-            ("1234567890123456", r"'1234567890123456"),
-            ("20261234", r"20261234"),
-            ("2026_team", r"2026_team"),
+            ("Zoë, \"Z\"", r#""Zoë, ""Z""""#),
+            ("=HYPERLINK(1)", r#""'=HYPERLINK(1)""#),
+            (" @x", r#""' @x""#),
+            ("a\n=1", r#""a\u000a=1""#),
+            ("007", r#""'007""#),
+            ("3-4", r#""'3-4""#),
+            ("1234567890123456", r#""'1234567890123456""#),
+            ("20261234", r#""20261234""#),
+            ("2026_team", r#""2026_team""#),
         ] {
             assert_eq!(text_field(name), field);
         }
