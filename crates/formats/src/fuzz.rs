@@ -1,7 +1,5 @@
 //! Arbitrary files in each format of `import`.
 
-use serde_json::value::RawValue;
-
 use super::*;
 
 /// What people write, but no export does.

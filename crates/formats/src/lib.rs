@@ -35,6 +35,7 @@ use std::path::Path;
 
 use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
+use serde_json::value::RawValue;
 
 pub use self::env::name_of as variable_name;
 pub use self::kinds::{Kinds, is_json_string, is_plain_text};
@@ -201,15 +202,15 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     if let Some(row) = dumps::read_line(text, line) {
         return row.map(Some);
     }
-    let read = KeyValue::from_json(text).map_err(|error| match () {
-        () if text.starts_with('[') => {
+    let read = KeyValue::from_json(text).map_err(|error| match serde_json::from_str::<&RawValue>(text) {
+        _ if text.starts_with('[') => {
             "JSON Lines have one object in each line, and no array around them".to_owned()
         }
-        () if text.contains("}\r") => {
+        _ if text.contains("}\r") => {
             "the line ends are carriage returns; save the file with line feeds".to_owned()
         }
-        // The parser sees only this line.
-        () => error.to_string().replace(" at line 1 column ", " at column "),
+        Ok(_) => error.to_string(),
+        Err(syntax) => json::cause(text, &syntax),
     })?;
     let key = read.key.as_str().ok_or("only clients of etcd can write a key that is not text")?;
     Ok(Some(Entry { is_leased: read.lease.is_some(), ..Entry::new(key.to_owned(), read.value, line) }))
