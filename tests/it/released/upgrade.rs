@@ -159,14 +159,40 @@ async fn a_member_of_a_skipped_release_that_returns_is_the_one_to_go() {
         cluster.stop(i).await;
     }
     join_all([0, 1].map(|i| cluster.start(i))).await;
-    cluster.wait_leader().await;
+    // Not even a missing leader makes an upgraded node give way.
+    let leader = cluster.wait_leader().await;
+    cluster.wait_status(1 - leader, |status| status["logFormat"]["inUse"] == 7).await;
+    cluster.stop(leader).await;
+    cluster.wait_status(1 - leader, |status| status["leaderId"].is_null()).await;
 
     cluster.spawn_version(2, &skipped);
     assert_eq!(cluster.wait_exit(2).await, Some(1));
     assert!(cluster.has_logged(2, "start this node with a newer version"));
-    cluster.start(2).await;
+    join_all([leader, 2].map(|i| cluster.start(i))).await;
     write_as_usual(&cluster);
     cluster.wait_equal_hashes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an earlier release: .ci/full upgrade"]
+async fn a_node_of_a_skipped_release_does_not_become_a_voter_of_an_idle_cluster() {
+    let skipped = release("TEST_SKIPPED_RELEASE");
+    for is_upgraded in [true, false] {
+        let cluster = Cluster::new(2, &[]);
+        let alone = cluster.env_alone(0);
+        if is_upgraded {
+            cluster.start_version_with(0, &skipped, &alone).await;
+            cluster.wait_leader().await;
+            cluster.stop(0).await;
+        }
+        cluster.start_with(0, &alone).await;
+        cluster.wait_status(0, |status| status["logFormat"]["inUse"] == 7).await;
+
+        cluster.launch_by(1, cluster.command(&skipped, &cluster.env_to_join(1, 0))).expect("it starts");
+        assert_eq!(cluster.wait_exit(1).await, Some(1));
+        assert!(!cluster.has_logged(0, "is a voter now"));
+        cluster.put(0, "/key/a", "1").await.expect(200);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -147,7 +147,7 @@ impl Versions {
     }
 
     pub(crate) fn formats(&self, store: &Store, consensus: &Consensus) -> LogFormats {
-        let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed)).max(MIN_FORMAT);
+        let in_use = store.newest_format().max(self.bootstrap_format.load(Ordering::Relaxed));
         let is_read = |format: &u32| self.require_all_read(*format, store, consensus).is_ok();
         let read_by_all = (MIN_FORMAT..=self.own.format).rev().find(is_read).unwrap_or(MIN_FORMAT);
         LogFormats { in_use, read_by_all, newest: self.own.format }

@@ -1,10 +1,11 @@
-//! Finishes an upgrade: the leader commits an entry in the newest format, which changes no key.
+//! Moves the log to a newer format: the leader commits an entry in that format, which changes no key.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
 use bellwether_base::error::{Error, Result};
+use bellwether_base::proto::MIN_FORMAT;
 use bellwether_base::proto::log::{Command, LeaseTick, command::Op};
 use bellwether_base::types::Ack;
 
@@ -16,18 +17,45 @@ impl Writes {
     /// Refused unless this node leads, and all members are running and read the newest format.
     pub(crate) async fn adopt_newest_format(&self, timeout: Duration) -> Result<()> {
         let (deadline, newest) = (Instant::now() + timeout, self.versions.own.format);
-        let tick = Command { caller: Some(self.own_caller()), ..Op::LeaseTick(LeaseTick {}).into() };
-        let request =
-            WriteRequest { commands: vec![tick], options: WriteOptions::as_leader(Ack::Quorum, timeout) };
-        self.check_writable(&request)?;
+        self.check_writable(&self.tick(timeout))?;
         if self.store.newest_format() >= newest {
             return Ok(());
         }
 
         self.require_all_running(deadline).await?;
         self.versions.require_all_read(newest, &self.store, &self.consensus)?;
+        self.commit_tick(newest, deadline, timeout).await
+    }
 
-        let entry = encode(request.commands, newest, self.clocks.now());
+    /// Makes sure that the log has an entry in [`MIN_FORMAT`]. Until it has, only running nodes know that members of a
+    /// skipped release are no longer welcome, and such a node could catch up and become a voter.
+    pub(crate) async fn adopt_min_format(&self) -> Result<()> {
+        if self.store.newest_format() >= MIN_FORMAT {
+            return Ok(());
+        }
+
+        let timeout = self.consensus.timing().response_timeout();
+        self.check_writable(&self.tick(timeout))?;
+        self.commit_tick(MIN_FORMAT, Instant::now() + timeout, timeout).await
+    }
+
+    /// An upgraded cluster may be idle for long. A new one counts as having its initial members' format.
+    pub(crate) async fn leave_old_format(&self) {
+        if self.store.newest_format() < MIN_FORMAT
+            && self.versions.formats(&self.store, &self.consensus).in_use < MIN_FORMAT
+            && let Err(why) = self.adopt_min_format().await
+        {
+            tracing::debug!("the log does not have format {MIN_FORMAT} yet: {why}");
+        }
+    }
+
+    fn tick(&self, timeout: Duration) -> WriteRequest {
+        let tick = Command { caller: Some(self.own_caller()), ..Op::LeaseTick(LeaseTick {}).into() };
+        WriteRequest { commands: vec![tick], options: WriteOptions::as_leader(Ack::Quorum, timeout) }
+    }
+
+    async fn commit_tick(&self, format: u32, deadline: Instant, timeout: Duration) -> Result<()> {
+        let entry = encode(self.tick(timeout).commands, format, self.clocks.now());
         match timeout_at(deadline, self.consensus.propose(entry, None)).await {
             Ok(outcome) => outcome.map(drop).map_err(|error| self.explain(error)),
             Err(_) => Err(Error::Unknown { why: format!("no answer within {timeout:?}") }),

@@ -240,6 +240,7 @@ async fn add_learner(
     }
 
     let Slot { id, member, dropped } = find_slot(local, cluster, &view, &joiner).await?;
+    members.leader_transfer.writes.adopt_min_format().await.map_err(|why| wait(why.to_string()))?;
     tracing::warn!(
         "{} joins at {} as a learner (member {id}), and receives the data",
         member.name,

@@ -342,6 +342,7 @@ impl Members {
             if self.local.config.autopilot {
                 silent.warn_about_lost(&self.consensus, &view);
             }
+            self.leader_transfer.writes.leave_old_format().await;
             if let Err(why) = self.next_step().await {
                 tracing::debug!("a change of the membership is not complete yet: {why}");
             }
