@@ -131,6 +131,10 @@ fn reported_leader(
         let why = status.not_ready.as_deref().unwrap_or_default();
         return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id).into() });
     }
+    // A client without a login gets the leader's name but not its address, and must hear that it needs one.
+    if let Some((node, _)) = heard().find(|(_, status)| status.leader_id.is_some()) {
+        return Ok(Route { node: node.clone(), forwards: true });
+    }
     require_response(answers).map_err(Error::before_write)?;
     let why = reasons(answers);
     let why = if why.is_empty() { "no node knows one".into() } else { why };

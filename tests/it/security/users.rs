@@ -110,6 +110,17 @@ fn has(text: &'static str) -> impl Fn(&[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_command_without_a_login_learns_that_from_a_follower() {
+    let cluster = Cluster::started(3, &[]).await;
+    enable_auth(&cluster, &[]).await;
+    cluster.wait_equal_hashes().await;
+    let follower = cluster.url((cluster.wait_leader().await + 1) % 3);
+
+    let output = crate::support::bellwether(&["put", "a", "1", "--endpoint", &follower]);
+    assert_eq!(output.status.code(), Some(7), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_watch_ends_with_its_permission() {
     let cluster = Cluster::started(1, &[]).await;
     enable_auth(&cluster, &[("alice", "READWRITE", "a", "b")]).await;
