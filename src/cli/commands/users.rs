@@ -402,7 +402,7 @@ fn grant(
     all: bool,
 ) -> Result<(), Failure> {
     let is_one_key = !keys.prefix && !keys.from_key && keys.range_end.is_none();
-    if !is_one_key {
+    if !is_one_key || keys.key.is_empty() {
         check_scope(&keys.key, all)?;
     }
     if keys.key.ends_with('*') {

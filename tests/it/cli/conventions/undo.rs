@@ -81,12 +81,12 @@ async fn an_undo_restores_exactly_the_keys_that_nobody_has_changed_since() {
         }
 
         let only = format!("{}..{}", steps[first].revision, steps[last].revision);
-        let dry = user.run_ok(&format!("bellwether revert --prefix {prefix} --only {only} --dry-run")).await;
+        let dry = user.run(&format!("bellwether revert --prefix {prefix} --only {only} --dry-run")).await;
         assert_eq!(&state(&user, &prefix).await, now);
         let real = user.run(&format!("bellwether revert --prefix {prefix} --only {only}")).await;
         assert_eq!(state(&user, &prefix).await, expected, "{real:?}");
         assert_eq!(real.code, Some(if conflicts.is_empty() { 0 } else { 4 }), "{real:?}");
-        assert!(real.out.starts_with(&dry.out), "{dry:?}, {real:?}");
+        assert!(real.out.starts_with(&dry.out) && real.code == dry.code, "{dry:?}, {real:?}");
         assert_eq!([named_conflicts(&dry.stderr), named_conflicts(&real.stderr)], [&conflicts[..]; 2]);
 
         let newest = steps[steps.len() - 1].revision;
