@@ -165,7 +165,7 @@ async fn a_member_of_a_skipped_release_that_returns_is_the_one_to_go() {
     cluster.stop(leader).await;
     cluster.wait_status(1 - leader, |status| status["leaderId"].is_null()).await;
 
-    cluster.spawn_version(2, &skipped);
+    cluster.spawn_version(2, &skipped, &cluster.env_of(2));
     assert_eq!(cluster.wait_exit(2).await, Some(1));
     assert!(cluster.has_logged(2, "start this node with a newer version"));
     join_all([leader, 2].map(|i| cluster.start(i))).await;
@@ -188,7 +188,7 @@ async fn a_node_of_a_skipped_release_does_not_become_a_voter_of_an_idle_cluster(
         cluster.start_with(0, &alone).await;
         cluster.wait_status(0, |status| status["logFormat"]["inUse"] == 7).await;
 
-        cluster.launch_by(1, cluster.command(&skipped, &cluster.env_to_join(1, 0))).expect("it starts");
+        cluster.spawn_version(1, &skipped, &cluster.env_to_join(1, 0));
         assert_eq!(cluster.wait_exit(1).await, Some(1));
         assert!(!cluster.has_logged(0, "is a voter now"));
         cluster.put(0, "/key/a", "1").await.expect(200);

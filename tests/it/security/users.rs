@@ -112,11 +112,11 @@ fn has(text: &'static str) -> impl Fn(&[u8]) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_without_a_login_learns_that_from_a_follower() {
     let cluster = Cluster::started(3, &[]).await;
+    let follower = (cluster.wait_leader().await + 1) % 3;
     enable_auth(&cluster, &[]).await;
-    cluster.wait_equal_hashes().await;
-    let follower = cluster.url((cluster.wait_leader().await + 1) % 3);
+    cluster.ask_until(follower, Request::get("/v1/facts"), 401).await;
 
-    let output = crate::support::bellwether(&["put", "a", "1", "--endpoint", &follower]);
+    let output = crate::support::bellwether(&["put", "a", "1", "--endpoint", &cluster.url(follower)]);
     assert_eq!(output.status.code(), Some(7), "{output:?}");
 }
 

@@ -52,13 +52,13 @@ impl Cluster {
     }
 
     pub async fn start_version_with(&self, i: usize, program: &Path, env: &[(String, String)]) {
-        self.launch_by(i, self.command(program, env)).expect("the other version starts");
+        self.spawn_version(i, program, env);
         self.wait_responding(i).await;
     }
 
-    /// Like [`Cluster::start_version`], without waiting for a response.
-    pub fn spawn_version(&self, i: usize, program: &Path) {
-        self.launch_by(i, self.command(program, &self.env_of(i))).expect("the other version starts");
+    /// Like [`Cluster::start_version_with`], without waiting for a response.
+    pub fn spawn_version(&self, i: usize, program: &Path, env: &[(String, String)]) {
+        self.launch_by(i, self.command(program, env)).expect("the other version starts");
     }
 
     /// Starts a node without waiting for a response.
