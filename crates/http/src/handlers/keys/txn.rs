@@ -157,6 +157,14 @@ impl Condition<'_> {
             (None, Operator::Less) => Comparison::Less,
             (None, Operator::Greater) => Comparison::Greater,
         };
+
+        let is_number = |json: &RawValue| json.get().starts_with(|c: char| c == '-' || c.is_ascii_digit());
+        if matches!(self.is, Operator::Less | Operator::Greater) && self.value.is_some_and(is_number) {
+            let error = ApiError::invalid("< and > compare values as text, where 9 is greater than 10");
+            return Err(error.with_hint(
+                "compare the number yourself, and write on the condition that the key has the revision that you read",
+            ));
+        }
         Ok(Compare { range: KeyRange::One(key_of(&self.key)?), comparison, with: with? })
     }
 }
@@ -510,6 +518,8 @@ mod tests {
             (r#"{"if":[{"key":"a"}]}"#, "exactly one of"),
             (r#"{"if":[{"key":"a","version":1,"exists":true}]}"#, "exactly one of"),
             (r#"{"if":[{"key":"a","exists":true,"is":"<"}]}"#, "exists"),
+            (r#"{"if":[{"key":"a","is":"<","value":10}]}"#, "as text"),
+            (r#"{"if":[{"key":"a","is":">","value": -1.5}]}"#, "as text"),
             (r#"{"if":[{"key":"","exists":true}]}"#, "1 to 4096 bytes"),
             (r#"{"if":[{"key":"a","lease":"none"}]}"#, "hexadecimal"),
             (r#"{"then":[{"put":"a"}]}"#, "no value"),
