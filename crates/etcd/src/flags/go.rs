@@ -1,7 +1,7 @@
 //! Parses values as Go's `flag` package does.
 
 /// Parses `true`, `1`, `f` and the like.
-pub fn boolean(text: &str) -> Option<bool> {
+pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
         "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
@@ -10,7 +10,7 @@ pub fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Parses a duration such as `1h30m`, `1.5s` or `0`, rounded to milliseconds. Negative durations are invalid.
-pub fn milliseconds(text: &str) -> Option<u64> {
+pub(crate) fn milliseconds(text: &str) -> Option<u64> {
     let micros = bellwether_base::duration::parse(text)?.as_micros();
     u64::try_from((micros + 500) / 1000).ok()
 }
