@@ -2,9 +2,6 @@
 
 use serde_json::value::RawValue;
 
-/// The most characters that an error quotes. The text may be a secret.
-const FOUND_CHARS: usize = 8;
-
 /// Checks that the text is one JSON value. An error has the line and the cause.
 pub fn check(text: &str) -> Result<&RawValue, String> {
     serde_json::from_str(text).map_err(|error| format!("line {}: {}", error.line(), cause(text, &error)))
@@ -13,7 +10,9 @@ pub fn check(text: &str) -> Result<&RawValue, String> {
 /// The parser's message with the column. It says only what it has expected, so this adds what it has found.
 pub(crate) fn cause(text: &str, error: &serde_json::Error) -> String {
     // Only a parser that builds the value tells a trailing comma from a missing name.
-    let fuller = serde_json::from_str::<serde_json::Value>(text).err().filter(|it| it.line() == error.line());
+    let fuller = serde_json::from_str::<serde_json::Value>(text)
+        .err()
+        .filter(|it| (it.line(), it.column()) == (error.line(), error.column()));
     let error = fuller.as_ref().unwrap_or(error);
     let message = error.to_string();
     let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
@@ -21,11 +20,9 @@ pub(crate) fn cause(text: &str, error: &serde_json::Error) -> String {
     let (before, rest) = line.split_at(line.floor_char_boundary(error.column().saturating_sub(1)));
     let column = before.chars().count() + 1;
 
-    match rest.split_ascii_whitespace().next().filter(|_| !error.is_eof()) {
-        Some(word) => {
-            let found = String::from_iter(word.chars().take(FOUND_CHARS));
-            format!("{message}, found {found:?} in column {column}")
-        }
+    // Only one character, because the text may be a secret.
+    match rest.chars().next().filter(|_| !error.is_eof()) {
+        Some(found) => format!("{message}, found {found:?} in column {column}"),
         None => format!("{message} in column {column}"),
     }
 }
@@ -70,9 +67,9 @@ mod tests {
     #[test]
     fn an_error_shows_what_was_found() {
         for (text, end) in [
-            ("{\"é\": 1, // one\n}", r#"line 1: key must be a string, found "//" in column 10"#),
-            ("{\"a\": 1,\r\n}", r#"line 2: trailing comma, found "}" in column 1"#),
-            ("{\"a\":\u{a0}1}", r#"line 1: expected value, found "\u{a0}1}" in column 6"#),
+            ("{\"é\": 1, // one\n}", r"line 1: key must be a string, found '/' in column 10"),
+            ("{\"a\": 1,\r\n}", r"line 2: trailing comma, found '}' in column 1"),
+            ("{\"a\":\u{a0}1}", r"line 1: expected value, found '\u{a0}' in column 6"),
             ("", "line 1: EOF while parsing a value in column 1"),
         ] {
             assert_eq!(check(text).expect_err(text), end);
