@@ -126,14 +126,16 @@ fn reported_leader(
     if let Some((_, node, url)) = reported.max_by_key(|(term, _, _)| *term) {
         return Ok(route_to(url).unwrap_or_else(|| Route { node: node.clone(), forwards: true }));
     }
+    // A client without a login gets the leader's name but not its address, and must hear that it needs one.
+    if let Some((node, _)) =
+        heard().find(|(_, status)| status.leader_id.is_some() && status.not_ready.is_none())
+    {
+        return Ok(Route { node: node.clone(), forwards: true });
+    }
     // The reason that a responding node gives is more informative than the timeouts of the others.
     if let Some((_, status)) = heard().find(|(_, status)| status.not_ready.is_some()) {
         let why = status.not_ready.as_deref().unwrap_or_default();
         return Err(Error::NoLeader { why: format!("{} says: {why}", status.node_id).into() });
-    }
-    // A client without a login gets the leader's name but not its address, and must hear that it needs one.
-    if let Some((node, _)) = heard().find(|(_, status)| status.leader_id.is_some()) {
-        return Ok(Route { node: node.clone(), forwards: true });
     }
     require_response(answers).map_err(Error::before_write)?;
     let why = reasons(answers);
