@@ -402,7 +402,10 @@ fn grant(
     all: bool,
 ) -> Result<(), Failure> {
     let is_one_key = !keys.prefix && !keys.from_key && keys.range_end.is_none();
-    if !is_one_key || keys.key.is_empty() {
+    if is_one_key && keys.key.is_empty() {
+        return Err(Failure::usage("the key is empty").hint("for every key, add --prefix --all"));
+    }
+    if !is_one_key {
         check_scope(&keys.key, all)?;
     }
     if keys.key.ends_with('*') {

@@ -28,6 +28,8 @@ async fn a_wide_prefix_needs_a_second_flag() {
     }
     assert_eq!(state().await, before);
 
+    let imported = user.run_ok("bellwether import a.json --into /").await.stderr;
+    user.run_ok(imported.split('`').nth(1).expect("the command that undoes it")).await;
     user.run_ok("bellwether del --prefix / --all").await;
     assert_eq!(user.run_ok("bellwether ls --count").await.out, "1\n", "only the keys below / are gone");
     for command in &commands {
@@ -85,7 +87,7 @@ async fn a_key_that_was_deleted_after_the_export_is_a_conflict() {
     assert_eq!(user.run_ok("bellwether ls c/").await.out, "c/new  2\n");
 
     let unknown = user.run(&format!("bellwether compact --yes && {import}")).await;
-    assert!(unknown.code == Some(2) && unknown.stderr.contains("compacted"), "{unknown:?}");
+    assert!(unknown.code == Some(4) && unknown.stderr.contains("compacted"), "{unknown:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

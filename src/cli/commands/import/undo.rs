@@ -79,7 +79,7 @@ async fn note_command(written: &BTreeSet<u64>, client: &Client, prefix: &str) {
     let revisions = joined.ok().flatten().unwrap_or(exact);
 
     let keys = match prefix {
-        "" => format!("--prefix '' --all --only {revisions}"),
+        "" | "/" => format!("--prefix {} --all --only {revisions}", shell::word(prefix)),
         _ if prefix.starts_with('-') => format!("--prefix --only {revisions} -- {}", shell::word(prefix)),
         _ => format!("--prefix {} --only {revisions}", shell::word(prefix)),
     };

@@ -12,6 +12,7 @@ use std::fmt::{self, Display, Formatter};
 use bellwether_client::{
     Client, Compare, Error, Is, KeyValue, Op, OpReply, ReadOptions, Txn, Value, WriteOptions,
 };
+use futures::future::try_join_all;
 use indicatif::ProgressBar;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -227,11 +228,12 @@ impl Writes<'_> {
     /// Applies changes, or only shows them in a dry run.
     pub(crate) async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
         let (mut tally, mut rest) = (Tally::default(), Vec::new());
-        for change in changes {
+        let conflicts = try_join_all(changes.iter().map(|change| self.conflict_since(change))).await?;
+        for (change, conflict) in changes.into_iter().zip(conflicts) {
             if change.after.is_some() && change.is_applied(change.before.as_ref()) {
                 tally.unchanged += 1;
-            } else if self.is_overtaken(&change).await? {
-                self.report(&change, change.revision(), &mut tally);
+            } else if let Some(what) = conflict {
+                self.report(&change, &what, &mut tally);
             } else {
                 rest.push(change);
             }
@@ -245,11 +247,11 @@ impl Writes<'_> {
         Ok(tally)
     }
 
-    /// Whether somebody has written or deleted the key after the revision of `--since`.
-    async fn is_overtaken(&self, change: &Change) -> Result<bool, Failure> {
-        let Some(since) = self.since else { return Ok(false) };
+    /// What has happened to the key after the revision of `--since`, if anything.
+    async fn conflict_since(&self, change: &Change) -> Result<Option<String>, Failure> {
+        let Some(since) = self.since else { return Ok(None) };
         if change.before.is_some() || since == 0 {
-            return Ok(change.revision() > Some(since));
+            return Ok((change.revision() > Some(since)).then(|| last_change(change.revision())));
         }
 
         let then = ReadOptions {
@@ -260,13 +262,9 @@ impl Writes<'_> {
         };
         match self.client.get(&change.key, &then).await {
             Err(Error::Compacted { .. }) => {
-                let key = &change.key;
-                let why = format!(
-                    "revision {since} is compacted, so it is unknown whether {key:?} was deleted since"
-                );
-                Err(Failure::usage(why).hint("export again, or leave out --since"))
+                Ok(Some(format!("may have been deleted after revision {since}, which is compacted")))
             }
-            found => Ok(found?.is_some()),
+            found => Ok(found?.map(|_| last_change(None))),
         }
     }
 
@@ -317,7 +315,7 @@ impl Writes<'_> {
             } else if revision == change.revision() {
                 rest.push(change);
             } else {
-                self.report(&change, revision, tally);
+                self.report(&change, &last_change(revision), tally);
             }
         }
         Ok(rest)
@@ -334,15 +332,17 @@ impl Writes<'_> {
         found.collect()
     }
 
-    fn report(&self, change: &Change, revision: Option<u64>, tally: &mut Tally) {
+    fn report(&self, change: &Change, what: &str, tally: &mut Tally) {
         tally.conflicts += 1;
         let key = output::cell(&change.key);
-        let what = match revision {
-            Some(revision) => format!("was changed at revision {revision}"),
-            None => "was deleted".to_owned(),
-        };
         self.bar.suspend(|| output::note(format_args!("conflict: {key} {what}, and stays as it is")));
     }
+}
+
+/// `revision` is that of the key, if it exists.
+fn last_change(revision: Option<u64>) -> String {
+    revision
+        .map_or_else(|| "was deleted".to_owned(), |revision| format!("was changed at revision {revision}"))
 }
 
 #[cfg(test)]
