@@ -96,7 +96,7 @@ def test_a_silent_address_of_a_name_leaves_time_for_the_next(form, cluster, monk
     port, look_up = int(cluster.endpoints[0].rpartition(":")[2]), socket.getaddrinfo
 
     def two_addresses(host, port, family=0, type=0, proto=0, flags=0):
-        hosts = ["127.0.0.2", "127.0.0.1"] if host == "kv.test" and not flags else [host]
+        hosts = ["127.0.0.2", "127.0.0.1"] if host == "kv" and not flags else [host]
         return [address for it in hosts for address in look_up(it, port, family, type, proto, flags)]
 
     monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
@@ -104,7 +104,7 @@ def test_a_silent_address_of_a_name_leaves_time_for_the_next(form, cluster, monk
         # The kernel drops further connection requests while this one is not accepted.
         sockets.enter_context(socket.create_server(("127.0.0.2", port), backlog=0))
         sockets.enter_context(socket.create_connection(("127.0.0.2", port)))
-        assert call(form, f"kv.test:{port}", "increment", "count") == 1
+        assert call(form, f"kv:{port}", "increment", "count") == 1
 
 
 def test_a_burst_of_calls_begins_one_handshake_in_each_turn_of_the_event_loop(secured, monkeypatch):
