@@ -1,5 +1,7 @@
 //! The bodies of requests and replies, as the transport and the protocols pass them to each other.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -95,5 +97,40 @@ impl HttpBody for ReplyBody {
             Self::Message { .. } => SizeHint::default(),
             Self::Transfer(body) | Self::Body(body) => body.size_hint(),
         }
+    }
+}
+
+/// A body that is complete, but not in one piece, because joining the chunks would take their memory once more.
+/// Unlike a stream, it knows its length, which the budget of replies needs.
+pub fn body_of_chunks(chunks: Vec<Bytes>) -> Body {
+    let chunks: VecDeque<_> = chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect();
+    Body::new(Chunks { bytes: chunks.iter().map(|chunk| chunk.len() as u64).sum(), chunks })
+}
+
+/// The chunks that are not sent yet, and their size.
+struct Chunks {
+    chunks: VecDeque<Bytes>,
+    bytes: u64,
+}
+
+impl HttpBody for Chunks {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Some(chunk) = self.chunks.pop_front() else { return Poll::Ready(None) };
+        self.bytes -= chunk.len() as u64;
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.bytes)
     }
 }

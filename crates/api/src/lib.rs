@@ -23,7 +23,7 @@ pub mod policy;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-pub use body::{ByDesign, FromSocket, IsTransfer, Misdirected, ReplyBody, RequestBody};
+pub use body::{ByDesign, FromSocket, IsTransfer, Misdirected, ReplyBody, RequestBody, body_of_chunks};
 
 /// Makes nginx pass on each part of a stream at once. By default, nginx waits until a buffer is full.
 pub fn unbuffered(headers: &mut HeaderMap) {

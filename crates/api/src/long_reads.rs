@@ -28,6 +28,8 @@ pub struct LongReadQueue {
     waiting: Semaphore,
     /// One permit for each long page that is being built.
     pages: Semaphore,
+    /// The one permit for a page that grows beyond its limit.
+    oversized: Semaphore,
 }
 
 /// Permission to build a long page. The next one begins when this permit is dropped.
@@ -42,6 +44,7 @@ impl Default for LongReadQueue {
             running: Semaphore::new(1),
             waiting: Semaphore::new(MAX_WAITING),
             pages: Semaphore::new(MAX_PAGES),
+            oversized: Semaphore::new(1),
         }
     }
 }
@@ -59,6 +62,11 @@ impl LongReadQueue {
     /// Waits until another long page may be built.
     pub async fn begin_page(&self) -> PagePermit<'_> {
         self.pages.acquire().await.expect("nobody closes it")
+    }
+
+    /// Waits until a page may grow beyond its limit. One revision can make it as large as all keys together.
+    pub async fn begin_oversized_page(&self) -> PagePermit<'_> {
+        self.oversized.acquire().await.expect("nobody closes it")
     }
 
     /// Waits until this piece of work may run, or refuses the work if too many requests wait.

@@ -9,7 +9,8 @@ use bellwether_base::proto::BATCH_FORMAT;
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{self, CommandBatch};
 use bellwether_base::types::LogId;
-use bellwether_store::{ChangePage, PageLimit, Store};
+use bellwether_store::{ChangePage, ChangePageEncoder, PageLimit, Store};
+use prost::Message;
 
 use super::RestorePoint::{Newest, Revision as At, Time};
 use super::changes::{Appender, ChangesFile, Check};
@@ -63,9 +64,13 @@ impl Follower {
     }
 
     fn save_page(&mut self, change: impl FnOnce(&mut ChangePage)) {
-        let (mut page, all) = (ChangePage::at(self.saved), PageLimit { rows: 100, bytes: usize::MAX });
-        page.add(self.store.history(self.saved, all).expect("readable"));
-        page.finish(&self.store, Some(page.last * STEP_MS + DELAY_MS));
+        let found =
+            self.store.history(self.saved, PageLimit { rows: 100, bytes: usize::MAX }).expect("readable");
+        let (mut encoder, complete_at_ms) =
+            (ChangePageEncoder::after(self.saved), found.upto * STEP_MS + DELAY_MS);
+        encoder.add(found);
+        let encoded = encoder.finish(&self.store, Some(complete_at_ms)).concat();
+        let mut page = ChangePage::decode(&encoded[..]).expect("a page");
         change(&mut page);
         self.saved = self.file.append(&page).expect("written").last;
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::pins::Pin;
+use super::row::RowId;
 use super::state::{SharedStore, StoreState};
 use super::types::{HistoryPage, HistoryRow, KeyValue, PageLimit, ReadError};
 use bellwether_base::types::Revision;
@@ -18,6 +19,8 @@ pub struct HistoryReader {
     shared: Arc<SharedStore>,
     /// All changes up to this revision have been read.
     at: Revision,
+    /// The next row, if [`HistoryReader::read_part`] has stopped inside a revision.
+    rest: Option<RowId>,
     /// The number of snapshots that had been installed when the position was pinned...
     installs: u64,
     /// ...and when the last page was read.
@@ -30,7 +33,7 @@ impl HistoryReader {
     /// pinned.
     fn new(shared: &Arc<SharedStore>, at: Revision, installs: u64) -> Self {
         let pin = Arc::new(Pin::new(shared, at));
-        Self { shared: shared.clone(), at, installs, installs_at_read: installs, _pin: pin }
+        Self { shared: shared.clone(), at, rest: None, installs, installs_at_read: installs, _pin: pin }
     }
 
     /// The revision up to which all changes have been read.
@@ -44,6 +47,23 @@ impl HistoryReader {
         let page = self.shared.history(self.at, limit, |state| self.oldest(state))?;
         self.installs_at_read = installs;
         Ok(page)
+    }
+
+    /// Reads the next changes, and moves the position behind them. Unlike [`HistoryReader::read`], it keeps to the
+    /// limit also if one revision has millions of changes. The page with the last part of such a revision ends there.
+    pub fn read_part(&mut self, limit: PageLimit) -> Result<HistoryPage, ReadError> {
+        let installs = self.shared.installs.load(Ordering::Acquire);
+        let start = self.rest.unwrap_or(RowId::first_of(self.at.saturating_add(1)));
+        let (page, rest) = self.shared.history_part(start, limit, |state| self.oldest(state))?;
+        self.installs_at_read = installs;
+        self.move_to(page.upto);
+        self.rest = rest;
+        Ok(page)
+    }
+
+    /// Whether [`HistoryReader::read_part`] has returned some changes of a revision, but not all.
+    pub fn is_inside_revision(&self) -> bool {
+        self.rest.is_some()
     }
 
     /// Moves the position. The caller has read all changes up to `revision`, and they may now be

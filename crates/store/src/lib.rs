@@ -125,8 +125,8 @@ use tokio::time::Instant;
 pub use alarms::{RaisedAlarm, grows};
 pub use author::Author;
 pub use backup::{
-    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, HashCheck, IncrementalChanges, Restored,
-    RevisionTime,
+    BACKUP_VERSION, Backup, BackupFile, BackupSource, ChangePage, ChangePageEncoder, HashCheck,
+    IncrementalChanges, Restored, RevisionTime,
 };
 pub use follow::HistoryReader;
 pub use hash::{KeysHash, MarkedState, STATE_HASH_FORMAT, StateHash, StateHasher};
@@ -140,6 +140,7 @@ pub use reply::{AlarmSet, Deleted, Done, Granted, Incremented, PutDone, Reply, T
 pub use salvage::{LostRows, Salvaged, salvage};
 pub use scrub::Scrub;
 pub use snapshot::{ReceivedSnapshot, SnapshotImage, SnapshotWriter};
+pub use tail::written_bytes;
 pub use timeline::{MAX_CLOCK_SKEW_MS, NoRevision, TimelineContext};
 pub use times::Times;
 pub use tombstones::Deletion;

@@ -83,23 +83,43 @@ impl SharedStore {
         limit: PageLimit,
         oldest: impl FnOnce(&StoreState) -> Revision,
     ) -> Result<HistoryPage, ReadError> {
-        let mut page = Page::new(limit);
+        let start = RowId::first_of(after.saturating_add(1));
+        Ok(self.fill(Page::new(start, limit), oldest)?.0)
+    }
+
+    /// Like [`SharedStore::history`], but the page may begin or end inside a revision. If it ends there, the second
+    /// result is the next row.
+    pub(super) fn history_part(
+        &self,
+        start: RowId,
+        limit: PageLimit,
+        oldest: impl FnOnce(&StoreState) -> Revision,
+    ) -> Result<(HistoryPage, Option<RowId>), ReadError> {
+        self.fill(Page { may_split: true, ..Page::new(start, limit) }, oldest)
+    }
+
+    fn fill(
+        &self,
+        mut page: Page,
+        oldest: impl FnOnce(&StoreState) -> Revision,
+    ) -> Result<(HistoryPage, Option<RowId>), ReadError> {
+        let start = page.start;
         let ((tail, tail_has_more), view, revision) = {
             let state = self.state.read();
             // The changes at the compacted revision itself are kept.
-            if after.saturating_add(1) < oldest(&state) {
+            if start.revision < oldest(&state) {
                 return Err(ReadError::Compacted { oldest: state.compacted });
             }
-            let view_has_some = after < state.view.meta.revision;
+            let view_has_some = start.revision <= state.view.meta.revision;
             let view = view_has_some.then(|| state.view.clone());
-            (state.tail.entries_after(after, limit.rows), view, state.visible)
+            (state.tail.entries_from(start, page.limit.rows), view, state.visible)
         };
         if let Some(view) = view
-            && !page.fill_from_database(&view, after)?
+            && !page.fill_from_database(&view)?
         {
             return Ok(page.cut());
         }
-        for (id, row) in tail.iter().flat_map(|entry| entry.rows_after(after)) {
+        for (id, row) in tail.iter().flat_map(|entry| entry.rows_from(start)) {
             if !page.push(*id, || row.to_history(*id)) {
                 return Ok(page.cut());
             }
@@ -107,7 +127,7 @@ impl SharedStore {
         if tail_has_more {
             return Ok(page.cut());
         }
-        Ok(HistoryPage { rows: page.rows, upto: revision.max(after) })
+        Ok((HistoryPage { rows: page.rows, upto: revision.max(start.revision - 1) }, None))
     }
 
     /// The value of each key before the revision of its change. `None` if the key did not exist, or
@@ -156,38 +176,56 @@ fn before_revision(view: &View, revision: Revision, id: RowId) -> io::Result<Opt
     Ok(before)
 }
 
-/// A page of rows, in order. The page ends with a whole revision.
+/// A page of rows, in order. The page ends with a whole revision, unless it may split its first one.
 struct Page {
+    start: RowId,
     rows: Vec<HistoryRow>,
     bytes: usize,
     limit: PageLimit,
     /// The revision of the last row, and the number of rows before that revision.
     last: Revision,
     before_last: usize,
+    may_split: bool,
+    /// The next row, if the page has ended inside a revision.
+    rest: Option<RowId>,
 }
 
 impl Page {
-    fn new(limit: PageLimit) -> Self {
+    fn new(start: RowId, limit: PageLimit) -> Self {
         let rows = if limit.rows == 0 { usize::MAX } else { limit.rows };
         let limit = PageLimit { rows, ..limit };
-        Self { rows: Vec::new(), bytes: 0, limit, last: 0, before_last: 0 }
+        Self {
+            start,
+            rows: Vec::new(),
+            bytes: 0,
+            limit,
+            last: 0,
+            before_last: 0,
+            may_split: false,
+            rest: None,
+        }
     }
 
     fn is_full(&self) -> bool {
         self.rows.len() >= self.limit.rows || self.bytes >= self.limit.bytes
     }
 
-    /// Adds a row. Returns false if the page is full. The first revision is always taken whole,
-    /// even if it exceeds the limit. Otherwise a reader could never continue after that revision.
+    /// Adds a row. Returns false if the page is full. A first revision that exceeds the limit is
+    /// split or taken whole. Otherwise a reader could never continue after that revision.
     fn push(&mut self, id: RowId, row: impl FnOnce() -> HistoryRow) -> bool {
         if id.revision != self.last {
-            if self.is_full() {
+            // The rest of a split revision is a page of its own, so that the caller can stop after that revision.
+            let has_finished_split = self.start.sub > 0 && !self.rows.is_empty();
+            if self.is_full() || has_finished_split {
                 return false;
             }
             self.last = id.revision;
             self.before_last = self.rows.len();
         } else if self.is_full() && self.before_last > 0 {
             self.rows.truncate(self.before_last);
+            return false;
+        } else if self.is_full() && self.may_split {
+            self.rest = Some(id);
             return false;
         }
         let row = row();
@@ -197,15 +235,15 @@ impl Page {
     }
 
     /// Ends a page that has no room for the next row.
-    fn cut(self) -> HistoryPage {
-        let upto = self.rows.last().map_or(0, |row| row.change.revision());
-        HistoryPage { rows: self.rows, upto }
+    fn cut(self) -> (HistoryPage, Option<RowId>) {
+        let last = self.rows.last().map_or(0, |row| row.change.revision());
+        let upto = if self.rest.is_some() { last - 1 } else { last };
+        (HistoryPage { rows: self.rows, upto }, self.rest)
     }
 
     /// Adds rows from the database. Returns false if the page is full.
-    fn fill_from_database(&mut self, view: &Arc<View>, after: Revision) -> io::Result<bool> {
-        let start = RowId::first_of(after.saturating_add(1));
-        for entry in view.rows_between(start, RowId::last_of(Revision::MAX))? {
+    fn fill_from_database(&mut self, view: &Arc<View>) -> io::Result<bool> {
+        for entry in view.rows_between(self.start, RowId::last_of(Revision::MAX))? {
             let (id, encoded) = entry.map_err(redb_error)?;
             let id = RowId::from_key(id.value());
             let row = StoredRow::decode(encoded.value())?;

@@ -22,6 +22,11 @@ const ROW_OVERHEAD_BYTES: u64 = 128;
 /// The approximate memory that an entry needs besides its rows, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 160;
 
+/// The size with which a change counts in the tail, and in [`Times`](crate::Times).
+pub fn written_bytes(key: &[u8], value: &[u8]) -> u64 {
+    ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64
+}
+
 /// An applied log entry: its rows, in order of their ids, its other changes, and the state after the
 /// entry.
 #[derive(Default)]
@@ -112,7 +117,7 @@ impl Tail {
 
     pub(crate) fn push(&mut self, id: RowId, row: TailRow) {
         let RowRef { key, value, .. } = row.as_ref();
-        let bytes = ROW_OVERHEAD_BYTES + (key.len() + value.len()) as u64;
+        let bytes = written_bytes(key, value);
         self.open_bytes += bytes;
         if let TailRow::Tombstone { .. } = row {
             self.open_tombstone_bytes += bytes;
@@ -170,15 +175,15 @@ impl Tail {
         Some(&added[place].1)
     }
 
-    /// The oldest entries with rows after revision `after`, and whether more entries follow. The
-    /// result ends with the entry that exceeds `limit` rows. 0 means no limit.
-    pub(crate) fn entries_after(&self, after: Revision, limit: usize) -> (Vec<Arc<TailEntry>>, bool) {
-        let start = self.entries.partition_point(|entry| entry.revision <= after);
-        let mut left = self.entries.range(start..);
+    /// The oldest entries with rows from `start` on, and whether more entries follow. The
+    /// result ends with the entry that exceeds `limit` rows.
+    pub(crate) fn entries_from(&self, start: RowId, limit: usize) -> (Vec<Arc<TailEntry>>, bool) {
+        let first = self.entries.partition_point(|entry| entry.revision < start.revision);
+        let mut left = self.entries.range(first..);
         let (mut some, mut rows) = (Vec::new(), 0);
-        while limit == 0 || rows <= limit {
+        while rows <= limit {
             let Some(entry) = left.next() else { break };
-            rows += entry.rows_after(after).len();
+            rows += entry.rows_from(start).len();
             some.push(entry.clone());
         }
         (some, left.len() > 0)
@@ -217,10 +222,9 @@ impl Tail {
 }
 
 impl TailEntry {
-    /// The entry's rows with a revision above `after`.
-    pub(crate) fn rows_after(&self, after: Revision) -> &[(RowId, TailRow)] {
-        let start = self.rows.partition_point(|(id, _)| id.revision <= after);
-        self.rows.get(start..).unwrap_or_default()
+    /// The entry's rows from `start` on.
+    pub(crate) fn rows_from(&self, start: RowId) -> &[(RowId, TailRow)] {
+        &self.rows[self.rows.partition_point(|(id, _)| *id < start)..]
     }
 
     /// The part of `bytes` that is neither rows nor responses.

@@ -192,12 +192,12 @@ impl HistoryRow {
     }
 }
 
-/// A part of the history: whole revisions, in order.
+/// A part of the history, in order. Only [`super::HistoryReader::read_part`] splits a revision.
 #[derive(Clone, Debug, Default)]
 pub struct HistoryPage {
     pub rows: Vec<HistoryRow>,
-    /// The page has all changes up to this revision. If more changes follow, this is the revision
-    /// of the last row. Otherwise it is the store's revision at the time of the read.
+    /// The page has all changes up to this revision. If more changes follow, this is the last
+    /// revision that it completes. Otherwise it is the store's revision at the time of the read.
     pub upto: Revision,
 }
 
@@ -226,7 +226,7 @@ pub struct KeyHistory {
     pub versions: Vec<KeyVersion>,
 }
 
-/// The size of one page of history. A revision is never split, so a page has at least one revision,
+/// The size of one page of history. Unless the reader splits revisions, a page has at least one,
 /// however large.
 #[derive(Clone, Copy, Debug)]
 pub struct PageLimit {

@@ -17,7 +17,7 @@ use axum::body::{Body, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use serde::Serialize;
 
-use bellwether_api::never_indexed;
+use bellwether_api::{body_of_chunks, never_indexed};
 use bellwether_base::types::{MemberName, Revision, Term};
 use bellwether_node::RoleStatus;
 use bellwether_node::session::Session;
@@ -47,9 +47,9 @@ pub(crate) fn json_in(
     bytes_in(recycled, status, JSON, text.into())
 }
 
-/// A reply whose JSON has already been written.
-pub(crate) fn json_text(status: StatusCode, text: Vec<u8>) -> Response<Body> {
-    bytes(status, JSON, text.into())
+/// A success whose JSON has already been written.
+pub(crate) fn json_chunks(chunks: Vec<Bytes>) -> Response<Body> {
+    bytes(StatusCode::OK, JSON, Bytes::new()).map(|_| body_of_chunks(chunks))
 }
 
 /// Appends a value as JSON.

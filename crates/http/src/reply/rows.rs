@@ -6,8 +6,8 @@
 
 use std::borrow::Cow;
 
-use axum::body::Body;
-use http::{Response, StatusCode};
+use axum::body::{Body, Bytes};
+use http::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -23,6 +23,8 @@ use bellwether_node::session::ops::{Change, KeyValue, Pace};
 
 /// Room for the fields before the rows: enough unless a key is very long.
 const HEAD_BYTES: usize = 256;
+/// A long page is kept in chunks of about this size. One growing buffer would take up to three times the page's size.
+const CHUNK_BYTES: usize = 64 * 1024;
 /// Rows in a reply without `limit`.
 pub(crate) const DEFAULT_ROWS: usize = 100;
 
@@ -93,27 +95,40 @@ impl<'a> Row<'a> {
 
 /// Rows as JSON, up to the size that a reply may have.
 pub(crate) struct Page<'a> {
-    /// The page ends after the row that exceeds this many bytes of keys and values.
+    /// The page ends after the row that exceeds this many bytes, either of JSON or of keys and values that were read.
     max_bytes: usize,
-    /// The rows one after the other, with commas in between.
+    /// The rows one after the other, with commas in between: the finished chunks, their size, and the rest.
+    chunks: Vec<Bytes>,
+    chunk_bytes: usize,
     rows: Vec<u8>,
     /// The size of the keys and values.
     bytes: usize,
     held: Reservation,
     /// Held by a long page.
     turn: Option<PagePermit<'a>>,
+    /// Held by a page that grows although it is full.
+    oversized: Option<PagePermit<'a>>,
     pub left_out: bool,
 }
 
 impl<'a> Page<'a> {
     pub(crate) fn new(memory: &Memory, replies: &Budget) -> Self {
-        let held = replies.empty_reservation();
-        Self { max_bytes: memory.page_bytes, rows: Vec::new(), bytes: 0, held, turn: None, left_out: false }
+        Self {
+            max_bytes: memory.page_bytes,
+            chunks: Vec::new(),
+            chunk_bytes: 0,
+            rows: Vec::new(),
+            bytes: 0,
+            held: replies.empty_reservation(),
+            turn: None,
+            oversized: None,
+            left_out: false,
+        }
     }
 
     /// Waits until more rows may be read, or refuses the page if all replies together take too much memory.
     pub(crate) async fn next_step(&mut self, long_reads: &'a LongReadQueue) -> Result<(), ApiError> {
-        self.held.grow_to(self.rows.capacity())?;
+        self.held.grow_to(self.chunk_bytes + self.rows.capacity())?;
         if self.turn.is_none() {
             self.turn = Some(long_reads.begin_page().await);
         }
@@ -121,12 +136,35 @@ impl<'a> Page<'a> {
         Ok(())
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+    /// Like [`Page::next_step`], for a page that cannot end here, even if it is full.
+    pub(crate) async fn next_step_inside_revision(
+        &mut self,
+        long_reads: &'a LongReadQueue,
+    ) -> Result<(), ApiError> {
+        if !self.is_full() {
+            return self.next_step(long_reads).await;
+        }
+        // A reservation beyond the budget would be refused whenever any other reply is held, and so the page might
+        // never be finished. Such pages take turns instead.
+        if self.oversized.is_none() {
+            self.oversized = Some(long_reads.begin_oversized_page().await);
+        }
+        long_reads.next_step().await;
+        Ok(())
     }
 
+    /// The size of the rows as JSON.
+    pub(crate) fn json_bytes(&self) -> usize {
+        self.chunk_bytes + self.rows.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.json_bytes() == 0
+    }
+
+    /// Escapes and descriptions can make the JSON many times as long as the keys and values, and excerpts much shorter.
     pub(crate) fn is_full(&self) -> bool {
-        self.bytes >= self.max_bytes
+        self.bytes.max(self.json_bytes()) >= self.max_bytes
     }
 
     /// Adds a row. Returns false if there is no room for it.
@@ -140,22 +178,33 @@ impl<'a> Page<'a> {
     }
 
     pub(crate) fn write(&mut self, row: &impl Serialize, bytes: usize) {
-        if !self.rows.is_empty() {
+        if !self.is_empty() {
             self.rows.push(b',');
         }
         self.bytes += bytes;
         reply::write_json(&mut self.rows, row);
+        if self.rows.len() >= CHUNK_BYTES {
+            self.chunk_bytes += self.rows.len();
+            self.chunks.push(Bytes::copy_from_slice(&self.rows));
+            self.rows.clear();
+        }
     }
 
     /// Builds an object from the fields of `head`, with the rows as the last field.
-    pub(crate) fn reply(self, head: &impl Serialize, name: &str) -> Response<Body> {
+    pub(crate) fn reply(mut self, head: &impl Serialize, name: &str) -> Response<Body> {
         let mut json = Vec::with_capacity(self.rows.len() + HEAD_BYTES);
         reply::write_json(&mut json, head);
         json.pop();
         json.extend_from_slice(format!(",\"{name}\":[").as_bytes());
+        // A short page stays in one piece, and so is sent in one frame.
+        if !self.chunks.is_empty() {
+            self.chunks.insert(0, Bytes::copy_from_slice(&json));
+            json.clear();
+        }
         json.extend_from_slice(&self.rows);
         json.extend_from_slice(b"]}");
-        reply::json_text(StatusCode::OK, json)
+        self.chunks.push(json.into());
+        reply::json_chunks(self.chunks)
     }
 }
 

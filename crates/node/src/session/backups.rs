@@ -18,7 +18,7 @@ use bellwether_base::env::random::rng;
 use bellwether_base::env::workers::Steps;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
-use bellwether_store::{Access, BackupSource, ChangePage, HistoryReader, Pace, PageLimit, ReadError};
+use bellwether_store::{Access, BackupSource, ChangePageEncoder, HistoryReader, Pace, PageLimit, ReadError};
 
 use super::{Caller, ReadOptions, Session};
 
@@ -55,6 +55,8 @@ pub(crate) struct Backups {
     positions: Mutex<BTreeMap<Revision, Weak<Position>>>,
     /// The last request for a page that went into the audit log.
     audited: Mutex<Option<(Follower, Instant)>>,
+    /// Held while one large revision makes a page grow beyond [`PAGE_BYTES`], so that only one does at a time.
+    oversized: tokio::sync::Mutex<()>,
 }
 
 impl Backups {
@@ -174,13 +176,13 @@ impl Session {
 
     /// The changes after the revision `since`, for a continuous backup. If this store does not have them all, or
     /// without `since`, the page is empty and stands at the newest revision.
-    /// Only a page with all changes has a receipt.
+    /// The result is an encoded [`crate::ChangePage`], in chunks. Only a page with all changes has a receipt.
     pub async fn backup_changes(
         &self,
         since: Option<Revision>,
         pace: &impl Pace,
         timeout: Duration,
-    ) -> Result<(ChangePage, Option<Receipt>)> {
+    ) -> Result<(Vec<Bytes>, Option<Receipt>)> {
         let is_due = self.node().backups.is_audit_due((self.caller().clone(), self.address()));
         let mut tracked = self.track_long("backup", if is_due { Kind::Access } else { Kind::Read });
         let page = tracked
@@ -209,7 +211,7 @@ impl Session {
         since: Option<Revision>,
         pace: &impl Pace,
         timeout: Duration,
-    ) -> Result<(ChangePage, Option<Receipt>)> {
+    ) -> Result<(Vec<Bytes>, Option<Receipt>)> {
         // The clock comes first, so that every write that was acknowledged by that time is applied here.
         let now_ms = node.world.clock.now_ms();
         self.readable(ReadOptions::newest(false, timeout)).await?;
@@ -219,19 +221,21 @@ impl Session {
         let mut reader = continued.unwrap_or_else(|| store.follow());
         let beginning = reader.clone();
 
-        let (mut page, mut bytes) = (ChangePage::at(reader.revision()), 0);
-        while page.last < newest && bytes < PAGE_BYTES {
+        let (mut page, mut oversized) = (ChangePageEncoder::after(reader.revision()), None);
+        while reader.is_inside_revision() || (reader.revision() < newest && page.bytes() < PAGE_BYTES) {
+            if page.bytes() >= PAGE_BYTES && oversized.is_none() {
+                oversized = Some(backups.oversized.lock().await);
+            }
             pace.next_step().await;
-            bytes += page.add(reader.read(STEP).map_err(|error| error.at(since))?);
-            reader.move_to(page.last);
+            page.add(reader.read_part(STEP).map_err(|error| error.at(since))?);
         }
+        let is_complete = reader.revision() >= newest;
         backups.keep_position([beginning, reader]);
 
-        let is_complete = page.last >= newest;
         // The leader's clock has dated the revisions, and `--at` compares both times.
         let complete_at_ms = now_ms.saturating_add_signed(self.leader_clock_ahead_ms().unwrap_or(0));
-        page.finish(store, is_complete.then_some(complete_at_ms));
-        Ok((page, is_complete.then_some(Receipt { kind: BackupKind::Changes, time_ms: now_ms })))
+        let chunks = page.finish(store, is_complete.then_some(complete_at_ms));
+        Ok((chunks, is_complete.then_some(Receipt { kind: BackupKind::Changes, time_ms: now_ms })))
     }
 
     async fn begin_backup(&self, node: &crate::Shared, rest: Option<ResumePoint>) -> Result<BackupParts> {

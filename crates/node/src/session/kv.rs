@@ -31,14 +31,18 @@ impl Changes {
     /// Reads the next changes. A page can be empty although more follow, because the changes of other
     /// keys are left out.
     pub fn read(&mut self, limit: PageLimit) -> Result<HistoryPage, ReadError> {
-        let mut page = self.reader.read(limit)?;
+        let mut page = self.reader.read_part(limit)?;
         // Unlike a range, these changes end at no fixed revision, so they may be newer than the last check.
         let allowed = self.session.authorize("changes", Access::Read(&self.range));
         allowed.map_err(|denial| ReadError::Failed(denial.to_string()))?;
 
-        self.reader.move_to(page.upto);
         page.rows.retain(|row| self.range.contains(row.change.key()));
         Ok(page)
+    }
+
+    /// Whether the last page has ended inside a revision that was too large for it.
+    pub fn is_inside_revision(&self) -> bool {
+        self.reader.is_inside_revision()
     }
 }
 

@@ -5,6 +5,7 @@ use std::io;
 
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
+use bytes::Bytes;
 use prost::Message;
 
 use super::EtcdLease;
@@ -60,29 +61,62 @@ impl ChangePage {
     pub fn at(revision: Revision) -> Self {
         Self { after: revision, last: revision, ..Self::default() }
     }
+}
 
-    /// Adds the next changes, and returns the size of their keys and values.
-    pub fn add(&mut self, page: HistoryPage) -> usize {
-        let known = self.changes.len();
-        self.last = self.last.max(page.upto);
-        self.changes.extend(page.rows.into_iter().map(ChangeRecord::from));
-        self.changes[known..].iter().map(Message::encoded_len).sum()
+/// Encodes a [`ChangePage`] while its changes are read, so that a revision with millions of them is in memory only once.
+///
+/// Protobuf has no frame around a message. So pages that have only some of the fields, one after the other, are the
+/// encoding of the whole page.
+pub struct ChangePageEncoder {
+    after: Revision,
+    last: Revision,
+    /// The encoded changes, and their size.
+    chunks: Vec<Bytes>,
+    bytes: usize,
+    leases: BTreeSet<i64>,
+}
+
+impl ChangePageEncoder {
+    /// Begins a page with the changes after this revision.
+    pub fn after(after: Revision) -> Self {
+        Self { after, last: after, chunks: Vec::new(), bytes: 0, leases: BTreeSet::new() }
     }
 
-    /// Adds the times, leases and users that belong to the changes. `complete_at_ms` is `None` if more of them follow.
-    pub fn finish(&mut self, store: &Store, complete_at_ms: Option<u64>) {
-        self.times = store.with_times(|times| {
-            let samples = times.between(self.after, self.last).iter();
+    /// The size of the changes so far.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds the next changes.
+    pub fn add(&mut self, page: HistoryPage) {
+        self.last = self.last.max(page.upto);
+        let changes: Vec<_> = page.rows.into_iter().map(ChangeRecord::from).collect();
+        self.leases.extend(changes.iter().map(|kv| kv.lease).filter(|id| *id != 0));
+        let chunk = ChangePage { changes, ..ChangePage::default() }.encode_to_vec();
+        self.bytes += chunk.len();
+        self.chunks.push(chunk.into());
+    }
+
+    /// Adds the times, leases and users that belong to the changes, and returns the encoded page in chunks.
+    /// `complete_at_ms` is `None` if more changes follow.
+    pub fn finish(self, store: &Store, complete_at_ms: Option<u64>) -> Vec<Bytes> {
+        let Self { after, last, mut chunks, leases, .. } = self;
+        let times = store.with_times(|times| {
+            let samples = times.between(after, last).iter();
             samples.map(|it| RevisionTime { revision: it.revision, time_ms: it.time_ms }).collect()
         });
 
-        let ids: BTreeSet<i64> = self.changes.iter().map(|kv| kv.lease).filter(|id| *id != 0).collect();
         let clock_ms = store.lease_clock_ms();
         let described = |id| Some(EtcdLease::of(id, store.lease(id)?, clock_ms));
-        self.leases = ids.into_iter().filter_map(described).collect();
+        let leases = leases.into_iter().filter_map(described).collect();
+        let users = complete_at_ms.and_then(|_| store.users().all().cloned());
 
-        self.complete_at_ms = complete_at_ms.unwrap_or(0);
-        self.users = complete_at_ms.and_then(|_| store.users().all().cloned());
+        // In the order of their tags, the fields have the same bytes as in a page that is encoded at once.
+        let complete_at_ms = complete_at_ms.unwrap_or(0);
+        let head = ChangePage { after, last, complete_at_ms, times, ..ChangePage::default() };
+        chunks.insert(0, head.encode_to_vec().into());
+        chunks.push(ChangePage { leases, users, ..ChangePage::default() }.encode_to_vec().into());
+        chunks
     }
 }
 

@@ -25,7 +25,7 @@ use super::database::invalid;
 use super::row::RowId;
 use super::types::Lease;
 
-pub use changes::{ChangePage, IncrementalChanges, RevisionTime};
+pub use changes::{ChangePage, ChangePageEncoder, IncrementalChanges, RevisionTime};
 pub use load::{BackupFile, HashCheck, Restored};
 pub use save::{Backup, BackupSource};
 

@@ -87,9 +87,9 @@ async fn full_and_continuous_backups_carry_the_authors() {
     let full = backups::try_backup(&fixture.store).expect("a backup");
     assert_eq!(authors(&backups::restored(&full, 0).store, "k"), expected);
 
-    let mut page = ChangePage::at(1);
+    let mut page = ChangePageEncoder::after(1);
     page.add(fixture.store.history(1, PageLimit { rows: 0, bytes: usize::MAX }).expect("readable"));
-    let stored = prost::Message::encode_to_vec(&page);
+    let stored = page.finish(&fixture.store, None).concat();
     let later = IncrementalChanges {
         after: 1,
         pages: Box::new(move |each| each(prost::Message::decode(&stored[..]).expect("a page"))),

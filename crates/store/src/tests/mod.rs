@@ -17,6 +17,7 @@ mod key_history;
 mod marks;
 mod memory;
 mod model;
+mod parts;
 mod properties;
 mod queues;
 mod range_history;

@@ -5,7 +5,6 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
-use prost::Message;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
@@ -14,6 +13,7 @@ use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::Request;
 use crate::request::params::{RECEIPT, SINCE};
+use bellwether_api::body_of_chunks;
 use bellwether_base::error::Error;
 use bellwether_node::session::{BackupParts, Receipt, ResumePoint};
 
@@ -65,7 +65,7 @@ pub(crate) async fn changes(request: &Request<'_>) -> ApiResult {
         session.confirm_backup(unconfirmed)?;
     }
 
-    let mut response = reply::with_node_headers(session, Response::new(Body::from(page.encode_to_vec())));
+    let mut response = reply::with_node_headers(session, Response::new(body_of_chunks(page)));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(reply::OCTETS));
     headers

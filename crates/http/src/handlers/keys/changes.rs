@@ -70,14 +70,20 @@ async fn read<'a>(
 
     let (mut page, mut next, mut left) = (request.page(), since, request.query.limit_or(DEFAULT_ROWS));
     loop {
-        let step = PageLimit { rows: STEP.rows.min(left), ..STEP };
-        let some = reader.read(step).map_err(|error| error.at(Some(since)))?;
+        // A page has whole revisions, so `limit` does not count inside one.
+        let rows = if reader.is_inside_revision() { STEP.rows } else { STEP.rows.min(left) };
+        let some = reader.read(PageLimit { rows, ..STEP }).map_err(|error| error.at(Some(since)))?;
+        some.rows.iter().for_each(|row| page.write(&ChangeRow::of(&row.change), change_size(&row.change)));
+        left = left.saturating_sub(some.rows.len());
+        if reader.is_inside_revision() {
+            page.next_step_inside_revision(request.long_reads()).await?;
+            continue;
+        }
+
         if some.upto <= next {
             return Ok(ChangesPage { page, next, more: false });
         }
         next = some.upto;
-        some.rows.iter().for_each(|row| page.write(&ChangeRow::of(&row.change), change_size(&row.change)));
-        left = left.saturating_sub(some.rows.len());
         if left == 0 || page.is_full() || next - since >= MAX_REVISIONS {
             return Ok(ChangesPage { page, next, more: true });
         }

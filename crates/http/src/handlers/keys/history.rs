@@ -13,11 +13,12 @@ use crate::reply::value::{self, ShownValue};
 use crate::request::Request;
 use crate::request::params::{BEFORE, CURSOR, EXCERPTS, GROUP, IS_PREFIX, SINCE, SKIP_LEASED};
 use bellwether_base::types::Revision;
-use bellwether_node::session::ops::{Author, HistoryQuery, KeyValue, KeyVersion, Pace};
+use bellwether_node::session::ops::{Author, HistoryQuery, KeyValue, KeyVersion};
 
 /// The authors that are read in one step: about 100 µs.
 const STEP_AUTHORS: usize = 64;
 
+// Only the schema. The reply is written row by row.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct HistoryReply<'a> {
     #[serde(flatten)]
@@ -152,22 +153,26 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
         return Err(ApiError::key_not_found(&key));
     }
 
+    let mut page = request.page();
+    for (number, version) in (1_usize..).zip(&history.versions) {
+        let author = request.session.author_of(key.as_bytes(), version.revision)?;
+        let bytes = version.kv.as_ref().map_or(0, |kv| kv.value.len());
+        if !page.add(&VersionRow::of(version, author, true, ChangeFields::default()), bytes) {
+            break;
+        }
+        if number.is_multiple_of(STEP_AUTHORS) {
+            page.next_step(request.long_reads()).await?;
+        }
+    }
+
     let head = HistoryHead {
         key: &key,
         revision: history.revision,
         oldest_revision: history.oldest,
-        more: history.more,
+        more: history.more || page.left_out,
         cursor: None,
     };
-    let mut versions = Vec::new();
-    for version in &history.versions {
-        let author = request.session.author_of(key.as_bytes(), version.revision)?;
-        versions.push(VersionRow::of(version, author, true, ChangeFields::default()));
-        if versions.len().is_multiple_of(STEP_AUTHORS) {
-            request.long_reads().next_step().await;
-        }
-    }
-    Ok(request.reply(&HistoryReply { head, versions }))
+    Ok(reply::with_node_headers(request.session, page.reply(&head, "versions")))
 }
 
 impl<'a> PreviousValue<'a> {

@@ -19,8 +19,6 @@ use bellwether_node::session::ops::{FoundChange, KeyValue, KeyVersion, RangeHist
 /// A page ends after this many changes, even if all were skipped. More could take longer than a second. Only in a
 /// range with millions of keys it goes on, until the visit of those keys has paid off.
 const MAX_EXAMINED: usize = 100_000;
-/// The usual size of a row's other fields.
-const ROW_BYTES: usize = 100;
 /// With `group`, the rows of one revision: enough to recognise a transaction.
 const GROUP_ROWS: usize = 3;
 
@@ -34,7 +32,7 @@ struct Listing<'a> {
     /// The last change that was listed, counted or skipped, and the number of those.
     last: Option<ChangeId>,
     examined: usize,
-    /// The bytes that the page has gained since it last reserved memory.
+    /// The bytes that were read or written since the page last reserved memory.
     unreserved_bytes: usize,
 }
 
@@ -149,10 +147,11 @@ impl Listing<'_> {
             omitted,
         };
         let author = self.request.session.author_of(&written.key, revision)?;
+        let json_before = self.page.json_bytes();
         self.page.write(&VersionRow::of(&version, author, has_values, fields), bytes);
 
         // Only a long page takes one of the few permits, so that a long search does not keep lists waiting.
-        self.unreserved_bytes += bytes + ROW_BYTES;
+        self.unreserved_bytes += bytes.max(self.page.json_bytes() - json_before);
         if self.unreserved_bytes > LONG_BYTES {
             self.unreserved_bytes = 0;
             self.page.next_step(self.request.long_reads()).await?;
