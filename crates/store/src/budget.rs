@@ -3,15 +3,48 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{IndexMemory, Store};
+use super::index::History;
+use super::{IndexMemory, KeyRange, Pace, Store};
+use bellwether_base::types::Revision;
 
 /// While memory is short, the tail gets this fraction of its budget. Its keys are in the index, too, and no sweep can
 /// remove them before their flush.
 const SHORT_OF_MEMORY_DIVISOR: u64 = 4;
+/// The number of keys that are visited under one lock of the state: some tens of microseconds.
+const KEYS_PER_LOCK: usize = 256;
 
 impl Store {
     pub fn index_memory(&self) -> IndexMemory {
         self.inner.shared.state.read().index.memory()
+    }
+
+    /// The most by which the index grows if these keys get their values of this revision again.
+    pub async fn index_growth_by_revert(&self, range: KeyRange, revision: Revision, pace: &impl Pace) -> u64 {
+        self.sum_over_index(range, pace, |_, history| history.growth_by_revert(revision)).await
+    }
+
+    /// The memory of the index that a compaction at this revision would free.
+    pub async fn index_bytes_freed_by(&self, revision: Revision, pace: &impl Pace) -> u64 {
+        let freed = |key: &[u8], history: &History| history.freed_by_compaction(key, revision);
+        self.sum_over_index(KeyRange::default(), pace, freed).await
+    }
+
+    /// The keys may change between two steps, so the sum is an estimate.
+    async fn sum_over_index(
+        &self,
+        range: KeyRange,
+        pace: &impl Pace,
+        of: impl Fn(&[u8], &History) -> u64,
+    ) -> u64 {
+        let (mut left, mut sum) = (Some(range), 0);
+        while let Some(range) = left {
+            pace.next_step().await;
+            let state = self.inner.shared.state.read();
+            let mut keys = state.index.range(&range);
+            sum += keys.by_ref().take(KEYS_PER_LOCK).map(|(key, history)| of(key, history)).sum::<u64>();
+            left = keys.next().map(|(key, _)| range.starting_at(key));
+        }
+        sum
     }
 
     /// Whether the index still has versions that a compaction has discarded.

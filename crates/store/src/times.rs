@@ -40,7 +40,7 @@ pub(super) struct TimeSample {
 pub(super) type TimeSampleChange = (Revision, Option<TimeSample>);
 
 /// All samples, oldest first.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Times {
     samples: Vec<TimeSample>,
     /// The number of samples at which the next thinning is due.

@@ -7,6 +7,7 @@ pub mod disk_rollback;
 mod file_corruption;
 mod footprint;
 mod full_machines;
+mod little_memory;
 mod live_directory_loss;
 mod quota;
 mod repair;

@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::maintenance::compaction::memory::forecast::Forecast;
 use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::size::size;
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, is_implicit_lease, queue_of};
 
@@ -52,6 +54,8 @@ pub struct RevertQuery {
     pub target: Revision,
     /// Keys that were changed after this revision stay. `None` is the newest revision.
     pub since: Option<Revision>,
+    /// Whether this is the first part. Only that one is refused if the revert could not finish.
+    pub is_first: bool,
 }
 
 #[derive(Debug)]
@@ -124,7 +128,55 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<(RevertPart, u64)> {
-        let RevertQuery { range, target, since } = query;
+        let (part, places) = self.read_part(query.clone(), pace, timeout).await?;
+        if query.is_first && part.next.is_some() {
+            let whole = RevertQuery { since: Some(part.since), ..query };
+            Box::pin(self.require_memory_for(whole, pace, timeout)).await?;
+        }
+        Ok((part, places))
+    }
+
+    /// Refuses a revert whose own writes would get its target compacted halfway, which loses the other keys for good.
+    /// Keeping that history instead could get the node killed.
+    async fn require_memory_for(
+        &self,
+        mut query: RevertQuery,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<()> {
+        let target = query.target;
+        let forecast = Forecast::of_revert(self.node(), &query.range, target, pace, timeout).await?;
+        let Some(mut forecast) = forecast else { return Ok(()) };
+
+        // Only the real parts tell what is written: values may be equal, and leases may have ended.
+        let mut written = 0;
+        loop {
+            let (mut part, _) = self.read_part(query.clone(), pace, timeout).await?;
+            self.mark_later_changes(&mut part, pace).await?;
+            // A compaction after the last write does no harm, and a short revert ends before the leader looks.
+            if written >= PART_KEYS && part.writes().next().is_some() && forecast.discards(target, pace).await
+            {
+                return Err(Error::Invalid(format!(
+                    "this revert is too large for a node with {} of memory: its writes would get revision {target} compacted before all keys are back. Save them with `bellwether export PREFIX --at {target} --file old.jsonl`, and then run `bellwether import old.jsonl --into PREFIX`",
+                    size(forecast.limit_bytes)
+                )));
+            }
+            for Difference { key, at_target, at_since, .. } in part.writes() {
+                forecast.write(key, at_since.is_some(), at_target.as_ref().map(|kv| &kv.value[..]));
+                written += 1;
+            }
+            let Some(next) = part.next else { return Ok(()) };
+            query.range = query.range.starting_at(&next);
+        }
+    }
+
+    async fn read_part(
+        &self,
+        query: RevertQuery,
+        pace: &impl Pace,
+        timeout: Duration,
+    ) -> Result<(RevertPart, u64)> {
+        let RevertQuery { range, target, since, .. } = query;
         let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
         let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
         let since = since.unwrap_or(newer.revision());

@@ -26,6 +26,51 @@ pub struct IndexMemory {
     pub peak_live_bytes: u64,
 }
 
+impl IndexMemory {
+    /// Counts a change that is only planned, of a key that is in the index.
+    pub fn add_change(&mut self, key: &[u8], was_live: bool, is_live: bool) {
+        assert!(was_live || is_live, "only a key that exists can be deleted");
+        let key_bytes = memory_of(key);
+        if is_live {
+            self.history_bytes += growth_by_put(was_live);
+        }
+        // The plan may be older or newer than these sums, so they may lack the key.
+        if !was_live {
+            self.live_bytes += key_bytes;
+            self.history_bytes = self.history_bytes.saturating_sub(key_bytes);
+        } else if !is_live {
+            self.live_bytes = self.live_bytes.saturating_sub(key_bytes);
+            self.history_bytes += key_bytes;
+        }
+        self.peak_live_bytes = self.peak_live_bytes.max(self.live_bytes);
+    }
+}
+
+/// A deleted key has its last value and its tombstone in its slot. A put makes further versions of both.
+fn growth_by_put(was_live: bool) -> u64 {
+    if was_live { VERSION_BYTES } else { 2 * VERSION_BYTES }
+}
+
+impl History {
+    /// The memory that it would take to write the value of this revision again. 0 if there is nothing to write.
+    pub(crate) fn growth_by_revert(&self, revision: Revision) -> u64 {
+        let latest = self.latest();
+        let is_replaced = self.find(Some(revision)).is_some_and(|id| id != latest.id);
+        if is_replaced { growth_by_put(latest.is_live()) } else { 0 }
+    }
+
+    /// The memory that a compaction at this revision would free.
+    pub(crate) fn freed_by_compaction(&self, key: &[u8], revision: Revision) -> u64 {
+        let mut versions = self.newest_before(revision + 1).peekable();
+        // The value at that revision stays, and so does a deletion that the revision itself has made.
+        versions.next_if(|newest| newest.is_live() || newest.id().revision == revision);
+        match versions.count() as u64 {
+            all if all == self.versions() => memory_of(key) + all.saturating_sub(2) * VERSION_BYTES,
+            some => some * VERSION_BYTES,
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     /// The number of versions of all keys together.

@@ -165,3 +165,36 @@ async fn no_boot_reads_a_checkpoint_of_keys_that_are_long_gone() {
     fixture.store.checkpoint().await.expect("a checkpoint");
     assert_eq!(same_as_all_rows(&fixture.kill().store), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_memory_after_a_revert_and_a_compaction_is_known_beforehand() {
+    let mut fixture = Fixture::new();
+    add_jobs(&mut fixture, 0..1_000);
+    add_jobs(&mut fixture, 0..100);
+    fixture.apply_one(delete(job(900), "jobs0"));
+    add_jobs(&mut fixture, 0..1);
+    let target = fixture.store.revision();
+    fixture.apply_one(delete(job(600), "jobs0"));
+    add_jobs(&mut fixture, 0..50);
+    add_jobs(&mut fixture, 2_000..2_010);
+
+    let (store, pace) = (fixture.store.clone(), &crate::range::Unpaced);
+    let total = |memory: IndexMemory| memory.live_bytes + memory.history_bytes;
+    let mut planned = store.index_memory();
+    let grown = total(planned) + store.index_growth_by_revert(KeyRange::default(), target, pace).await;
+    for (numbers, was_live, is_live) in
+        [(600..900, false, true), (0..50, true, true), (2_000..2_010, true, false)]
+    {
+        for key in numbers.map(job) {
+            planned.add_change(key.as_bytes(), was_live, is_live);
+            fixture.apply_one(if is_live { put(key, "1") } else { delete(key, "") });
+        }
+    }
+    assert_eq!((store.index_memory(), total(planned)), (planned, grown));
+
+    let freed = store.index_bytes_freed_by(target, pace).await;
+    fixture.apply_one(compact(target));
+    fixture.flush_all().await;
+    compaction::sweep_to_the_end(&fixture).await;
+    assert_eq!((freed, total(store.index_memory())), (100 * 240 + 101 * 20, grown - freed));
+}

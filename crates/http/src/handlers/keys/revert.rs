@@ -115,10 +115,11 @@ async fn parse_query(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
     let target = request.query.number(REVISION).ok_or_else(missing)?;
 
     let mut range = range::of(&request.query)?;
-    if let Some(first) = request.cursor_in(&range).await? {
-        range = range.starting_at(&first);
+    let cursor = request.cursor_in(&range).await?;
+    if let Some(first) = &cursor {
+        range = range.starting_at(first);
     }
-    Ok(RevertQuery { range, target, since: request.query.number(SINCE) })
+    Ok(RevertQuery { range, target, since: request.query.number(SINCE), is_first: cursor.is_none() })
 }
 
 impl RevertReply {

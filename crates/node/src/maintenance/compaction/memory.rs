@@ -7,13 +7,15 @@
 //! Example: a node with 128 MiB has a budget of 21 MiB. If it holds 10,000 keys of 64 bytes, that leaves room for
 //! 83,000 deleted ones, which is an hour of 23 deletions a second.
 
+pub(crate) mod forecast;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::{History, MIN_AGE, POLL_INTERVAL, PRESSURE_WARNING_INTERVAL, Retention, propose};
-use crate::config::Memory;
+use crate::config::{Config, Memory};
 use crate::lease_clock::LeaseClock;
 use crate::maintenance::disk::DiskSpace;
 use crate::writes::Writes;
@@ -84,11 +86,15 @@ impl Excess {
     }
 }
 
+fn has_budget(config: &Config, workers: &Workers) -> bool {
+    // A simulated node must not look at the real machine.
+    Retention::new(config).is_default && matches!(workers, Workers::Threads)
+}
+
 /// Keeps the index within its budget. The leader compacts, and every node hurries its own sweep.
 pub(crate) async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
     let DiskSpace { config, store, consensus, workers, .. } = &*space;
-    // A simulated node must not look at the real machine.
-    if !Retention::new(config).is_default || !matches!(workers, Workers::Threads) {
+    if !has_budget(config, workers) {
         return;
     }
 
