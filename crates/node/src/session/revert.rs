@@ -144,9 +144,10 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<()> {
-        let target = query.target;
-        let forecast = Forecast::of_revert(self.node(), &query.range, target, pace, timeout).await?;
-        let Some(mut forecast) = forecast else { return Ok(()) };
+        let (crate::Shared { store, config, world, reads, .. }, target) = (self.node(), query.target);
+        let now_ms = reads.lease_clock_ms(timeout).await?;
+        let forecast = Forecast::of_revert(store, config, &world.workers, &query.range, target, now_ms, pace);
+        let Some(mut forecast) = forecast.await else { return Ok(()) };
 
         // Only the real parts tell what is written: values may be equal, and leases may have ended.
         let mut written = 0;

@@ -5,12 +5,9 @@
 //! forecast applies the leader's own rule, [`Excess::goal`], to a copy of the numbers. It assumes that the leader has
 //! as much memory as this node, and that nobody else writes.
 
-use std::time::Duration;
-
 use super::{Excess, History, has_budget};
-use crate::Shared;
-use bellwether_base::env::process;
-use bellwether_base::error::Result;
+use crate::config::Config;
+use bellwether_base::env::{Workers, process};
 use bellwether_base::types::Revision;
 use bellwether_store::{IndexMemory, KeyRange, Pace, Store, Times, written_bytes};
 
@@ -29,16 +26,18 @@ pub(crate) struct Forecast<'a> {
 
 impl<'a> Forecast<'a> {
     /// `None` if the index has room for any revert of these keys to `target`. That is known without reading a value.
+    /// `now_ms` is the lease clock.
     pub(crate) async fn of_revert(
-        node: &'a Shared,
+        store: &'a Store,
+        config: &Config,
+        workers: &Workers,
         range: &KeyRange,
         target: Revision,
+        now_ms: u64,
         pace: &impl Pace,
-        timeout: Duration,
-    ) -> Result<Option<Self>> {
-        let limit_bytes = has_budget(&node.config, &node.world.workers).then(process::usable_memory);
-        let Some(limit_bytes) = limit_bytes.flatten() else { return Ok(None) };
-        let (store, index) = (&node.store, node.store.index_memory());
+    ) -> Option<Self> {
+        let limit_bytes = has_budget(config, workers).then(process::usable_memory).flatten()?;
+        let index = store.index_memory();
         let has_room = |bytes| {
             Excess::of(IndexMemory { history_bytes: index.history_bytes + bytes, ..index }, limit_bytes)
                 .is_none()
@@ -47,15 +46,14 @@ impl<'a> Forecast<'a> {
         if has_room(index.history_bytes)
             || has_room(store.index_growth_by_revert(range.clone(), target, pace).await)
         {
-            return Ok(None);
+            return None;
         }
 
-        let now_ms = node.reads.lease_clock_ms(timeout).await?;
         let (revision, compacted) = store.revisions();
         let (index, times) = (store.index_memory(), store.with_times(Times::clone));
         // The last compaction may not be swept yet.
         let freed_bytes = store.index_bytes_freed_by(compacted, pace).await;
-        Ok(Some(Self { store, limit_bytes, index, freed_bytes, times, now_ms, revision, compacted }))
+        Some(Self { store, limit_bytes, index, freed_bytes, times, now_ms, revision, compacted })
     }
 
     /// Counts a put, or without a value a deletion.
