@@ -85,7 +85,7 @@ def test_a_write_is_repeated_only_with_its_key(form, cluster, client):
 def test_large_values_and_odd_keys_pass_tls(form, secured):
     options = {"cacert": secured.env["BELLWETHER_CACERT"], "user": "alice", "password": "rabbit-hole"}
     key, value = "backup/../é ?%2F", b"\xff" * 1_000_000
-    call(form, secured.endpoints, "put", key, value, **options)
+    call(form, secured.endpoints, "put_bytes", key, value, **options)
     assert call(form, secured.endpoints, "list", "backup/", **options) == {key: value}
     with pytest.raises(bellwether.UnavailableError, match="CERTIFICATE"):
         call(form, secured.endpoints, "put", key, 1, timeout=1)

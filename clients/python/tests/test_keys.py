@@ -14,7 +14,8 @@ from bellwether.testing import Cluster
 from support import LossyProxy, kill_leader, leader_of
 from testkit import eventually, free_ports
 
-VALUES = [None, True, 2**70, 1.5, "", "é \n", {"value": 1}, [{"a": None}], b"\xff\x00", b"plain", b""]
+VALUES = [None, True, 2**70, 1.5, "", "é \n", {"value": 1}, [{"a": None}]]
+BYTES = [b"12345678", b"1.20", b"null", b' "a"\n', b"\xff\x00", b"plain", b""]
 KEYS = ["a/b", "..", "a/../b", "a b?c=%2F#d", "/", "é", "a//"]
 
 
@@ -30,6 +31,51 @@ def test_values_and_keys_come_back_as_they_were(client):
     for key in KEYS:
         client.put(key, key)
     assert client.list() == {key: client.get(key) for key in KEYS} == {key: key for key in KEYS}
+
+
+def test_bytes_come_back_as_they_were(client):
+    with client.lock("lock") as lock:
+        for value in BYTES:
+            client.put_bytes("put", value)
+            client.txn(then=[Op.put_bytes("txn", bytearray(value))])
+            lock.put_bytes("locked", value)
+            assert [client.get_bytes(key) for key in ("put", "txn", "locked")] == [value] * 3
+            assert client.txn(when=[Compare.value_bytes("put", value)])
+            assert not client.txn(when=[Compare.value_bytes("put", value + b" ")])
+
+    for value in (b"\xff\x00", b"plain", b""):
+        revision = client.put_bytes("put", value)
+        assert client.get("put") == value
+    with pytest.raises(bellwether.ConditionFailedError):
+        client.put_bytes("put", b"late", if_revision=revision - 1)
+
+
+def test_only_the_methods_for_bytes_take_bytes(client):
+    with client.lock("lock") as lock, client.register("service", 1) as registration:
+        before = client.list().revision
+        for write in (client.put, lock.put, Op.put, Compare.value, client.register):
+            for value in (b"12345678", bytearray(b"plain")):
+                with pytest.raises(TypeError, match="put_bytes"):
+                    write("a", value)
+        with pytest.raises(TypeError, match="put_bytes"):
+            registration.update(b"1")
+        with pytest.raises(TypeError, match="put_bytes"), client.elect("a", b"1"):
+            pass
+
+        for write in (client.put_bytes, lock.put_bytes, Op.put_bytes, Compare.value_bytes):
+            for value in ("text", 5):
+                with pytest.raises(TypeError, match="must be bytes"):
+                    write("a", value)
+        assert client.list().revision == before
+
+
+def test_a_registration_writes_the_same_bytes_again(client):
+    with client.register("service", 1) as registration:
+        for value in (b"1.20", b"\xff"):
+            revision = client.put_bytes("service", value, ttl="keep")
+            eventually(lambda revision=revision: registration._core._latest[1] == revision)
+            client.delete("service")
+            assert eventually(lambda: client.get_bytes("service")) == value
 
 
 def test_conditions_and_refusals_change_nothing(client):
@@ -51,6 +97,20 @@ def test_a_list_has_all_pages(client):
     assert client.delete_prefix("k/") == 2500
 
 
+def test_only_the_first_page_of_a_list_needs_a_quorum(cluster, client, monkeypatch):
+    client.txn(then=[Op.put("a", 1), Op.put("b", 2)])
+    followers = sorted({"node-1", "node-2", "node-3"} - {leader_of(cluster)})
+
+    def lose_the_quorum(row):
+        while followers:
+            cluster.cli("node", "kill", followers.pop())
+        return row["key"]
+
+    monkeypatch.setattr("bellwether._keys.PAGE_ROWS", 1)
+    monkeypatch.setattr("bellwether._keys.key_of", lose_the_quorum)
+    assert (client.list(), followers) == ({"a": 1, "b": 2}, [])
+
+
 def test_none_is_the_empty_prefix(client: Client) -> None:
     for key in ("None/a", "b"):
         client.put(key, 1)
@@ -62,6 +122,15 @@ def test_none_is_the_empty_prefix(client: Client) -> None:
         for key in ("b", "None/a"):
             client.put(key, 2)
         assert next(watch).key == "b"
+
+
+def test_nothing_else_stands_for_a_prefix(client):
+    client.put("0", 1)
+    for method in (client.view, client.list, client.watch, client.delete_prefix, Op.delete_prefix):
+        for prefix in (0, False, [], b""):
+            with pytest.raises(TypeError, match="prefix must be a str"):
+                method(prefix)
+    assert client.get("0") == 1
 
 
 def test_a_write_whose_response_is_lost_is_applied_once(cluster):

@@ -56,7 +56,7 @@ def test_a_view_keeps_its_values_during_an_outage(cluster):
 
 def test_a_view_reports_a_value_that_python_cannot_read_and_recovers(client):
     view = client.view("c/")
-    client.put("c/huge", b"1" * 5000)
+    client.put_bytes("c/huge", b"1" * 5000)
     eventually(lambda: view.error)
     client.put("c/huge", 1)
     eventually(lambda: view == {"huge": 1} and view.error is None)

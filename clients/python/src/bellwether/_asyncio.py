@@ -269,6 +269,7 @@ class AsyncLock(_locks.LockState):
         self._driver = driver
 
     put = _method(_locks.put)
+    put_bytes = _method(_locks.put_bytes)
     delete = _method(_locks.delete)
     txn = _method(_locks.txn)
     wait_lost = _method(_locks.wait_lost)
@@ -312,6 +313,7 @@ class AsyncClient:
     entry = _method(_keys.entry)
     list = _method(_keys.list_keys, "list")
     put = _method(_keys.put)
+    put_bytes = _method(_keys.put_bytes)
     delete = _method(_keys.delete)
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)

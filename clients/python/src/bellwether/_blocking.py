@@ -250,6 +250,7 @@ class Lock(_locks.LockState):
         self._driver = driver
 
     put = _method(_locks.put)
+    put_bytes = _method(_locks.put_bytes)
     delete = _method(_locks.delete)
     txn = _method(_locks.txn)
     wait_lost = _method(_locks.wait_lost)
@@ -261,8 +262,9 @@ class Client:
     Without arguments, it finds the cluster as the command line does, by `BELLWETHER_ENDPOINT` or a context of
     `bellwether.toml`. `timeout` is the number of seconds for which a request is tried, on all nodes together.
 
-    Values are stored as JSON, and `bytes` as they are. A read parses valid JSON, so another client's `1.20` becomes
-    `1.2`, and returns anything else as `bytes`. To change a value only if nobody else has, compare its revision.
+    Values are stored as JSON. A read parses valid JSON, so another client's `1.20` becomes `1.2`, and returns anything
+    else as `bytes`. `put_bytes` and `get_bytes` leave bytes as they are; as any other value, `bytes` raise `TypeError`.
+    To change a value only if nobody else has, compare its revision.
     """
 
     def __init__(
@@ -296,6 +298,7 @@ class Client:
     entry = _method(_keys.entry)
     list = _method(_keys.list_keys, "list")
     put = _method(_keys.put)
+    put_bytes = _method(_keys.put_bytes)
     delete = _method(_keys.delete)
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)
@@ -317,7 +320,8 @@ class Client:
     def register(self, key: str, value: object, *, ttl: float = 10) -> Registration:
         """Writes a key, and keeps it for as long as this process lives. If it dies, the key goes after `ttl` seconds.
 
-        Watchers see none of the renewals. A key that was lost, as in an outage, is written again.
+        Watchers see none of the renewals. A key that was lost, as in an outage, is written again. The value is JSON; to
+        replace it with bytes, use `put_bytes` with `ttl="keep"`.
         """
         return Registration(self._driver, self._driver.run(_register.Presence(self._core, key, value, ttl).begin()))
 

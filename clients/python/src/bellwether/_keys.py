@@ -8,7 +8,23 @@ from ._errors import RefusedError
 from ._http import Response, parse
 from ._session import CLUSTER, PROMPT_SECONDS, Call, QueueName, Session
 from ._steps import Steps
-from ._values import Compare, Entry, Json, Leader, Listing, Op, TxnResult, key_of, segment, to_json, ttl_field, value_of
+from ._values import (
+    Compare,
+    Entry,
+    Json,
+    Leader,
+    Listing,
+    Op,
+    TxnResult,
+    check_bytes,
+    check_prefix,
+    check_value,
+    key_of,
+    segment,
+    to_json,
+    ttl_field,
+    value_of,
+)
 
 PAGE_ROWS = 1000
 BYTES = "application/octet-stream"
@@ -39,7 +55,7 @@ def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | N
 
 def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Steps[Listing]:
     """Returns all keys with this prefix, and their values, as of one revision."""
-    return (yield from list_in_cluster(session, prefix, stale, _queue(stale)))[0]
+    return (yield from list_in_cluster(session, check_prefix(prefix), stale, _queue(stale)))[0]
 
 
 def list_in_cluster(session: Session, prefix: str, stale: bool, queue: QueueName) -> Steps[tuple[Listing, str | None]]:
@@ -71,11 +87,9 @@ def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None
         if not page["more"]:
             return revision, cluster
 
-        # The next page may come from another node, which must first reach the revision.
+        # The revision decides what the next page shows, so that needs no quorum. Another node must first reach it.
         place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}
-        place |= {"revision": revision, "min_revision": revision}
-        # The node's own default may need a quorum.
-        place |= _consistency(stale) if stale else {}
+        place |= {"revision": revision, "min_revision": revision, **_consistency(stale=True)}
 
 
 def row_of(session: Session, key: str) -> Steps[Json | None]:
@@ -86,6 +100,15 @@ def row_of(session: Session, key: str) -> Steps[Json | None]:
     return rows[0] if rows else None
 
 
+def bytes_of(session: Session, key: str, revision: int) -> Steps[bytes | None]:
+    """Reads the exact value of a row, unless the key has changed since."""
+    path, headers = f"/key/{segment(key)}", {"Accept": BYTES}
+    call = Call("GET", path, _consistency(stale=False), headers=headers, patience=PROMPT_SECONDS, queue=None)
+    response = yield from _unless_missing(session, call)
+    # A proxy that compresses puts `W/` before the tag.
+    return response.content if response and response.headers.get("etag", "").endswith(f'"{revision}"') else None
+
+
 def put(
     session: Session,
     key: str,
@@ -94,13 +117,30 @@ def put(
     ttl: float | Literal["keep"] | None = None,
     if_revision: int | None = None,
 ) -> Steps[int]:
-    """Stores a value, and returns its revision.
+    """Stores a value as JSON, and returns its revision. For `bytes`, use `put_bytes`.
 
     The key is deleted after `ttl` seconds, at least 2, unless it is written again. With `ttl="keep"`, it must exist,
     and keeps its lease. With `if_revision`, the key must have this revision, or not exist if it is 0; otherwise
     `ConditionFailedError` is raised.
     """
-    body, kind = (value, BYTES) if isinstance(value, bytes) else (to_json(value), "application/json")
+    return _put(session, key, to_json(check_value(value)), "application/json", ttl, if_revision)
+
+
+def put_bytes(
+    session: Session,
+    key: str,
+    value: bytes,
+    *,
+    ttl: float | Literal["keep"] | None = None,
+    if_revision: int | None = None,
+) -> Steps[int]:
+    """Like `put`, but stores bytes as they are. Read them with `get_bytes`, because other reads parse valid JSON."""
+    return _put(session, key, check_bytes(value), BYTES, ttl, if_revision)
+
+
+def _put(
+    session: Session, key: str, body: bytes, kind: str, ttl: float | Literal["keep"] | None, if_revision: int | None
+) -> Steps[int]:
     # The cluster's default may be to acknowledge a write before it has a revision.
     params = {"ack": "quorum", **({"ttl": "keep"} if ttl == "keep" else ttl_field(ttl))}
     headers = {"Content-Type": kind, **_condition(if_revision)}
@@ -116,7 +156,7 @@ def delete(session: Session, key: str, *, if_revision: int | None = None) -> Ste
 
 def delete_prefix(session: Session, prefix: str) -> Steps[int]:
     """Atomically deletes all keys with this prefix, which must not be empty, and returns their number."""
-    response = yield from session.call(Call("DELETE", "/v1/keys", {"prefix": prefix}, effect="once"))
+    response = yield from session.call(Call("DELETE", "/v1/keys", {"prefix": check_prefix(prefix)}, effect="once"))
     return int(parse(response)["deleted"])
 
 

@@ -39,7 +39,7 @@ from ._keys import raw_txn, result_of, row_of, scan
 from ._leases import URGENT_SECONDS, check_ttl, grant, revoke
 from ._session import GRACE_SECONDS, IN_DOUBT, PROMPT_SECONDS, Call, Session
 from ._steps import Job, Sleep, Steps, Task, now, until
-from ._values import Compare, Json, Op, TxnResult, segment, to_fields, to_json
+from ._values import Compare, Json, Op, TxnResult, check_value, segment, to_fields, to_json
 from ._watch import Cursor
 
 # The longest name and label that the other clients accept.
@@ -262,7 +262,8 @@ class Contender:
         check_ttl(ttl)
         if wait is not None and not wait >= 0:
             raise ValueError("wait must not be negative")
-        self._session, self._kind, self._name, self._value, self._ttl = session, kind, name, value, ttl
+        self._session, self._kind, self._name, self._ttl = session, kind, name, ttl
+        self._value = check_value(value)
         self._wait = math.inf if wait is None else wait
         self._place: Place | None = None
 
@@ -359,6 +360,11 @@ def txn(place: Place, *, when: Iterable[Compare] = (), then: Iterable[Op] = ()) 
 def put(place: Place, key: str, value: object) -> Steps[int]:
     """Stores a value only while the lock is held, and returns its revision. Raises `LockLostError` otherwise."""
     return (yield from txn(place, then=[Op.put(key, value)])).revision
+
+
+def put_bytes(place: Place, key: str, value: bytes) -> Steps[int]:
+    """Like `put`, but stores bytes as they are. Read them with `Client.get_bytes`."""
+    return (yield from txn(place, then=[Op.put_bytes(key, value)])).revision
 
 
 def delete(place: Place, key: str) -> Steps[None]:

@@ -5,15 +5,14 @@ has deleted it, it is written again, with the last value that it had under this 
 """
 
 import os
-from copy import deepcopy
 
 from ._errors import AuthError, ClosedError, CompactedError, Error, RefusedError, UnavailableError
 from ._freshness import POLL_SECONDS, as_error, log
-from ._keys import raw_txn, row_of
+from ._keys import bytes_of, raw_txn, row_of
 from ._leases import check_ttl, grant, revoke
 from ._session import Call, Session
 from ._steps import Job, Sleep, Steps, Task, now
-from ._values import Compare, Op, to_fields, value_of
+from ._values import Compare, Op, bytes_to_fields, check_value, to_json
 from ._watch import Cursor
 
 RETRY_SECONDS = 0.5
@@ -23,8 +22,8 @@ class Presence:
     def __init__(self, session: Session, key: str, value: object, ttl: float) -> None:
         check_ttl(ttl)
         self._session, self._key, self._ttl = session, key, ttl
-        # The last value, and its revision. A copy, because the caller may go on changing its own.
-        self._latest = (deepcopy(value), 0)
+        # The last value as it is stored, and its revision. Parsing would turn another client's `1.20` into `1.2`.
+        self._latest = (to_json(check_value(value)), 0)
         self._process = os.getpid()
         self._lease: str | None = None
         # Counted from the request, because nobody knows when the cluster has acted on it.
@@ -70,37 +69,43 @@ class Presence:
         """Changes the value. Unlike after a plain `put`, the key still ends with this process."""
         if os.getpid() != self._process or not (self._task and self._task.resume()):
             raise ClosedError("the registration is closed, or belongs to the process before the fork")
+        stored = to_json(check_value(value))
         ended = UnavailableError(f"the lease of {self._key} has ended, and the key is about to be written again")
         if (lease := self._lease) is None:
             raise ended
 
         try:
-            reply = yield from raw_txn(self._session, [], [self._put(value, lease)], [])
+            reply = yield from raw_txn(self._session, [], [self._put(stored, lease)], [])
         except RefusedError as error:
             if error.code == "lease-not-found":
                 raise ended from None
             raise
-        self._remember(deepcopy(value), reply["revision"])
+        self._remember(stored, reply["revision"])
 
-    def _put(self, value: object, lease: str) -> Op:
-        return Op({"put": self._key, "lease": lease, **to_fields(value)})
+    def _put(self, value: bytes, lease: str) -> Op:
+        return Op({"put": self._key, "lease": lease, **bytes_to_fields(value)})
 
-    def _remember(self, value: object, revision: int) -> None:
+    def _remember(self, value: bytes, revision: int) -> None:
         if revision > self._latest[1]:
             self._latest = (value, revision)
 
     def _inspect(self) -> Steps[None]:
         """Two processes with one key must not fight for it. This one takes it back when the other has gone."""
         row = yield from row_of(self._session, self._key)
-        self._has_changed = False
         if row is None:
             self._cursor = None
         elif row.get("lease") == self._lease:
             self._conflict = None
-            self._remember(value_of(row), row["revision"])
+            revision = row["revision"]
+            if revision > self._latest[1]:
+                stored = yield from bytes_of(self._session, self._key, revision)
+                # Otherwise the watch is about to report the next change.
+                if stored is not None:
+                    self._remember(stored, revision)
         else:
             outlook = "" if row.get("lease") else " without its lease, so it will outlive this process; use `update`"
             self._conflict = f"somebody else has written {self._key}{outlook}"
+        self._has_changed = False
 
     def _write(self) -> Steps[None]:
         if self._lease is None:

@@ -262,9 +262,7 @@ class Session:
             params["forward"] = "true"
         if call.wait:
             params["wait"] = f"{call.wait * 1000:.0f}ms"
-        # Callers without a type checker pass `None` for no prefix, which must not become the prefix "None".
-        query = urlencode({name: "" if value is None else value for name, value in params.items()})
-        target = f"{call.path}?{query}"
+        target = f"{call.path}?{urlencode(params)}"
         headers = {**call.headers, **({"Idempotency-Key": key} if key else {})}
         # A node that has come to belong to another cluster then refuses the request.
         own_cluster = None if CLUSTER in call.headers else self._cluster_id

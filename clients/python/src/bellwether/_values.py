@@ -1,6 +1,7 @@
 """Python values and their form in the HTTP API.
 
-`bytes` are stored as they are, and everything else as JSON. A stored value that is not JSON is read as `bytes`.
+The store keeps no type, and a read parses whatever is valid JSON. `b"12345678"` would come back as a number, so only
+the methods with `bytes` in their names take bytes. A stored value that is not JSON is read as `bytes`.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Any, TypeAlias
 from urllib.parse import quote
 
 Json: TypeAlias = dict[str, Any]
+BytesLike: TypeAlias = bytes | bytearray | memoryview
 
 
 def ttl_field(ttl: float | None) -> dict[str, str]:
@@ -25,10 +27,35 @@ def to_json(value: object) -> bytes:
     return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
 
 
+def check_value(value: object) -> object:
+    if isinstance(value, BytesLike):
+        raise TypeError(
+            "a value is stored as JSON, so bytes may be read back as another type; decode them, or use put_bytes and "
+            "get_bytes, and in a condition Compare.value_bytes"
+        )
+    return value
+
+
+def check_bytes(value: BytesLike) -> bytes:
+    # `bytes(5)` would be five zeros.
+    if not isinstance(value, BytesLike):
+        raise TypeError(f"the value must be bytes, not {type(value).__name__}; encode it, or store it as JSON with put")
+    return bytes(value)
+
+
+def check_prefix(prefix: str | None) -> str:
+    """Callers without a type checker pass `None` for no prefix. Nothing else may stand for all keys."""
+    if not isinstance(prefix, str | None):
+        raise TypeError(f"a prefix must be a str, not {type(prefix).__name__}")
+    return prefix or ""
+
+
 def to_fields(value: object) -> Json:
-    if isinstance(value, bytes):
-        return {"value": base64.b64encode(value).decode(), "encoding": "base64"}
-    return {"value": value}
+    return {"value": check_value(value)}
+
+
+def bytes_to_fields(value: BytesLike) -> Json:
+    return {"value": base64.b64encode(check_bytes(value)).decode(), "encoding": "base64"}
 
 
 def value_of(row: Json) -> Any:
@@ -134,6 +161,11 @@ class Compare:
         return Compare({"key": key, **to_fields(value)})
 
     @staticmethod
+    def value_bytes(key: str, value: bytes) -> Compare:
+        """Holds if the key has exactly these bytes."""
+        return Compare({"key": key, **bytes_to_fields(value)})
+
+    @staticmethod
     def revision(key: str, revision: int) -> Compare:
         """Holds if the key was last written at this revision. A missing key has revision 0."""
         return Compare({"key": key, "revision": revision})
@@ -154,8 +186,12 @@ class Op:
     @staticmethod
     def put(key: str, value: object, *, ttl: float | None = None) -> Op:
         """Stores a value. With `ttl`, the key expires after that many seconds, together with others of that `ttl`."""
-        life = ttl_field(ttl)
-        return Op({"put": key, **to_fields(value), **life})
+        return Op({"put": key, **to_fields(value), **ttl_field(ttl)})
+
+    @staticmethod
+    def put_bytes(key: str, value: bytes, *, ttl: float | None = None) -> Op:
+        """Like `put`, but stores bytes as they are. Read them with `Client.get_bytes`."""
+        return Op({"put": key, **bytes_to_fields(value), **ttl_field(ttl)})
 
     @staticmethod
     def delete(key: str) -> Op:
@@ -165,4 +201,4 @@ class Op:
     @staticmethod
     def delete_prefix(prefix: str) -> Op:
         """Deletes all keys with this prefix, which must not be empty."""
-        return Op({"deletePrefix": prefix})
+        return Op({"deletePrefix": check_prefix(prefix)})

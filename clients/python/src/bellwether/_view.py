@@ -11,7 +11,7 @@ from ._freshness import Freshness, log
 from ._keys import list_in_cluster
 from ._session import Session
 from ._steps import Job, Sleep, Steps, Task
-from ._values import Change
+from ._values import Change, check_prefix
 from ._watch import Cursor
 
 RETRY_SECONDS = 1.0
@@ -153,7 +153,7 @@ def view(session: Session, prefix: str, *, on_change: Callable[[View], object] |
     """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each later update."""
     if inspect.iscoroutinefunction(on_change):
         raise TypeError("on_change must not be async; let it start a task")
-    result = View(session, prefix or "", on_change)
+    result = View(session, check_prefix(prefix), on_change)
     yield from result._load()
     result._told = result._values
     result._task = yield Job(result._follow, is_inherited=True, is_eager=on_change is not None)

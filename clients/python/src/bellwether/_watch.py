@@ -14,7 +14,7 @@ from ._http import parse
 from ._keys import PAGE_ROWS, read_leader
 from ._session import CLUSTER, PROMPT_SECONDS, Call, Session
 from ._steps import Steps, T, until
-from ._values import Change, Json, Leader, key_of, value_of
+from ._values import Change, Json, Leader, check_prefix, key_of, value_of
 
 
 class Cursor:
@@ -122,7 +122,7 @@ class Leaders(Feed[Leader | None]):
 
 
 def changes(session: Session, prefix: str, after: int | None) -> Steps[Changes]:
-    return Changes((yield from begin(session, prefix, after)), f"the watch of {prefix!r}")
+    return Changes((yield from begin(session, check_prefix(prefix), after)), f"the watch of {prefix!r}")
 
 
 def leaders(session: Session, name: str) -> Steps[Leaders]:
