@@ -259,8 +259,9 @@ class Lock(_locks.LockState):
 class Client:
     """A client of one cluster. Threads can share it. After a fork, the child has its views, but none of its locks.
 
-    Without arguments, it finds the cluster as the command line does, by `BELLWETHER_ENDPOINT` or a context of
-    `bellwether.toml`. `timeout` is the number of seconds for which a request is tried, on all nodes together.
+    It finds the cluster as the command line does: by its arguments, then the `context` of `bellwether.toml` that they
+    name, then variables such as `BELLWETHER_ENDPOINT`, then any other context. The variables' login is not used if they
+    name another cluster. `timeout` is the number of seconds for which a request is tried, on all nodes together.
 
     Values are stored as JSON. A read parses valid JSON, so another client's `1.20` becomes `1.2`, and returns anything
     else as `bytes`. `put_bytes` and `get_bytes` leave bytes as they are; as any other value, `bytes` raise `TypeError`.

@@ -1,8 +1,13 @@
-"""The settings of a client: its arguments, or else the variables and the context that the command line reads, too."""
+"""The settings of a client: its arguments, or else the variables and the context that the command line reads, too.
+
+Arguments come first, then the context that an argument names, then variables, then any other context. A password belongs
+to the nodes that are named beside it: `Client("staging:4000")` does not get the `BELLWETHER_USER` of a shell whose
+`BELLWETHER_ENDPOINT` is `production:4000`.
+"""
 
 import os
 import ssl
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,6 +16,7 @@ import httpx
 
 from . import _contexts
 from ._tls import File, ReloadingContext
+from ._values import Json
 
 DEFAULT_PORT = 4000
 
@@ -50,29 +56,93 @@ def resolve(
     if not 0 < timeout < float("inf"):
         raise ValueError("timeout must be a positive number of seconds")
 
-    # The login of a context is only for its own nodes, unless the user names the context.
-    if endpoints is None:
-        endpoints, context = (None, context) if context else (_variable("ENDPOINT"), _variable("CONTEXT"))
-    if endpoints is None and not context:
-        endpoints = _variable("ENDPOINTS")
-    found = _contexts.find(context) if context or endpoints is None else {}
+    nodes = None if endpoints is None else _split(endpoints)
+    arguments = {"endpoints": nodes, "user": user, "cacert": cacert, "cert": cert, "key": key}
+    fallbacks = _fallbacks(nodes) if context is None else _fallbacks_with(_contexts.find(context), nodes)
+    chosen = {name: value for source in reversed([arguments, *fallbacks]) for name, value in source.items() if value}
 
-    cacert = cacert or _variable("CACERT") or found.get("cacert")
-    cert = cert or _variable("CERT") or found.get("cert")
-    key = key or _variable("KEY") or found.get("key")
-    tls = ReloadingContext(cacert, cert, key)
-
-    if endpoints is None:
-        endpoints = found.get("endpoints") or _contexts.nodes_of_up()
-    names = endpoints.replace(",", " ").split() if isinstance(endpoints, str) else endpoints
-    urls = [_url(name, "https" if cacert or cert else "http") for name in names]
-    if not urls:
-        raise ValueError("no endpoint given; name a node, such as localhost:4001")
-
-    user = user or _variable("USER") or found.get("user")
-    login = _login(user, password, _variable("PASSWORD_FILE") or found.get("password_file"))
-
+    tls = ReloadingContext(chosen.get("cacert"), chosen.get("cert"), chosen.get("key"))
+    scheme = "https" if "cacert" in chosen or "cert" in chosen else "http"
+    urls = [_url(node, scheme) for node in chosen.get("endpoints") or _contexts.nodes_of_up()]
+    login = _login(chosen.get("user"), password, chosen.get("password_file"))
     return Settings(list(dict.fromkeys(urls)), timeout, login, tls)
+
+
+def _fallbacks_with(context: Json, nodes: list[str] | None) -> list[Json]:
+    """The sources after arguments that name a context. The first one that has a setting wins."""
+    variables = _variables()
+    try:
+        theirs = variables["endpoints"] or _context_of_variable().get("endpoints")
+        is_elsewhere = _are_apart(nodes or context["endpoints"], theirs)
+    except ValueError:
+        # Whichever cluster these variables are meant for, nothing shows that it is this one.
+        is_elsewhere = True
+    if is_elsewhere:
+        return [context]
+    return [context, _without_login(variables) if context.get("user") else variables]
+
+
+def _fallbacks(nodes: list[str] | None) -> list[Json]:
+    """The sources after arguments that name no context."""
+    variables, context = _variables(), _context_of_variable()
+    named = variables["endpoints"]
+    if not (nodes or named or context):
+        return [variables, _default_context()]
+    if not nodes and _are_apart(named, context.get("endpoints")):
+        raise ValueError(
+            "BELLWETHER_ENDPOINT and BELLWETHER_CONTEXT name different clusters; unset one of them, or choose with "
+            "the argument endpoints or context"
+        )
+
+    # Certificates give nothing away, so they stay.
+    return [
+        _without_login(variables) if _are_apart(nodes, named or context.get("endpoints")) else variables,
+        _without_login(context) if _are_apart(nodes, context.get("endpoints")) else context,
+    ]
+
+
+def _variables() -> Json:
+    """The variables, in the form of a context."""
+    # As on the command line, etcdctl's spelling counts only if nothing else names the nodes.
+    nodes = _variable("ENDPOINT") or (None if _variable("CONTEXT") else _variable("ENDPOINTS"))
+    others = {name: _variable(name.upper()) for name in ("user", *_contexts.PATHS)}
+    return {"endpoints": nodes and _split(nodes), **others}
+
+
+def _context_of_variable() -> Json:
+    name = _variable("CONTEXT")
+    return _contexts.find(name) if name else {}
+
+
+def _default_context() -> Json:
+    """Somebody who tries things out beside a running `bellwether up` must not reach production."""
+    running = _contexts.nodes_of_up() if _contexts.is_up_running() else None
+    return next((it for it in _contexts.defaults() if not _are_apart(running, it["endpoints"])), {})
+
+
+def _without_login(source: Json) -> Json:
+    return source | {"user": None, "password_file": None}
+
+
+def _are_apart(ours: list[str] | None, theirs: list[str] | None) -> bool:
+    """Whether both name nodes, and their text shows none in common."""
+    if not ours or not theirs:
+        return False
+    return set(_addresses(ours)).isdisjoint(_addresses(theirs))
+
+
+def _addresses(nodes: list[str]) -> Iterator[str]:
+    for node in nodes:
+        # A wrong endpoint is reported if it is used.
+        with suppress(ValueError):
+            yield _url(node, "http").lower().replace("//localhost:", "//127.0.0.1:").partition("://")[2]
+
+
+def _split(endpoints: str | Iterable[str]) -> list[str]:
+    nodes = endpoints.replace(",", " ").split() if isinstance(endpoints, str) else list(endpoints)
+    if not nodes:
+        raise ValueError("no endpoint given; name a node, such as localhost:4001")
+    return nodes
 
 
 def _login(user: str | None, password: str | None, file: File | None) -> Login | None:
@@ -81,7 +151,10 @@ def _login(user: str | None, password: str | None, file: File | None) -> Login |
     if user and file:
         return Login(user, _read_password(Path(file)), Path(file).absolute())
     if user or password is not None:
-        raise ValueError("a login needs both user and password (or BELLWETHER_PASSWORD_FILE)")
+        raise ValueError(
+            "a login needs both user and password; BELLWETHER_USER and BELLWETHER_PASSWORD_FILE count only for the "
+            "cluster that the variables name, and not for a context argument that has its own user"
+        )
     return None
 
 

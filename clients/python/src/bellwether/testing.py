@@ -19,6 +19,9 @@ from ._blocking import Client
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+# The login and the certificates of a developer's real cluster are not meant for one of these.
+_FOREIGN = [f"BELLWETHER_{name}" for name in ("CONTEXT", "USER", "PASSWORD_FILE", "CACERT", "CERT", "KEY")]
+
 
 def _find_program() -> str:
     if named := os.environ.get("BELLWETHER"):
@@ -68,16 +71,15 @@ class Cluster:
 
     def cli(self, *words: str) -> str:
         """Runs a command of `bellwether`, such as `cli("node", "kill", "node-1")`, and returns its output."""
-        command, env = [self._program, *words], os.environ | self.env
-        return subprocess.run(command, env=env, check=True, text=True, stdout=subprocess.PIPE).stdout
+        env = {name: value for name, value in os.environ.items() if name not in _FOREIGN} | self.env
+        return subprocess.run([self._program, *words], env=env, check=True, text=True, stdout=subprocess.PIPE).stdout
 
 
 @pytest.fixture
 def bellwether_cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """Three fresh nodes. A `Client()` without arguments connects to them, also in a child process."""
-    # The login and the certificates of a developer's real cluster are not meant for this one.
-    for name in ("CONTEXT", "USER", "PASSWORD_FILE", "CACERT", "CERT", "KEY"):
-        monkeypatch.delenv(f"BELLWETHER_{name}", raising=False)
+    for name in _FOREIGN:
+        monkeypatch.delenv(name, raising=False)
     with Cluster() as cluster:
         for name, value in cluster.env.items():
             monkeypatch.setenv(name, value)
