@@ -1,6 +1,7 @@
 // The list of keys with its controls: as folders, flat, or the matches of a search. pages.js and search.js read the rows.
 
 import { el, reconcile, setText, visible } from "../shared/dom.js";
+import { makeWarning } from "../shared/read.js";
 import { mayReadAll } from "../shared/rights.js";
 import { makeFolderButtons } from "./folder.js";
 import { makeList } from "./list.js";
@@ -67,6 +68,7 @@ export function makeBrowser(desk, go) {
       if (prefix !== "" && mayReadAll(parent)) enter(parent, prefix);
     },
   );
+  const warning = makeWarning();
   const state = el("p", { class: "quiet" });
   const back = el("button", { type: "button", hidden: true, onclick: () => turn(starts.slice(0, -1)) }, "Previous");
   const forth = el("button", { type: "button", hidden: true, onclick: () => turn([...starts, next]) }, "Next");
@@ -117,7 +119,8 @@ export function makeBrowser(desk, go) {
     const request = ++latest;
     const isRedraw = known.starts === starts;
     const seen = known.node === node ? known.revision : Infinity;
-    const pages = search ? searchKeys(node, { prefix, search }) : readPage(node, { prefix, isFlat }, starts.at(-1));
+    const wanted = { prefix, isFlat, search, consistency: desk.consistency() };
+    const pages = search ? searchKeys(node, wanted) : readPage(node, wanted, starts.at(-1));
     hasFailed = false;
     try {
       for await (const page of pages) {
@@ -141,7 +144,7 @@ export function makeBrowser(desk, go) {
   /** Follows the writes of other clients, except in a search, which would read all names again for each. */
   const refresh = async () => {
     if (!search) await loading;
-    if (search && !hasFailed) return;
+    if (search && !hasFailed && !warning.isShown()) return;
     await load();
     await new Promise((resolve) => setTimeout(resolve, (known.requests ?? 0) * REST_PER_REQUEST_MS));
   };
@@ -155,6 +158,7 @@ export function makeBrowser(desk, go) {
     back.hidden = starts.length === 1;
     forth.hidden = !next;
     setText(state, page.summary);
+    warning.show(page.warning);
   };
 
   const drawCrumbs = () => {
@@ -177,6 +181,7 @@ export function makeBrowser(desk, go) {
     { class: "browser" },
     el("div", { class: "filter" }, prefixField, searchField, el("label", { class: "check" }, flat, "flat list")),
     path,
+    warning.element,
     list.element,
     el("div", { class: "pages" }, state, back, forth),
     folderButtons.element,
@@ -188,6 +193,7 @@ export function makeBrowser(desk, go) {
     element,
     load,
     refresh,
+    mayBeOld: warning.isShown,
     focus,
     async show(place) {
       list.select(place.key);

@@ -4,7 +4,8 @@
 import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
 import { el, number, plural, visible } from "../shared/dom.js";
-import { ask, why } from "../shared/http.js";
+import { why } from "../shared/http.js";
+import { read } from "../shared/read.js";
 import { mayWrite, mayWriteAll } from "../shared/rights.js";
 import { batchAround, countOf, readBatch } from "./batches.js";
 import { folderOf } from "./names.js";
@@ -18,11 +19,11 @@ const LEASED_TOO =
   "This includes any registrations and other keys with a lease, which the recent changes leave out. To keep the later changes, cancel, and choose Undo only this.";
 
 /** Resolves to the response for a view of changes.js, or throws an error with its `status`. */
-export async function readChanges({ node, prefix, headers, revision }, parameters) {
+export async function readChanges({ node, consistency, prefix, headers, revision }, parameters) {
   if (!fitsInPath(prefix)) throw new Error("a browser cannot put this prefix into a URL.");
-  const always = { prefix: true, excerpts: true, consistency: "stale", min_revision: revision ?? 0 };
-  const query = new URLSearchParams({ ...always, ...parameters });
-  const reply = await ask(node, `/v1/history/${keyInPath(prefix)}?${query}`, { headers, quiet: true });
+  const always = { prefix: true, excerpts: true, consistency, min_revision: revision ?? 0 };
+  const route = `/v1/history/${keyInPath(prefix)}`;
+  const reply = await read(node, route, { ...always, ...parameters }, { headers, quiet: true });
   if (reply.ok) return reply;
   throw Object.assign(new Error(why(reply)), { status: reply.status });
 }
@@ -54,9 +55,9 @@ export function makeEntry(rows, view, { desk, open, changed }) {
   );
 
   const undoBatch = actionButton("Undo the whole batch", async () => {
-    const read = async (query) => (await readChanges(view, { group: true, ...query })).json;
+    const readGroups = async (query) => (await readChanges(view, { group: true, ...query })).json;
     try {
-      await undo({ prefix: view.prefix }, await readBatch(revision, view.entries, read));
+      await undo({ prefix: view.prefix }, await readBatch(revision, view.entries, readGroups));
     } catch (error) {
       tell(`Cannot list the changes: ${error.message}`, false);
     }

@@ -3,6 +3,7 @@
 import { actionButton } from "../shared/action.js";
 import { el, reconcile, setText, visible } from "../shared/dom.js";
 import { sameCluster } from "../shared/http.js";
+import { makeWarning } from "../shared/read.js";
 import { mayReadAll } from "../shared/rights.js";
 import { byRevision } from "./batches.js";
 import { makeEntry, readChanges } from "./change-entry.js";
@@ -24,6 +25,7 @@ export function makeChanges(desk, { open, changed }) {
   const title = el("h2", { tabindex: -1 });
   const leased = el("input", { type: "checkbox", onchange: () => restart() });
   const newer = actionButton("Show newer changes", () => restart(), "primary");
+  const warning = makeWarning();
   const list = el("ol");
   const end = el("p", { class: "quiet" });
   const more = actionButton("Show earlier changes", () => {
@@ -35,6 +37,7 @@ export function makeChanges(desk, { open, changed }) {
     { class: "panel changes", hidden: true },
     title,
     el("div", { class: "title-row" }, el("label", { class: "check" }, leased, "with locks and registrations"), newer),
+    warning.element,
     list,
     end,
     more,
@@ -43,6 +46,7 @@ export function makeChanges(desk, { open, changed }) {
   const restart = () => {
     view = {
       node: desk.node(),
+      consistency: desk.consistency(),
       prefix,
       query: { group: true, skip_leased: !leased.checked },
       headers: {},
@@ -56,6 +60,8 @@ export function makeChanges(desk, { open, changed }) {
       older: {},
       isBehind: false,
       problem: "",
+      /** Why the newest changes may be missing. */
+      warning: "",
       work: Promise.resolve(),
     };
     list.replaceChildren();
@@ -83,7 +89,7 @@ export function makeChanges(desk, { open, changed }) {
     const reply = await readChanges(own, { ...own.query, ...query });
     const { revision, oldestRevision, cursor, versions } = reply.json;
     Object.assign(own, { oldestRevision, headers: sameCluster(reply) });
-    return { revision, older: cursor ? { cursor } : null, entries: byRevision(versions) };
+    return { revision, warning: reply.warning, older: cursor ? { cursor } : null, entries: byRevision(versions) };
   };
 
   const readOlder = async (own) => {
@@ -91,7 +97,7 @@ export function makeChanges(desk, { open, changed }) {
       const page = await readPage(own, { ...own.older, limit: own.wanted - own.entries.length });
       own.entries.push(...page.entries);
       own.older = page.older;
-      own.revision ??= page.revision;
+      if (own.revision === null) Object.assign(own, { revision: page.revision, warning: page.warning });
       draw();
     }
   };
@@ -101,6 +107,7 @@ export function makeChanges(desk, { open, changed }) {
 
   const readNewer = async (own) => {
     const page = await readPage(own, { since: own.revision, limit: AT_ONCE });
+    own.warning = page.warning;
     own.isBehind = isInUse() && (page.entries.length > 0 || page.older !== null);
     if (own.isBehind) return;
 
@@ -124,6 +131,7 @@ export function makeChanges(desk, { open, changed }) {
       (rows) => makeEntry(rows, view, { desk, open, changed: () => (restart(), changed()) }),
       (entry) => entry.update(),
     );
+    warning.show(view.warning);
     newer.classList.toggle("unneeded", !view.isBehind);
     more.hidden = view.revision === null || view.older === null;
     setText(end, view.problem || describeEnd(view));
@@ -133,6 +141,7 @@ export function makeChanges(desk, { open, changed }) {
 
   return {
     element,
+    mayBeOld: warning.isShown,
     reveal() {
       element.scrollIntoView();
       title.focus();
@@ -147,7 +156,7 @@ export function makeChanges(desk, { open, changed }) {
       await view.work;
       if (view.isBehind && isInUse()) return false;
       const began = performance.now();
-      const isNew = view.node !== desk.node() || view.revision === null;
+      const isNew = view.node !== desk.node() || view.consistency !== desk.consistency() || view.revision === null;
       await (isNew ? restart() : enqueue(readNewer));
       const restMs = isNew ? 0 : Math.min(MAX_REST_MS, (performance.now() - began) * REST_PER_MS);
       await new Promise((resolve) => setTimeout(resolve, restMs));

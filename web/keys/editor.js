@@ -4,7 +4,8 @@
 import { askFirst, tell } from "../shared/dialog.js";
 import { bytes, el, number, saveFile, setText, visible } from "../shared/dom.js";
 import { makeHistory } from "./history.js";
-import { ask, sameCluster, why } from "../shared/http.js";
+import { sameCluster, why } from "../shared/http.js";
+import { hasResult, makeWarning, read } from "../shared/read.js";
 import { fitsInPath, keyPath } from "./requests.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
 import { findSyntaxError } from "./syntax.js";
@@ -26,8 +27,8 @@ export function makeEditor(desk, { open, changed, leave }) {
   let cluster = {};
   /** The text that the page has put into the field. */
   let filled = "";
-  /** The revision of the member at the last request. */
-  let looked = 0;
+  /** The desk's state at the last request. */
+  let looked = "";
   /** Whether the last read found no such key, which may still have a history. */
   let isMissing = false;
   /** The open folder, with which the name of a new key begins. */
@@ -37,6 +38,7 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   const title = el("h2");
   const facts = el("p", { class: "quiet" });
+  const warning = makeWarning();
   const notice = el("p", { class: "notice", role: "status", hidden: true });
   const name = el("input", { type: "text", spellcheck: "false", autocomplete: "off", placeholder: "user/alice" });
   const nameField = el("label", { class: "field" }, "Key", name);
@@ -65,6 +67,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     { onsubmit: (event) => (event.preventDefault(), store(field.value)), oninput: () => setText(saved, "") },
     title,
     facts,
+    warning.element,
     notice,
     nameField,
     field,
@@ -173,8 +176,9 @@ export function makeEditor(desk, { open, changed, leave }) {
   };
 
   /** `request` fetches the open key. */
-  const read = async (request) => {
+  const load = async (request) => {
     const asked = key;
+    looked = desk.state();
     const reply = await request();
     if (key !== asked) return;
     element.inert = false;
@@ -184,16 +188,16 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (reply.ok) take(reply);
     else if (isMissing) tellNotice("This key does not exist. Save a value to create it.");
     else tellNotice(`Cannot read the key: ${why(reply)}`);
-    looked = desk.node().says?.revision ?? 0;
+    warning.show(reply.warning);
     draw();
     fill();
   };
-  const readAgain = () => read(() => desk.request("GET", key));
+  const readAgain = () => load(() => desk.request("GET", key));
   // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
   // write is not known yet.
   const readAfter = (written) => {
-    const query = new URLSearchParams({ consistency: "stale", min_revision: written.json.revision ?? 0 });
-    return read(() => ask(desk.node(), `${keyPath(key)}?${query}`));
+    const parameters = { consistency: desk.consistency(), min_revision: written.json.revision ?? 0 };
+    return load(() => read(desk.node(), keyPath(key), parameters));
   };
 
   const show = async (wanted) => {
@@ -207,6 +211,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     name.value = folder;
     [stored, etag] = [null, null];
     tellNotice("");
+    warning.show("");
     draw();
     fill();
   };
@@ -290,16 +295,15 @@ export function makeEditor(desk, { open, changed, leave }) {
     reveal();
   };
 
-  /** Looks again when the member has applied something since. */
-  const follow = async () => {
-    const node = desk.node();
-    const revision = node.says?.revision ?? 0;
-    if (key === null || !fitsInPath(key) || revision === looked) return;
-    looked = revision;
+  /** Looks again, unless the last read is known to be current. */
+  const refresh = async () => {
+    if (key === null || !fitsInPath(key) || (desk.state() === looked && !warning.isShown())) return;
+    looked = desk.state();
     const asked = key;
     const headers = etag ? { "If-None-Match": etag, ...cluster } : {};
-    const reply = await ask(node, `${keyPath(key)}?consistency=stale`, { headers, quiet: true });
+    const reply = await read(desk.node(), keyPath(key), { consistency: desk.consistency() }, { headers, quiet: true });
     if (key !== asked) return;
+    if (hasResult(reply)) warning.show(reply.warning);
     if (reply.status === 410) return tellNotice("The cluster was replaced.", reload());
     if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());
     // A member that is behind shows an older value.
@@ -326,7 +330,19 @@ export function makeEditor(desk, { open, changed, leave }) {
       button: "Discard",
       danger: true,
     });
-  return { element, show, startNewKey, setFolder, follow, focus, reveal, revealHistory, isEdited, confirmDiscard };
+  return {
+    element,
+    show,
+    startNewKey,
+    setFolder,
+    refresh,
+    mayBeOld: warning.isShown,
+    focus,
+    reveal,
+    revealHistory,
+    isEdited,
+    confirmDiscard,
+  };
 }
 
 /** A write without a definite refusal may still take effect. */

@@ -5,6 +5,7 @@ import { actionButton, perform } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
 import { el, plural, saveFile } from "../shared/dom.js";
 import { ask, nextPage, sameCluster, why } from "../shared/http.js";
+import { atLeast, read } from "../shared/read.js";
 import { importFile } from "./import.js";
 import { folderOf } from "./names.js";
 import { revertAll } from "./revert.js";
@@ -48,11 +49,11 @@ export function makeFolderButtons(desk, prefixOf, then) {
 async function exportAll(prefix, desk) {
   const lines = [];
   const counts = { unnamed: 0, queued: 0, leased: 0 };
-  let [place, headers] = [{ consistency: "linearizable" }, {}];
+  let [place, headers, warning] = [{}, {}, ""];
   while (place) {
-    const query = new URLSearchParams({ prefix, limit: PAGE, ...place });
-    const reply = await ask(desk.node(), `/v1/keys?${query}`, { headers });
+    const reply = await read(desk.node(), "/v1/keys", { prefix, limit: PAGE, ...place }, { headers });
     if (!reply.ok) return tell(`The export failed: ${why(reply)}`, false);
+    warning ||= reply.warning;
     for (const row of rawItems(reply.text, "keys")) {
       const { key, keyEncoding, lease } = JSON.parse(row);
       if (keyEncoding) counts.unnamed++;
@@ -64,7 +65,8 @@ async function exportAll(prefix, desk) {
     }
     const next = nextPage(reply.json);
     // All pages show the same revision.
-    [place, headers] = [next && { ...next, revision: reply.json.revision }, sameCluster(reply)];
+    const { revision } = reply.json;
+    [place, headers] = [next && { ...next, revision, ...atLeast(revision) }, sameCluster(reply)];
   }
   const name = `${folderOf(prefix).split("/").at(-2) ?? "keys"}.jsonl`;
   saveFile(name, new Blob(lines));
@@ -73,8 +75,9 @@ async function exportAll(prefix, desk) {
     counts.unnamed && `${plural(counts.unnamed, "key")} whose name is not text left out`,
     counts.queued && `${plural(counts.queued, "key")} of locks or elections left out`,
     counts.leased && `An import skips the ${plural(counts.leased, "key")} with a lease`,
+    warning,
   ];
-  tell(notes.filter(Boolean).join(". "));
+  tell(notes.filter(Boolean).join(". "), !warning);
 }
 
 /** A key as a line of the file. */
@@ -88,7 +91,8 @@ function lineOf(row, cut) {
 }
 
 async function deleteAll(prefix, desk, then) {
-  const query = new URLSearchParams({ prefix, limit: 1, keys_only: true });
+  // The user decides by this count, so a member's own data must not stand in for it.
+  const query = new URLSearchParams({ prefix, limit: 1, keys_only: true, consistency: "linearizable" });
   const reply = await ask(desk.node(), `/v1/keys?${query}`);
   if (!reply.ok) return tell(`Cannot count the keys: ${why(reply)}`, false);
   const count = plural(reply.json.count, "key");

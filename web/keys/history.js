@@ -2,6 +2,7 @@
 
 import { el, number, setText } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
+import { atLeast } from "../shared/read.js";
 import { keyInPath } from "./requests.js";
 import { mayWrite } from "../shared/rights.js";
 import { difference, rawItems, valueOf } from "./text.js";
@@ -32,7 +33,7 @@ export function makeHistory(desk, putBack) {
     const shown = newest;
     const before = oldest;
     // One more than is shown, to compare the last one with.
-    const query = new URLSearchParams({ limit: AT_ONCE + 1, consistency: "stale", min_revision: newest.revision ?? 0 });
+    const query = new URLSearchParams({ limit: AT_ONCE + 1, ...atLeast(newest.revision ?? 0) });
     if (oldest !== null) query.set("before", oldest);
     const reply = await ask(desk.node(), `/v1/history/${keyInPath(newest.key)}?${query}`);
     // Another key was opened, this one has changed, or another request has brought these versions.

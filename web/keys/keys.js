@@ -2,6 +2,7 @@
 // The URL holds the screen's place (address.js), so reload, Back and Forward restore the folder and the key.
 
 import { el } from "../shared/dom.js";
+import { isLeaderless } from "../shared/read.js";
 import { mayReadAll, readablePrefix } from "../shared/rights.js";
 import { addressOf, readAddress } from "./address.js";
 import { makeBrowser } from "./browse.js";
@@ -10,7 +11,7 @@ import { makeEditor } from "./editor.js";
 import { folderOf } from "./names.js";
 import { makeDesk } from "./requests.js";
 
-/** Lists are read again at most this often, and only when the member has applied something. */
+/** Lists are read again at most this often, and only when the result may differ. */
 const POLL_INTERVAL_MS = 1000;
 
 export function makeKeysScreen(section) {
@@ -82,16 +83,16 @@ export function makeKeysScreen(section) {
     ),
   );
 
-  // Each part follows the store by itself, so that a slow list does not delay the open key. `looked` is the member
-  // and its revision at the last read. A read that resolves to false is repeated.
-  const parts = [browser.refresh, editor.follow, changes.refresh].map((read) => ({ read, looked: "", isBusy: false }));
+  // Each part follows the store by itself, so that a slow list does not delay the open key. `looked` is the desk's
+  // state at the last read. A read that resolves to false is repeated, and so is one that a leader can confirm now.
+  const parts = [browser, editor, changes].map(({ refresh, mayBeOld }) => ({ refresh, mayBeOld, looked: "", isBusy: false }));
   const refreshPart = async (part) => {
-    const node = desk.node();
-    const now = `${node?.name} ${node?.says?.revision}`;
-    if (part.isBusy || section.hidden || document.hidden || !node?.says || now === part.looked) return;
+    const [node, now] = [desk.node(), desk.state()];
+    const isDue = now !== part.looked || (part.mayBeOld() && !isLeaderless(node));
+    if (part.isBusy || section.hidden || document.hidden || !node.says || !isDue) return;
     part.isBusy = true;
     part.looked = now;
-    if ((await part.read().finally(() => (part.isBusy = false))) === false) part.looked = null;
+    if ((await part.refresh().finally(() => (part.isBusy = false))) === false) part.looked = null;
   };
   const refresh = () => parts.forEach(refreshPart);
   setInterval(refresh, POLL_INTERVAL_MS);

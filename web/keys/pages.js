@@ -3,7 +3,8 @@
 // and a folder is skipped as soon as it is known, however much is in it.
 
 import { plural } from "../shared/dom.js";
-import { ask, nextPage, why } from "../shared/http.js";
+import { nextPage, why } from "../shared/http.js";
+import { atLeast, read } from "../shared/read.js";
 
 const PAGE = 100;
 /** Each large folder takes one request, and the size of the last one another. */
@@ -16,43 +17,52 @@ function behindFolder(folder) {
   return `${folder.slice(0, -1)}0`;
 }
 
-export async function fetchKeys(node, prefix, parameters) {
-  const query = new URLSearchParams({ prefix, consistency: "stale", ...parameters });
-  const reply = await ask(node, `/v1/keys?${query}`, { quiet: true });
-  if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
-  if (!reply.ok) throw new Error(why(reply));
-  return reply.json;
+/** Returns a function for the requests of one list. The first one decides how fresh the list is, and its `warning`. */
+export function makeFetcher(node, { prefix, consistency }) {
+  let first = null;
+  return async (parameters) => {
+    const freshness = first ? atLeast(first.json.revision) : { consistency };
+    const reply = await read(node, "/v1/keys", { prefix, ...parameters, ...freshness }, { quiet: true });
+    if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
+    if (!reply.ok) throw new Error(why(reply));
+    first ??= reply;
+    return { ...reply.json, warning: first.warning };
+  };
 }
 
 /**
- * Yields a page as it grows: {rows, summary, revision, isPartial}, and in the end also {next, requests}. A row is a
- * key or {folder, count}. `start` is the `next` of the page before, or null.
+ * Yields a page as it grows: {rows, summary, revision, warning, isPartial}, and in the end also {next, requests}. A row
+ * is a key or {folder, count}. `start` is the `next` of the page before, or null.
  */
-export async function* readPage(node, { prefix, isFlat }, start) {
-  const fetchFrom = (place) => fetchKeys(node, prefix, { limit: PAGE, excerpts: true, ...place });
+export async function* readPage(node, { prefix, isFlat, consistency }, start) {
+  const fetchKeys = makeFetcher(node, { prefix, consistency });
+  const fetchFrom = (place) => fetchKeys({ limit: PAGE, excerpts: true, ...place });
   let batch = await fetchFrom(start);
+  const { warning } = batch;
   // A response counts only the keys from its start on.
-  const { count } = start ? await fetchKeys(node, prefix, { limit: 1, keys_only: true }) : batch;
+  const { count } = start ? await fetchKeys({ limit: 1, keys_only: true }) : batch;
   const nothing = prefix ? "No keys with this prefix." : "No keys yet.";
   const summary = count > 0 ? plural(count, "key") : nothing;
-  if (isFlat) return yield { rows: batch.keys, summary, revision: batch.revision, next: nextPage(batch), requests: 1 };
+  if (isFlat) {
+    return yield { rows: batch.keys, summary, revision: batch.revision, warning, next: nextPage(batch), requests: 1 };
+  }
 
   const rows = [];
   let next;
   let requests = 1;
   do {
-    const read = readFolders(batch, prefix, rows);
-    next = read.next;
-    if (!next || (rows.length >= PAGE && !read.skipped)) break;
+    const found = readFolders(batch, prefix, rows);
+    next = found.next;
+    if (!next || (rows.length >= PAGE && !found.skipped)) break;
 
     batch = await fetchFrom(next);
     requests++;
     // The size of a skipped folder is what the count falls by.
-    if (read.skipped) read.skipped.row.count = read.skipped.left - batch.count;
+    if (found.skipped) found.skipped.row.count = found.skipped.left - batch.count;
     if (batch.count === 0) next = null;
-    yield { rows, summary: "Loading…", revision: batch.revision, isPartial: true };
+    yield { rows, summary: "Loading…", revision: batch.revision, warning, isPartial: true };
   } while (next && rows.length < PAGE && requests < MAX_REQUESTS);
-  yield { rows, summary, revision: batch.revision, next, requests };
+  yield { rows, summary, revision: batch.revision, warning, next, requests };
 }
 
 /** The folder below the prefix that has this key, or null. A key that is not UTF-8 may still be in a folder that is. */

@@ -6,6 +6,7 @@ import { anyMember, isReached, member, members, roleOf } from "../shared/cluster
 import { makeCommand } from "../shared/command.js";
 import { el, millis, reconcile, setText } from "../shared/dom.js";
 import { ask, curlLine, why } from "../shared/http.js";
+import { read } from "../shared/read.js";
 
 const SHOWN_REPLIES = 5;
 const NO_PATH = "a browser cannot put this name into a URL. Use the bellwether command instead.";
@@ -14,9 +15,9 @@ const NO_PATH = "a browser cannot put this name into a URL. Use the bellwether c
 const ORIGIN = { name: location.host, url: location.origin, isDirect: true };
 
 const READS = [
+  ["linearizable", "linearizable: every acknowledged write"],
   ["local", "local: what this member has applied"],
   ["stale", "stale: the same, also after a crash and without a leader"],
-  ["linearizable", "linearizable: every acknowledged write"],
 ];
 const WRITES = [
   ["leader", "leader: on the disk of the leader"],
@@ -41,7 +42,7 @@ export function keyPath(key) {
 
 export function makeDesk() {
   const who = el("select", { onchange: () => (chosen = who.value) });
-  const reads = el("select", { value: "local" }, options(READS));
+  const reads = el("select", { value: "linearizable" }, options(READS));
   const writes = el("select", { value: "quorum" }, options(WRITES));
   const alone = el("input", { type: "checkbox" });
   const guard = el("input", { type: "checkbox", checked: true });
@@ -57,11 +58,13 @@ export function makeDesk() {
 
   const request = async (method, key, { query = {}, headers = {}, body } = {}) => {
     if (!fitsInPath(key)) return { status: 400, ok: false, json: { error: NO_PATH } };
-    const promises = method === "GET" ? { consistency: reads.value } : writeOptions();
-    const path = `${keyPath(key)}?${new URLSearchParams({ ...promises, ...query })}`;
     const asked = node();
-    const reply = await ask(asked, path, { method, headers, body });
-    replies.prepend(makeReply({ asked, path, method, headers, body, reply }));
+    const write = async () => {
+      const path = `${keyPath(key)}?${new URLSearchParams({ ...writeOptions(), ...query })}`;
+      return { ...(await ask(asked, path, { method, headers, body })), path };
+    };
+    const reply = await (method === "GET" ? read(asked, keyPath(key), { consistency: reads.value }) : write());
+    replies.prepend(makeReply({ asked, method, headers, body, reply }));
     if (replies.children.length > SHOWN_REPLIES) replies.lastElementChild.remove();
     return reply;
   };
@@ -70,7 +73,7 @@ export function makeDesk() {
   const showChanges = () => {
     const changed = [
       member(chosen) && chosen,
-      reads.value !== "local" && `${reads.value} reads`,
+      reads.value !== "linearizable" && `${reads.value} reads`,
       writes.value !== "quorum" && `ack=${writes.value}`,
       alone.checked && "no forwarding",
       !guard.checked && "unconditional writes",
@@ -90,6 +93,9 @@ export function makeDesk() {
 
   return {
     node,
+    consistency: () => reads.value,
+    /** A text that changes whenever a read may have another result. */
+    state: () => [node().name, node().says?.revision, node().says?.leaderId, reads.value].join(" "),
     /** Whether the editor's writes are conditional. */
     isGuarded: () => guard.checked,
     writeOptions,
@@ -121,8 +127,8 @@ function options(choices) {
   return choices.map(([value, label]) => el("option", { value }, label));
 }
 
-function makeReply({ asked, path, method, headers, body, reply }) {
-  const { status, ok, json, ms } = reply;
+function makeReply({ asked, method, headers, body, reply }) {
+  const { status, ok, json, ms, path } = reply;
   const isFine = ok || status === 304;
   const facts = [
     isFine &&

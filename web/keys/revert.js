@@ -23,7 +23,8 @@ export async function revertAll(prefix, desk, then) {
  * preview shows the `warning`.
  */
 export async function revertTo(keys, at, desk, then, { headers = {}, warning = "" } = {}) {
-  const found = await ask(desk.node(), `/v1/revision?${new URLSearchParams({ at })}`, { headers });
+  const query = new URLSearchParams({ at, consistency: "linearizable" });
+  const found = await ask(desk.node(), `/v1/revision?${query}`, { headers });
   if (!found.ok) return tell(why(found), false);
   const { revision, earliestRevision, time } = found.json;
   const inexact =

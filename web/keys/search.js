@@ -4,7 +4,7 @@ import { fromBase64 } from "../shared/action.js";
 import { number, plural } from "../shared/dom.js";
 import { nextPage } from "../shared/http.js";
 import { folderOf } from "./names.js";
-import { fetchKeys } from "./pages.js";
+import { makeFetcher } from "./pages.js";
 
 /** The most keys that one request may have. */
 const BATCH = 10_000;
@@ -17,7 +17,8 @@ function foldCase(text) {
 }
 
 /** Yields the matches so far after each request, in the form of readPage(). It stops when its caller does. */
-export async function* searchKeys(node, { prefix, search }) {
+export async function* searchKeys(node, { prefix, search, consistency }) {
+  const fetchKeys = makeFetcher(node, { prefix, consistency });
   const wanted = foldCase(search);
   // A match within the open folder's own name would find every key, but a pasted full name must be found.
   const from = foldCase(folderOf(prefix)).length - wanted.length + 1;
@@ -29,7 +30,7 @@ export async function* searchKeys(node, { prefix, search }) {
   let next = {};
   yield { rows, summary: "Searching…", isPartial: true };
   while (next) {
-    const batch = await fetchKeys(node, prefix, { limit: BATCH, keys_only: true, ...next });
+    const batch = await fetchKeys({ limit: BATCH, keys_only: true, ...next });
     const matches = batch.keys.filter(isMatch);
     const total = plural(searched + batch.count, "key");
     rows.push(...matches.slice(0, MAX_SHOWN - rows.length));
@@ -40,6 +41,6 @@ export async function* searchKeys(node, { prefix, search }) {
     const progress = next ? `${number(searched)} of ${total}…` : `${total}.`;
     const limit = found > rows.length ? ` Showing the first ${MAX_SHOWN}.` : "";
     const summary = `${number(found)} ${found === 1 ? "match" : "matches"} in ${progress}${limit}`;
-    yield { rows, summary, revision: batch.revision, isPartial: next !== null };
+    yield { rows, summary, revision: batch.revision, warning: batch.warning, isPartial: next !== null };
   }
 }

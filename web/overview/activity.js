@@ -4,6 +4,7 @@ import { anyMember, members, reached } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number, setText, visible } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { poll, POLLED } from "../shared/poll.js";
+import { makeWarning, read } from "../shared/read.js";
 import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
 import { showClient, showLock, showRequest } from "./details.js";
 import { makeTable } from "./table.js";
@@ -61,9 +62,10 @@ export function makeActivity() {
     return null;
   });
   pollIfAllowed([locks], mayReadLocks, NEEDS_LOCKS, async () => {
-    const reply = await ask(anyMember(), `/v1/locks?limit=${MAX_LOCKS}`, POLLED);
+    const reply = await read(anyMember(), "/v1/locks", { limit: MAX_LOCKS }, POLLED);
     if (!reply.ok) return reply;
-    locks.show(reply.json.locks.map(lockRow), reply.json.more ? `Only the first ${MAX_LOCKS} locks are shown.` : "");
+    const note = reply.json.more ? `Only the first ${MAX_LOCKS} locks are shown.` : "";
+    locks.show(reply.json.locks.map(lockRow), note, reply.warning);
     return null;
   });
   return el("div", { class: "activity" }, clients.element, slow.element, locks.element);
@@ -98,8 +100,10 @@ function pollIfAllowed(panels, isAllowed, explanation, refresh) {
 function makePanel(title, empty, columns) {
   const table = makeTable(title, columns);
   const note = el("p", { class: "quiet" });
-  const element = el("section", { class: "panel" }, el("h2", {}, title), table.element, note);
-  const fill = (rows, text) => {
+  const warning = makeWarning();
+  const element = el("section", { class: "panel" }, el("h2", {}, title), warning.element, table.element, note);
+  const fill = (rows, text, doubt) => {
+    warning.show(doubt);
     table.show(rows.map(({ cells, open }) => ({ cells: cells.map(visible), open })));
     table.element.hidden = rows.length === 0;
     setText(note, text);
@@ -107,7 +111,7 @@ function makePanel(title, empty, columns) {
   };
   return {
     element,
-    show: (rows, text) => fill(rows, rows.length > 0 ? text : `${empty} ${text}`),
+    show: (rows, text, doubt) => fill(rows, rows.length > 0 ? text : `${empty} ${text}`, doubt),
     explain: (text) => fill([], text),
   };
 }
