@@ -9,6 +9,9 @@ from support import SCREENSHOTS
 from testkit import eventually
 
 OWN_DATA = "This is its own data, which may be old."
+LINEARIZABLE = re.compile("consistency=linearizable")
+# The page gives a request up after 20 s.
+SOONER_THAN_A_TIMEOUT_MS = 15_000
 
 
 def isolate(cluster, name):
@@ -66,9 +69,13 @@ def test_a_node_without_a_leader_shows_its_own_data_and_says_so(page, cluster):
     warning = f"{name} has no leader. {OWN_DATA}"
     expect(warnings(page)).to_have_text([warning] * 3)
 
-    # A new page does not know of the outage at first.
+    # A new page does not know of the outage at first, and must not wait for the answers to its first reads.
+    held = []
+    page.route(LINEARIZABLE, lambda route: held.append(route))
     page.reload()
-    expect(warnings(page)).to_have_text([warning] * 3)
+    expect(warnings(page)).to_have_text([warning] * 3, timeout=SOONER_THAN_A_TIMEOUT_MS)
+    assert held
+    page.unroute(LINEARIZABLE)
     expect(page.get_by_label("Value")).to_have_value('"red"')
     expect(page.locator(".key-name")).to_have_text(["color"])
     expect(page.locator(".changes")).to_contain_text('created: "red"')
@@ -109,17 +116,17 @@ def test_without_a_leader_the_locks_and_an_export_have_the_warning_and_nothing_i
 
         cluster.repair()
         page.get_by_role("link", name="Overview").click()
+        expect(locks).to_be_visible()
         expect(warnings(page)).to_have_count(0)
 
 
 @pytest.mark.expects("status of 504")
 def test_a_read_that_no_quorum_confirms_is_repeated(page, cluster):
     cluster.put("slow/a", 1)
-    unconfirmed = re.compile("consistency=linearizable")
-    page.route(unconfirmed, lambda route: route.fulfill(status=504, json={"error": "Timed out"}))
+    page.route(LINEARIZABLE, lambda route: route.fulfill(status=504, json={"error": "Timed out"}))
     page.goto(f"{cluster.url}/#keys/slow/a")
     expect(warnings(page)).to_have_text([f"node-1 cannot confirm this read. {OWN_DATA}"] * 3)
     expect(page.get_by_label("Value")).to_have_value("1")
 
-    page.unroute(unconfirmed)
+    page.unroute(LINEARIZABLE)
     expect(warnings(page)).to_have_count(0)

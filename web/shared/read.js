@@ -1,11 +1,17 @@
 // Reads keys and locks for the screen. Such a read shows every acknowledged write, or else says that it may not: in an
 // outage, an operator needs the data most.
 
+import { member, on } from "./cluster.js";
 import { el, setText } from "./dom.js";
+import { homeName } from "./feed.js";
 import { ask } from "./http.js";
 
 /** The statuses with which a member says that no quorum has confirmed a read. */
 const UNCONFIRMED = [503, 504];
+
+/** A function for each linearizable read that is on its way. */
+const waiting = new Set();
+on("node", () => waiting.forEach((check) => check()));
 
 /**
  * Resolves to the reply of ask(), with the `path` that has produced it, and a `warning` if the member's own data stands
@@ -20,14 +26,28 @@ export async function read(node, route, parameters, options) {
   if (consistency !== "linearizable") return askFor(consistency);
 
   if (!isLeaderless(node)) {
-    const reply = await askFor(consistency);
-    if (!UNCONFIRMED.includes(reply.status)) return reply;
+    const reply = await unlessLeaderless(node, askFor(consistency));
+    if (reply && !UNCONFIRMED.includes(reply.status)) return reply;
   }
   // Unlike "local", this also works after a restart without a leader.
   const reply = await askFor("stale");
   if (!hasResult(reply)) return reply;
   const cause = isLeaderless(node) ? "has no leader" : "cannot confirm this read";
-  return { ...reply, warning: `${node.name} ${cause}. This is its own data, which may be old.` };
+  return { ...reply, warning: `${memberBehind(node).name} ${cause}. This is its own data, which may be old.` };
+}
+
+/** Resolves to null as soon as the member reports no leader. It would wait for an election before it refuses. */
+function unlessLeaderless(node, request) {
+  return new Promise((resolve, reject) => {
+    const check = () => isLeaderless(node) && resolve(null);
+    waiting.add(check);
+    request.then(resolve, reject).finally(() => waiting.delete(check));
+  });
+}
+
+/** A new page asks its origin, and learns only later which member that is. */
+function memberBehind(node) {
+  return member(node.name) ?? member(homeName()) ?? node;
 }
 
 /** Whether the reply says something about the data, be it that a key is unchanged or missing. */
@@ -37,7 +57,8 @@ export function hasResult({ ok, status }) {
 
 /** False for a member that the page has not heard yet. */
 export function isLeaderless(node) {
-  return Boolean(node.says) && !node.says.leaderId;
+  const { says } = memberBehind(node);
+  return Boolean(says) && !says.leaderId;
 }
 
 /** The parameters of a read that goes on from a known revision. It is at least as new, and needs no quorum. */
@@ -47,7 +68,7 @@ export function atLeast(revision) {
 
 /** The place of a `warning`, beside its data. */
 export function makeWarning() {
-  const element = el("p", { class: "notice stale", role: "status", hidden: true });
+  const element = el("p", { class: "notice", role: "status", hidden: true });
   return {
     element,
     isShown: () => !element.hidden,
