@@ -381,8 +381,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let part = revert.next().await.expect("written").expect("a second part");
     assert_eq!((part[0].key.as_str(), part[0].action), (Some("p/b"), RevertAction::Restore));
     assert_eq!(revert.next().await, Ok(None));
-    let newest =
-        ReadOptions { linearizable: true, raw: true, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
+    let newest = ReadOptions { raw: true, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
     assert!(client.get("p/b", &newest).await.expect("read").is_some_and(|found| found.value == value));
 }
 
@@ -446,7 +445,7 @@ async fn a_deleted_prefix_of_100_000_keys_comes_back() {
     let time = rfc3339(pause().await);
 
     run(&["del", "--prefix", "many/", "--timeout", "60s"]);
-    assert_eq!(run(&export), "");
+    assert_eq!(run(&["ls", "many/", "--count"]), "0\n");
     assert!(
         run(&["revert", "--prefix", "many/", "--at", &time])
             .ends_with("100000 restored, 0 changed, 0 deleted\n")

@@ -158,6 +158,22 @@ async fn a_revert_that_would_compact_its_own_target_is_refused_and_its_advice_wo
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn several_ranges_are_refused_together() {
+    let _alone = exclusive().await;
+    let Some(node) = small_node().await else { return };
+    fill(&node, "app/a/", 0..70_000, "1").await;
+    fill(&node, "app/b/", 0..70_000, "1").await;
+    let first = delete(&node, "app/a/").await;
+    node.put(0, "/key/other", "1").await.expect(200);
+    let list = format!("{first},{}", delete(&node, "app/b/").await);
+
+    let output =
+        bellwether(&["revert", "app/", "--prefix", "--only", &list, "--yes", "--endpoint", &node.url(0)]);
+    assert!(output_text(&output).contains("too large"), "{}", output_text(&output));
+    assert_eq!(count(&node, "app/").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revert_that_compacts_only_older_history_is_not_refused() {
     const KEYS: u64 = 40_000;
     let _alone = exclusive().await;

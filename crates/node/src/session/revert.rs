@@ -158,7 +158,7 @@ impl Session {
             if written >= PART_KEYS && part.writes().next().is_some() && forecast.discards(target, pace).await
             {
                 return Err(Error::Invalid(format!(
-                    "this revert is too large for a node with {} of memory: its writes would get revision {target} compacted before all keys are back. Save them with `bellwether export PREFIX --at {target} --file old.jsonl`, and then run `bellwether import old.jsonl --into PREFIX`",
+                    "this revert is too large for a node with {} of memory: its writes would get revision {target} compacted before all keys are back. Save them with `bellwether export PREFIX --at {target} --file old.jsonl`, and then run `bellwether import old.jsonl --into PREFIX`. Unlike a revert, that overwrites later changes, so first add --dry-run",
                     size(forecast.limit_bytes)
                 )));
             }

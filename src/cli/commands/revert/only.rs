@@ -11,6 +11,9 @@ use crate::cli::Failure;
 use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::output;
 
+/// The most keys that a revert writes in one transaction.
+const PART_KEYS: usize = 1000;
+
 /// Undoes each range by itself, the oldest first. That would be wrong for a key that two of them have changed: undoing
 /// the second would bring back the value of the first. So the preview refuses such a list.
 pub(crate) struct Undo {
@@ -19,15 +22,22 @@ pub(crate) struct Undo {
     ended: usize,
     /// The keys of the ranges so far that were changed again, which a later range may have done. `None` after the preview.
     changed_again: Option<BTreeSet<Key>>,
+    /// The number of keys that the ranges so far have changed.
+    keys: usize,
+    /// For several ranges, the preview of one that covers them all. The node judges each request alone, so only this
+    /// one tells whether it has the memory for their sum.
+    span: Option<(RangeInclusive<u64>, Revert)>,
 }
 
 impl Undo {
     pub(crate) fn new(client: &Client, prefix: &str, revisions: &Revisions) -> Self {
-        let ranges = revisions
-            .ranges()
-            .iter()
-            .map(|range| (range.clone(), client.preview_undo(prefix, range.clone())));
-        Self { ranges: ranges.collect(), ended: 0, changed_again: Some(BTreeSet::new()) }
+        let preview = |range: RangeInclusive<u64>| (range.clone(), client.preview_undo(prefix, range));
+        let span = match revisions.ranges() {
+            [first, .., last] => Some(preview(*first.start()..=*last.end())),
+            _ => None,
+        };
+        let ranges = revisions.ranges().iter().cloned().map(preview).collect();
+        Self { ranges, ended: 0, changed_again: Some(BTreeSet::new()), keys: 0, span }
     }
 }
 
@@ -77,7 +87,12 @@ impl Parts for Undo {
                 let conflicts = part.iter().filter(|it| it.action == RevertAction::Conflict);
                 changed_again.extend(conflicts.map(|it| &it.key).chain(reverted).cloned());
             }
+            self.keys += part.len();
             return Ok(Some(part.into_iter().map(Difference::from).collect()));
+        }
+
+        if let Some((range, span)) = self.span.as_mut().filter(|_| self.keys > PART_KEYS) {
+            span.next().await.map_err(|error| explain(error, range))?;
         }
         Ok(None)
     }
@@ -96,6 +111,6 @@ impl Parts for Undo {
 
     fn confirm(self) -> Self {
         let ranges = self.ranges.into_iter().map(|(range, revert)| (range, revert.confirm()));
-        Self { ranges: ranges.collect(), ended: 0, changed_again: None }
+        Self { ranges: ranges.collect(), ended: 0, changed_again: None, keys: 0, span: None }
     }
 }
