@@ -45,7 +45,7 @@ def test_a_generated_client_works(node: str, tmp_path: Path, monkeypatch: pytest
     found, missing = call("txn", body=models.TxnBody.from_dict({"then": [{"get": "count"}, {"get": "none"}]})).results
     assert found.value == 2
     assert not missing.exists
-    assert call("lease", call("grant_lease", ttl=30_000).lease).ttl == 30
+    assert call("lease", call("grant_lease", ttl="30s").lease).ttl == 30
     assert call("acquire_lock", "job").fencing_token > 0
     assert call("delete_key", "d").success
     assert call("get_key", "d").code == "key-not-found"

@@ -162,11 +162,10 @@ impl ElectionPolicy {
 pub const DEFAULT_LEADER_PRIORITY: u32 = 1;
 
 /// The freshness that a read asks for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// The state that this node has applied: possibly old, but never older than what this node
     /// showed before, even across a restart.
-    #[default]
     Local,
     /// The state that this node has now, even after a restart without a leader.
     Stale,
@@ -180,11 +179,11 @@ pub enum Consistency {
 /// The freshness of an HTTP read that asks for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum DefaultConsistency {
-    /// The node answers from its own data, which may lack the latest writes.
-    #[default]
-    Local,
     /// A read has every write that was acknowledged before it, and fails without a quorum.
+    #[default]
     Linearizable,
+    /// The node answers from its own data, which may lack the latest writes.
+    Local,
 }
 
 impl DefaultConsistency {

@@ -7,8 +7,7 @@ async fn main() -> Result<(), Error> {
     let endpoints = std::env::var("BELLWETHER_ENDPOINT");
     let client = Client::new(endpoints.as_deref().unwrap_or("localhost:4001").split(','))?;
     client.put("color", Value::string("red"), &WriteOptions::default()).await?;
-    let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
-    println!("{:?}", client.get("color", &newest).await?);
+    println!("{:?}", client.get("color", &ReadOptions::default()).await?);
 
     let lock = client.lock("backup", &LockOptions::default()).await?;
     println!("fencing token {}", lock.fencing_token());

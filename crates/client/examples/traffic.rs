@@ -40,7 +40,7 @@ async fn main() -> Result<(), Error> {
 
 async fn call(client: Client, number: u32) {
     let result = if number.is_multiple_of(2) {
-        client.get("color", &ReadOptions { linearizable: true, ..ReadOptions::default() }).await.map(drop)
+        client.get("color", &ReadOptions::default()).await.map(drop)
     } else {
         client.increment(&format!("count/{number}"), 1, &WriteOptions::default()).await.map(drop)
     };
@@ -52,7 +52,7 @@ async fn call(client: Client, number: u32) {
 }
 
 async fn read_locally(client: Client, number: u32) {
-    match client.get("color", &ReadOptions::default()).await {
+    match client.get("color", &ReadOptions { linearizable: false, ..ReadOptions::default() }).await {
         Ok(_) => println!("local-ok {} {number}", unix_seconds()),
         Err(error) => println!("local-failed {} {number} {error}", unix_seconds()),
     }

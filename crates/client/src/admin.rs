@@ -61,8 +61,11 @@ impl Admin<'_> {
     /// Sends the request, and reads those fields of the reply that `T` has.
     pub async fn send<T: DeserializeOwned>(self, client: &Client) -> Result<T, Error> {
         let (method, target) = self.route()?;
-        let target =
-            if matches!(self, Self::Usage { .. }) { client.with_consistency(target) } else { target };
+        let target = if matches!(self, Self::Usage { .. } | Self::Locks { .. }) {
+            client.with_consistency(target)
+        } else {
+            target
+        };
         let body = match self {
             Self::Auth(_, message)
             | Self::Alarm(message)
@@ -96,9 +99,7 @@ impl Admin<'_> {
             Self::Top => (Method::GET, at("/v1/top")),
             Self::Usage { prefix: "" } => (Method::GET, at("/v1/usage")),
             Self::Usage { prefix } => (Method::GET, at("/v1/usage").with("prefix", prefix)),
-            Self::Locks { limit } => {
-                (Method::GET, at("/v1/locks?consistency=linearizable").with("limit", limit))
-            }
+            Self::Locks { limit } => (Method::GET, at("/v1/locks").with("limit", limit)),
             Self::FirstKey { revision } => (
                 Method::GET,
                 at("/v1/keys?limit=1&keys_only=true&consistency=linearizable")

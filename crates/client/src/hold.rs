@@ -136,7 +136,7 @@ impl Held {
 
         // The watch may not have delivered a deletion yet.
         let timeout = lease.keeper.client.inner.transport.overdue_after();
-        let options = ReadOptions { linearizable: true, timeout, ..ReadOptions::default() };
+        let options = ReadOptions { timeout, ..ReadOptions::default() };
         if let Ok(None) = lease.keeper.client.without_queue().get(&key, &options).await {
             lease.keeper.lose("somebody has released it");
         }
@@ -279,10 +279,7 @@ impl Client {
     }
 
     async fn watch_for_deletion(&self, key: &KeyRange) -> Result<(), Error> {
-        let listing = self
-            .without_queue()
-            .list(key, &ReadOptions { linearizable: true, ..ReadOptions::default() })
-            .await?;
+        let listing = self.without_queue().list(key, &ReadOptions::default()).await?;
         if listing.entries.is_empty() {
             return Ok(());
         }

@@ -172,23 +172,28 @@ impl VersionRow<'_> {
 }
 
 impl Client {
-    /// Makes the reads that are not linearizable use the node's own state, even if its default is another one.
+    /// Makes all reads of keys local, also those that take no options.
     #[doc(hidden)]
     pub fn read_locally(&self) {
         self.inner.reads_locally.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn reads_locally(&self) -> bool {
+        self.inner.reads_locally.load(Ordering::Relaxed)
+    }
+
+    /// A read always names its consistency, because a node may have another default.
     fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
-        let target = options.on(target);
-        let (target, queue) = match options.linearizable {
-            true => (target, CallQueue::Ordinary),
-            false => (self.with_consistency(target), CallQueue::LocalReads),
+        let (consistency, queue) = match options.linearizable && !self.reads_locally() {
+            true => ("linearizable", CallQueue::Ordinary),
+            false => ("local", CallQueue::LocalReads),
         };
+        let target = options.on(target.with("consistency", consistency));
         Read { queue: Some(queue), ..Read::new(target, options.timeout) }
     }
 
     pub(crate) fn with_consistency(&self, target: Target) -> Target {
-        target.with_some("consistency", self.inner.reads_locally.load(Ordering::Relaxed).then_some("local"))
+        self.read_of(target, &ReadOptions::default()).target
     }
 
     /// Reads the value of `key`. Returns `None` if the key does not exist.

@@ -63,7 +63,7 @@ impl Client {
     /// its lease, for example in a copy, and that would hold the lock forever.
     pub async fn release_lock(&self, name: &str, fencing_token: u64) -> Result<bool, Error> {
         let range = KeyRange::prefix(Queue::Locks.prefix(name));
-        let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let newest = ReadOptions::default();
         loop {
             let queue = self.pages(&range, &newest).keys_only().read_all().await?.entries;
             let Some(place) = queue.iter().find(|place| place.create_revision == fencing_token) else {

@@ -115,8 +115,8 @@ impl WriteOptions {
 
 #[derive(Clone, Debug)]
 pub struct ReadOptions {
-    /// The reply must be at least as new as every write that was acknowledged before the read began.
-    /// Otherwise the node decides. By default, it answers from its own data, which may be old.
+    /// The reply has every write that was acknowledged before the read began, which needs a quorum. This is the
+    /// default. With `false`, the node answers from its own data, which may be old.
     pub linearizable: bool,
     /// Waits until the node has applied this revision. With it, a client reads its own writes from any node.
     pub min_revision: Option<u64>,
@@ -130,13 +130,12 @@ pub struct ReadOptions {
 
 impl Default for ReadOptions {
     fn default() -> Self {
-        Self { linearizable: false, min_revision: None, revision: None, raw: false, timeout: DEFAULT_TIMEOUT }
+        Self { linearizable: true, min_revision: None, revision: None, raw: false, timeout: DEFAULT_TIMEOUT }
     }
 }
 
 impl ReadOptions {
     pub(crate) fn on(&self, target: Target) -> Target {
-        let target = if self.linearizable { target.with("consistency", "linearizable") } else { target };
         target.with_some("min_revision", self.min_revision).with_some("revision", self.revision)
     }
 }
@@ -155,8 +154,8 @@ mod tests {
         };
         assert_eq!(write.on(Target::new("/")).as_str(), "/?ack=all&ttl=1500ms");
         assert_eq!(write.header(), Some(("if-match", "\"7\"".to_owned())));
-        let read = ReadOptions { linearizable: true, min_revision: Some(3), ..Default::default() };
-        assert_eq!(read.on(Target::new("/")).as_str(), "/?consistency=linearizable&min_revision=3");
+        let read = ReadOptions { min_revision: Some(3), ..Default::default() };
+        assert_eq!(read.on(Target::new("/")).as_str(), "/?min_revision=3");
     }
 
     #[test]

@@ -128,8 +128,11 @@ impl RevisionSummary {
         limit: usize,
     ) -> Result<(Vec<Self>, u64), Error> {
         let (first, last) = revisions.into_inner();
-        let target =
-            history_of(prefix)?.with("group", true).with("excerpts", true).with("limit", limit.min(1000));
+        let target = client
+            .with_consistency(history_of(prefix)?)
+            .with("group", true)
+            .with("excerpts", true)
+            .with("limit", limit.min(1000));
         let target = target.with("since", first.saturating_sub(1)).with("min_revision", last);
         let mut cursor = Some((last + 1).to_string());
         let mut cluster = Cluster::default();

@@ -218,7 +218,7 @@ impl Waiter<'_> {
 
     /// Reads the queue, and waits until it may have moved. This adds no data, so it works on a full store, too.
     async fn look(&mut self) -> Result<Step, Error> {
-        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let options = ReadOptions::default();
         let queue = self
             .client
             .without_queue()
@@ -259,11 +259,14 @@ impl Waiter<'_> {
     /// Returns when the key `before` has changed, or this waiter's own is gone.
     async fn until_moved(&self, before: &Key, mut since: u64) -> Result<(), Error> {
         let range = before.as_str().map_or_else(|| KeyRange::prefix(&self.prefix), KeyRange::key);
-        let options = ReadOptions { linearizable: true, timeout: POLL_TIMEOUT, ..ReadOptions::default() };
+        let options = ReadOptions { timeout: POLL_TIMEOUT, ..ReadOptions::default() };
         let mut cluster = Cluster::default();
         loop {
             let read = Read {
-                target: options.on(Target::new("/v1/changes")).with_range(&range).with("since", since),
+                target: options
+                    .on(Target::new("/v1/changes").with("consistency", "linearizable"))
+                    .with_range(&range)
+                    .with("since", since),
                 headers: cluster.headers(),
                 timeout: POLL_TIMEOUT,
                 wait_until: Some(Instant::now() + POLL_WAIT),

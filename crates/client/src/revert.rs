@@ -106,7 +106,9 @@ impl Client {
     /// Finds the revision that the store had at a time, such as `10 minutes ago` or `2026-01-31T12:00:00Z`.
     /// A time before the oldest history is [`Error::Compacted`].
     pub async fn revision_at(&self, at: &str, timeout: Duration) -> Result<Moment, Error> {
-        let read = Read::new(Target::new("/v1/revision").with("at", at), timeout);
+        let target = Target::new("/v1/revision").with("at", at);
+        let read =
+            Read::new(target.with_some("consistency", self.reads_locally().then_some("local")), timeout);
         parse(&found(self.read(read).await?)?)
     }
 

@@ -151,7 +151,7 @@ impl Feed {
     }
 
     async fn load(&mut self) -> Result<Snapshot, Error> {
-        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let options = ReadOptions::default();
         let listing = self.client.without_queue().list(&self.range, &options).await?;
         let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
         watch.set_reconnect_timeout(STALE_AFTER);

@@ -149,7 +149,7 @@ impl Client {
             }
         };
         let first = KeyRange::key(if first.is_empty() { "\0" } else { first });
-        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let options = ReadOptions::default();
         let page = self.without_queue().pages(&first, &options).keys_only().next().await?;
         Ok(page.map_or(0, |page| page.revision))
     }

@@ -35,11 +35,12 @@ const PACKAGED_PREFIX: &str = "BELLWETHER_DEFAULT_";
 /// and address.
 const UNPREFIXED: [&str; 6] = ["NODE_ID", "PORT", "PEERS", "DATA_DIR", "LISTEN", "ADVERTISE_URL"];
 /// Variables that other commands read, or set for the commands that they run.
-const CLIENT_VARIABLES: [&str; 16] = [
+const CLIENT_VARIABLES: [&str; 17] = [
     "BELLWETHER_ENDPOINT",
     "BELLWETHER_ENDPOINTS",
     "BELLWETHER_UP_DIR",
     "BELLWETHER_CONTEXT",
+    "BELLWETHER_PARENT",
     "BELLWETHER_USER",
     "BELLWETHER_PASSWORD_FILE",
     "BELLWETHER_CACERT",

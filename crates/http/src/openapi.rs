@@ -81,9 +81,7 @@ fn parameters(spec: &RouteSpec, schema: &Schema) -> Vec<Value> {
         json!({"name": name, "in": "path", "required": true, "schema": schema})
     });
     let in_query = spec.query.iter().map(|Param { name, takes: param_type, about }| {
-        let is_time =
-            matches!(param_type, ParamType::Time(..) | ParamType::TimeToLive | ParamType::TimeToLiveOrKeep);
-        let about = if is_time {
+        let about = if matches!(param_type, ParamType::Time(..)) {
             format!("{about} (milliseconds)")
         } else if *name == FORWARD.name && spec.route.contract().supports.forwarding != Forwarding::OnRequest
         {
@@ -124,6 +122,9 @@ fn headers(spec: &RouteSpec, schema: &Schema) -> Vec<(&'static str, &'static str
     schema.headers.iter().copied().chain(supported).collect()
 }
 
+/// The usual spellings of a duration, such as `30s` or `1h30m`.
+const DURATION: &str = "([0-9]+(ms|s|m|h|d))+";
+
 /// The schema of a parameter. Times may also have a unit, as in `2s`.
 fn param_schema(param_type: ParamType) -> Value {
     let (least, most) = param_type.bounds();
@@ -132,8 +133,13 @@ fn param_schema(param_type: ParamType) -> Value {
         ParamType::Text => json!({"type": "string"}),
         ParamType::Flag => json!({"type": "boolean"}),
         ParamType::Integer => json!({"type": "integer", "minimum": i64::MIN, "maximum": i64::MAX}),
-        ParamType::Number(..) | ParamType::Time(..) | ParamType::TimeToLive => number,
-        ParamType::TimeToLiveOrKeep => json!({"anyOf": [number, {"const": "keep"}]}),
+        ParamType::Number(..) | ParamType::Time(..) => number,
+        ParamType::TimeToLive => {
+            json!({"type": "string", "pattern": format!("^({DURATION})$"), "examples": ["30s"]})
+        }
+        ParamType::TimeToLiveOrKeep => {
+            json!({"type": "string", "pattern": format!("^({DURATION}|keep)$"), "examples": ["30s"]})
+        }
         ParamType::Lease => lease(),
         ParamType::OneOf(values) => json!({"type": "string", "enum": values}),
     }

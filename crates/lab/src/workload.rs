@@ -226,7 +226,7 @@ impl WorkloadState {
         let op = recorder.begin(client, key, action);
         let outcome = match action {
             Action::Get => {
-                let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+                let options = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
                 match self.client.get(key, &options).await {
                     Ok(None) => Outcome::Read(None),
                     Ok(Some(entry)) => match &entry.value {

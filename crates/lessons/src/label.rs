@@ -112,6 +112,9 @@ impl Request {
         let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
 
         match (self.method.as_str(), route.strip_prefix("/key/")) {
+            ("GET", Some(key)) if parameter("consistency") == Some("local") => {
+                format!("read {key} locally at {node}")
+            }
             ("GET", Some(key)) => format!("read {key} at {node}"),
             ("DELETE", Some(key)) => format!("delete {key}"),
             (_, Some(key)) => {

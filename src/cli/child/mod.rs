@@ -14,6 +14,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
@@ -37,6 +38,14 @@ const GRACE: Duration = Duration::from_secs(5);
 const MIN_GRACE: Duration = Duration::from_millis(200);
 /// How often to check whether all processes of a stopped command have exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+static CLUSTER: OnceLock<Vec<(&str, Option<OsString>)>> = OnceLock::new();
+
+/// Sets the variables that lead every job to the cluster of this process.
+pub(crate) fn inherit(variables: Vec<(&'static str, Option<OsString>)>) {
+    // A command that connects twice does so to the same cluster.
+    let _ = CLUSTER.set(variables);
+}
 
 /// A command with its arguments, environment and input.
 pub(crate) struct Job<'a> {
@@ -153,7 +162,7 @@ impl RunningJob {
         let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
         let mut command = Command::new(program);
         command.args(args).process_group(0);
-        for (name, value) in job.env {
+        for (name, value) in CLUSTER.get().into_iter().flatten().chain(&job.env) {
             match value {
                 Some(value) => command.env(name, value),
                 None => command.env_remove(name),

@@ -129,8 +129,7 @@ struct TargetArgs {
 
 impl TargetArgs {
     fn access(&self) -> Result<Access, Failure> {
-        let named = self.etcd.clone().or_else(|| self.endpoints.named());
-        self.endpoints.identity.access(named.as_deref(), DEFAULT_ENDPOINTS)
+        self.endpoints.access_at(self.etcd.as_deref(), DEFAULT_ENDPOINTS)
     }
 }
 

@@ -104,8 +104,7 @@ impl Del {
     }
 
     async fn preview(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
-        let options =
-            ReadOptions { linearizable: true, timeout: self.write.timeout, ..ReadOptions::default() };
+        let options = ReadOptions { timeout: self.write.timeout, ..ReadOptions::default() };
         let mut preview = Preview::new(self.write.format.format());
         preview.add_deletions(client.pages(range, &options).with_rows(ranges::PAGE_ROWS)).await?;
         if preview.count() == 0 && !self.prefix {
@@ -120,7 +119,7 @@ impl Del {
 
     /// Shows the number of keys, and fails unless the user agrees.
     async fn confirm(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
-        let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let options = ReadOptions::default();
         let keys = ranges::count(client, range, &options).await?;
         let history = if self.compact { ", and the history of all keys" } else { "" };
         if keys == 0 || input::confirm(&format!("Delete {}{history}?", output::keys(keys))).await? {

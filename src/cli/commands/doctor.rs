@@ -6,7 +6,7 @@ mod survey;
 use bellwether_doctor::{Report, Severity, diagnose};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
-use crate::cli::ui::findings::{flags, paragraph};
+use crate::cli::ui::findings::paragraph;
 use crate::cli::ui::output::{self, Format, FormatArgs, cell};
 use crate::cli::{Exit, Failure};
 
@@ -33,7 +33,7 @@ impl Doctor {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
         let survey = endpoints::run(Call::Read, survey::collect(&client, self.endpoints.are_named()?))?;
-        let report = diagnose(&survey, &flags(&self.endpoints));
+        let report = diagnose(&survey, &self.endpoints.flags());
         match self.format.format() {
             Format::Json => output::json(&report)?,
             Format::Jsonl => report.findings.iter().try_for_each(output::json)?,

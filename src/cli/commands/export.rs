@@ -11,7 +11,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use indicatif::ProgressBar;
 
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints, LocalArgs};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::connect::ranges::is_queue_entry;
@@ -79,6 +79,9 @@ pub(crate) struct Export {
     from: FromArgs,
 
     #[command(flatten)]
+    local: LocalArgs,
+
+    #[command(flatten)]
     endpoints: Endpoints,
 }
 
@@ -103,13 +106,9 @@ impl Export {
             }
             output::note("note: an export cannot write TOML, so the file gets JSON");
         }
-        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
-        let selection = Selection {
-            wanted: KeyFilter::prefix(&self.prefix),
-            at: self.at,
-            options,
-            local: Default::default(),
-        };
+        let options = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
+        let selection =
+            Selection { wanted: KeyFilter::prefix(&self.prefix), at: self.at, options, local: self.local };
         let mut source = Source::open(&self.from, &self.endpoints, &selection)?;
         endpoints::run(Call::Read, async {
             self.export(source.pages(&selection, |pages| pages.with_rows(PAGE_ROWS)).await?).await

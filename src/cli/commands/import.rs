@@ -22,8 +22,7 @@ use self::source::{Names, Source};
 use self::undo::UndoRecord;
 use self::writes::{Change, Tally, Writes};
 use crate::cli::child::Signals;
-use crate::cli::connect::context::Context;
-use crate::cli::connect::endpoints::{self, Access, Call, Endpoints, Identity};
+use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::ranges::{PAGE_ROWS, check_scope, is_queue_entry};
 use crate::cli::ui::output::{self, FormatArgs, shell};
 use crate::cli::ui::preview::Preview;
@@ -186,7 +185,7 @@ impl Import {
 
     async fn copy(&self, etcd: &str) -> Result<(), Failure> {
         let prefix = self.copied_prefix();
-        let (from, to) = (self.source(etcd)?, self.endpoints.access()?);
+        let (from, to) = (self.endpoints.access_to_other(etcd)?, self.endpoints.access()?);
         let signals = &mut Signals::ending()?;
         let mirror =
             endpoints::until_signal_with(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
@@ -196,14 +195,6 @@ impl Import {
                 .await;
         }
         mirror.run(signals, self.until_caught_up, self.output).await
-    }
-
-    /// `etcd` is the name of a context, or a list of nodes.
-    fn source(&self, etcd: &str) -> Result<Access, Failure> {
-        if Context::names().iter().any(|name| name == etcd) {
-            return Identity { context: Some(etcd.to_owned()), ..Identity::default() }.access(None, "");
-        }
-        Identity { context: None, ..self.endpoints.identity.clone() }.access(Some(etcd), "")
     }
 
     fn prefix(&self) -> &str {
@@ -296,7 +287,7 @@ impl Import {
 
     async fn delete_others(&self, writes: &Writes<'_>, names: &Names) -> Result<Tally, Failure> {
         let range = KeyRange::prefix(self.prefix());
-        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let options = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
         let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
         let mut tally = Tally::default();
         let mut spared = 0;

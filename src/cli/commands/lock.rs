@@ -46,6 +46,10 @@ pub(crate) struct Lock {
     #[arg(long, conflicts_with_all = ["name", "command", "timeout", "ttl", "wait_for_cluster"])]
     list: bool,
 
+    /// With --list: read a node's own data, which needs no quorum, but may name earlier holders
+    #[arg(long, conflicts_with = "name")]
+    local: bool,
+
     /// Show who holds the lock, without taking it
     #[arg(long, conflicts_with_all = ["list", "release", "command"])]
     show: bool,
@@ -79,6 +83,9 @@ pub(crate) struct Lock {
 impl Lock {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let client = self.endpoints.client()?;
+        if self.local {
+            client.read_locally();
+        }
         let Some(name) = &self.name else { return list(&client, self.format.format()) };
         if self.release {
             return endpoints::run(Call::Write, release(&client, name, self.token, self.format));

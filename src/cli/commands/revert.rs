@@ -122,7 +122,7 @@ impl EarlierState {
 
 /// The options with which the stored bytes come back unchanged.
 fn newest() -> ReadOptions {
-    ReadOptions { linearizable: true, raw: true, ..ReadOptions::default() }
+    ReadOptions { raw: true, ..ReadOptions::default() }
 }
 
 impl Revert {

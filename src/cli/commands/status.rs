@@ -18,7 +18,7 @@ use bellwether_doctor::{Cause, Survey, diagnose};
 
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::every_member;
-use crate::cli::ui::findings::{flags, paragraph};
+use crate::cli::ui::findings::paragraph;
 use crate::cli::ui::log_format;
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::{Exit, Failure};
@@ -108,7 +108,7 @@ impl Status {
             }
         }
         if let Some(health) = health.filter(|health| health.verdict != "healthy" && has_notes) {
-            health.print(&flags(&self.endpoints));
+            health.print(&self.endpoints.flags());
         }
         // A node that is behind may not know the newest format yet.
         let format = rows.iter().filter_map(|row| row.status.log_format).max_by_key(|format| format.in_use);

@@ -19,7 +19,7 @@ use self::changes::next_change;
 use self::pending::PendingMarker;
 use self::render::{Keys, RenderError, Renderer};
 use crate::cli::child::{self, Job, Signals};
-use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, StartArgs};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
@@ -80,6 +80,9 @@ pub(crate) struct Template {
     #[command(flatten)]
     start: StartArgs,
 
+    #[command(flatten)]
+    local: LocalArgs,
+
     /// The command to run after the output has changed, with its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -96,7 +99,7 @@ impl Template {
         if self.check.as_ref().is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
             return Err(Failure::usage("--check is empty, so it would accept every version"));
         }
-        let client = self.endpoints.client()?;
+        let client = self.local.client(&self.endpoints)?;
         let source = render::read(&self.template).map_err(cannot("read", &self.template))?;
         let renderer = Renderer { file: self.template.clone(), source };
         endpoints::block_on(async {

@@ -12,7 +12,7 @@ use bellwether_client::{Change, Client, Error, KeyRange, ReadOptions};
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::best_effort;
-use crate::cli::connect::endpoints::{self, Endpoints};
+use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::ui::{complete, pointers};
@@ -59,6 +59,9 @@ pub(crate) struct Watch {
     #[command(flatten)]
     start: StartArgs,
 
+    #[command(flatten)]
+    local: LocalArgs,
+
     /// The command for each change, with its arguments
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -72,7 +75,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let client = self.endpoints.client()?;
+        let client = self.local.client(&self.endpoints)?;
         endpoints::block_on(async {
             let (mut signals, mut resume) = (Signals::listen()?, None);
             let end = self.follow(&client, &mut signals, &mut resume).await;
@@ -98,7 +101,7 @@ impl Watch {
 
         let (mut after, mut pending) = (self.from.map(|from| from - 1), Vec::new());
         if self.initial && self.from.is_none() {
-            let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+            let options = ReadOptions::default();
             let mut pages = client.pages(&range, &options);
             while let Some(page) =
                 signals.unless_terminated(self.start.begin(async || pages.next().await)).await??

@@ -40,7 +40,6 @@ impl AtArgs {
     pub(crate) async fn apply(self, client: &Client, options: ReadOptions) -> Result<ReadOptions, Failure> {
         match self.at {
             None => Ok(options),
-            // As with --revision, this needs no quorum.
             Some(At::Revision(revision)) => Ok(ReadOptions { revision: Some(revision), ..options }),
             Some(at) => {
                 let revision = Some(find(client, at, options.timeout).await?);

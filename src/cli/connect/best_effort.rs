@@ -27,12 +27,16 @@ pub(crate) async fn key_at(client: &Client, key: &str, revision: u64) -> Option<
 }
 
 fn at(revision: u64) -> ReadOptions {
-    ReadOptions { revision: Some(revision), min_revision: Some(revision), ..ReadOptions::default() }
+    ReadOptions { revision: Some(revision), min_revision: Some(revision), ..local() }
+}
+
+fn local() -> ReadOptions {
+    ReadOptions { linearizable: false, ..ReadOptions::default() }
 }
 
 /// The number of keys with this prefix.
 pub(crate) async fn count(client: &Client, prefix: &str) -> Option<u64> {
-    read(ranges::count(client, &KeyRange::prefix(prefix), &ReadOptions::default())).await
+    read(ranges::count(client, &KeyRange::prefix(prefix), &local())).await
 }
 
 /// Whether the write at this revision has replaced a value with a time to live.

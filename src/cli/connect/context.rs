@@ -39,32 +39,41 @@ struct Contexts {
 }
 
 impl Context {
-    /// Finds the context with this name. Without a name, finds the default context of the nearest file, if
-    /// there is one.
-    pub(crate) fn find(name: Option<&str>) -> Result<Option<Self>, Failure> {
+    /// Finds the context with this name, in the nearest file that has one.
+    pub(super) fn find(name: &str) -> Result<Self, Failure> {
         let mut known = Vec::new();
         for file in files() {
             let contexts = Contexts::read(&file)?;
-            let meant = name.or(contexts.context.as_deref());
-            if let Some(context) = meant.and_then(|name| contexts.known.get(name)) {
-                return Ok(Some(context.clone().beside(&file)));
-            }
-            if let (None, Some(missing)) = (name, meant) {
-                return Err(Failure::usage(format!(
-                    "{}: the context [{missing}] is missing",
-                    file.display()
-                )));
+            if let Some(context) = contexts.known.get(name) {
+                return Ok(context.clone().beside(&file));
             }
             known.extend(contexts.known.into_keys());
         }
-        match name {
-            None => Ok(None),
-            Some(name) if known.is_empty() => {
-                Err(Failure::usage(format!("unknown context {name}: no {FILE} defines it")))
+        Err(match known.is_empty() {
+            true => Failure::usage(format!("unknown context {name}: no {FILE} defines it")),
+            false => Failure::usage(format!("unknown context {name}"))
+                .hint(format!("the known contexts are {}", known.join(", "))),
+        })
+    }
+
+    /// Finds the default context of the nearest file. While `up` runs in this directory, only a context for its nodes
+    /// counts, because somebody who tries things out there must not reach production.
+    pub(super) fn find_default() -> Result<Option<Self>, Failure> {
+        let running = nodes_of_up().filter(|_| control::is_running(Path::new(control::DEFAULT_DIR)));
+        for file in files() {
+            let mut contexts = Contexts::read(&file)?;
+            let Some(name) = contexts.context else { continue };
+            let missing = || Failure::usage(format!("{}: the context [{name}] is missing", file.display()));
+            let context = contexts.known.remove(&name).ok_or_else(missing)?;
+            if running.as_ref().zip(context.nodes()).is_none_or(|((_, up), its)| share_a_node(up, &its)) {
+                return Ok(Some(context.beside(&file)));
             }
-            Some(name) => Err(Failure::usage(format!("unknown context {name}"))
-                .hint(format!("the known contexts are {}", known.join(", ")))),
         }
+        Ok(None)
+    }
+
+    pub(super) fn nodes(&self) -> Option<String> {
+        (!self.endpoints.is_empty()).then(|| self.endpoints.join(","))
     }
 
     /// The names of all contexts in the files that can be read.
@@ -109,8 +118,25 @@ fn files() -> impl Iterator<Item = PathBuf> {
     places.map(|place| place.join(FILE)).filter(|file| file.is_file())
 }
 
+/// Whether two lists of endpoints name the same cluster, as far as their text shows.
+pub(super) fn share_a_node(one: &str, other: &str) -> bool {
+    let addresses = |list: &str| -> Vec<String> {
+        let address = |url: &str| url.rsplit("://").next().unwrap_or(url).to_ascii_lowercase();
+        let urls = parse_endpoints([list], false).unwrap_or_default();
+        urls.iter().map(|url| address(&url.replace("//localhost:", "//127.0.0.1:"))).collect()
+    };
+    let others = addresses(other);
+    addresses(one).iter().any(|address| others.contains(address))
+}
+
 /// The nodes of the `bellwether up` of this directory, if they are not on the default ports.
-pub(crate) fn local_cluster_endpoints() -> Option<String> {
+pub(super) fn local_cluster_endpoints() -> Option<String> {
+    // Saved logins belong to a list of nodes, so the list for the default port stays the same.
+    nodes_of_up().filter(|(port, _)| *port != DEFAULT_PORT).map(|(_, nodes)| nodes)
+}
+
+/// The first port and the nodes of the `bellwether up` that has run in this directory.
+fn nodes_of_up() -> Option<(u16, String)> {
     /// A part of the file in which `up` remembers its cluster.
     #[derive(Deserialize)]
     struct Ports {
@@ -124,13 +150,9 @@ pub(crate) fn local_cluster_endpoints() -> Option<String> {
 
     let text = fs::read(Path::new(control::DEFAULT_DIR).join("cluster.json")).ok()?;
     let Ports { port, nodes, added, removed } = serde_json::from_slice(&text).ok()?;
-    // Saved logins belong to a list of nodes, so the list for the default port stays the same.
-    if port == DEFAULT_PORT {
-        return None;
-    }
     let numbers = (1..=nodes.saturating_add(added)).filter(|number| !removed.contains(number));
     let urls = numbers.map(|number| format!("http://127.0.0.1:{}", port.saturating_add(number - 1)));
-    Some(urls.collect::<Vec<_>>().join(","))
+    Some((port, urls.collect::<Vec<_>>().join(",")))
 }
 
 fn own_dir() -> Option<PathBuf> {

@@ -1,265 +1,36 @@
-//! The parts that all client commands share: the nodes of the cluster, the user, the time to wait, and a call
-//! that a signal can interrupt.
+//! The parts that all client commands share: the flags of reads and writes, the time to wait, and a call that a signal
+//! can interrupt.
 
 use std::future::Future;
-use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bellwether_base::duration;
-use bellwether_client::internal::{Admin, parse_endpoints};
-use bellwether_client::{Ack as ClientAck, Client, Condition, Error, Login, ReadOptions, Tls, WriteOptions};
+use bellwether_client::{Ack as ClientAck, Client, Condition, Error, ReadOptions, WriteOptions};
 use rustix::process::Signal;
-use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
-use tokio_rustls::rustls::ClientConfig;
 
 use crate::cli::child::Signals;
 use crate::cli::connect::at::AtArgs;
-use crate::cli::connect::context::{Context, Logins, local_cluster_endpoints};
 use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::source::Selection;
-use crate::cli::ui::help::CONNECTION;
+use crate::cli::ui::failure;
 use crate::cli::ui::output::FormatArgs;
-use crate::cli::ui::{complete, findings, input, suggestions};
 use crate::cli::{Exit, Failure};
 use bellwether_backup::KeyFilter;
 use bellwether_base::types::Ack;
 
+pub(crate) use super::access::Access;
+pub(crate) use super::cluster::Endpoints;
+
 /// The name of the user and of the role that may do everything.
 pub(crate) const ROOT: &str = "root";
-/// The ports of `bellwether up` and of the course chapter's cluster, then the port of a single node.
-const DEFAULT_ENDPOINTS: &str =
-    "http://127.0.0.1:4001,http://127.0.0.1:4002,http://127.0.0.1:4003,http://127.0.0.1:4000";
-
-/// In the container of a node, one of the usual ports may serve only health checks and metrics.
-fn default_endpoints() -> String {
-    let probes = std::env::var("BELLWETHER_LISTEN_METRICS_URLS").unwrap_or_default();
-    let port = |url: &str| url.trim().trim_end_matches('/').rsplit(':').next().map(str::to_owned);
-    let serves_clients = |url: &&str| probes.split(',').all(|probe| port(probe) != port(url));
-    DEFAULT_ENDPOINTS.split(',').filter(serves_clients).collect::<Vec<_>>().join(",")
-}
-
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Endpoints {
-    /// One or more nodes, comma separated, such as node-1:4000 or https://node-1:4000 [default: from the
-    /// context, or the nodes of `bellwether up`]
-    #[arg(long, alias = "endpoints", env = "BELLWETHER_ENDPOINT", value_name = "URLS", global = true, help_heading = CONNECTION)]
-    pub endpoint: Option<String>,
-
-    #[command(flatten)]
-    pub identity: Identity,
-}
-
-/// The identity of the client, and the certificates that it accepts.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Identity {
-    /// The name of a cluster in bellwether.toml
-    #[arg(long, env = "BELLWETHER_CONTEXT", value_name = "NAME", global = true, help_heading = CONNECTION, add = complete::contexts())]
-    pub context: Option<String>,
-
-    /// Log in as this user. Asks for the password unless --password-file is set. NAME:PASSWORD works, too, but
-    /// other users of this machine can see it
-    #[arg(long = "user", env = "BELLWETHER_USER", hide_env_values = true, value_name = "NAME", global = true, help_heading = CONNECTION)]
-    pub login: Option<String>,
-
-    /// Read the password from this file; `-` is standard input
-    #[arg(long, env = "BELLWETHER_PASSWORD_FILE", value_name = "FILE", global = true, help_heading = CONNECTION)]
-    pub password_file: Option<PathBuf>,
-
-    /// The CA certificates to trust, in PEM, or the directory of a Kubernetes TLS Secret [default: those of the system]
-    #[arg(long, env = "BELLWETHER_CACERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
-    pub cacert: Option<PathBuf>,
-
-    /// Your client certificate, in PEM
-    #[arg(long, env = "BELLWETHER_CERT", value_name = "FILE", global = true, help_heading = CONNECTION)]
-    pub cert: Option<PathBuf>,
-
-    /// The private key of your client certificate, in PEM
-    #[arg(long = "key", env = "BELLWETHER_KEY", value_name = "FILE", global = true, help_heading = CONNECTION)]
-    pub cert_key: Option<PathBuf>,
-
-    /// Do not verify the nodes' certificates. Only for tests
-    #[arg(long, global = true, help_heading = CONNECTION)]
-    pub insecure_skip_tls_verify: bool,
-}
-
-/// Everything that is needed to connect to a cluster.
-pub(crate) struct Access {
-    /// Complete URLs, with scheme and port.
-    pub urls: Vec<String>,
-    /// The user's name and password.
-    pub password: Option<(String, String)>,
-    /// The file that the password came from, if it can be read again.
-    pub password_file: Option<PathBuf>,
-    /// The token of an earlier login.
-    pub token: Option<String>,
-    pub tls: Tls,
-}
-
-impl Access {
-    pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let token = || self.token.clone().map(Login::Token);
-        let password = self.password.clone().map(|(name, password)| Login::Password { name, password });
-        let client = Client::with(&self.urls, password.or_else(token).as_ref(), &self.tls)?;
-        self.password_file.iter().for_each(|file| client.follow_password_file(file.clone()));
-        let urls = self.urls.clone();
-        // If the new token cannot be saved, the old one is valid as long as it would have been.
-        client.on_token_renewal(move |old, new| drop(Logins::renew(&urls, old, new)));
-        Ok(client)
-    }
-
-    /// Exchanges the password for a token. Returns the user's name and the token.
-    pub(crate) async fn log_in(&self) -> Result<Option<(String, String)>, Failure> {
-        let Some((user, password)) = &self.password else { return Ok(None) };
-        let nobody = Client::with(&self.urls, None, &self.tls)?;
-        let body = json!({"name": user, "password": password});
-        let response: Value = Admin::Auth("authenticate", &body).send(&nobody).await?;
-        let token =
-            response["token"].as_str().ok_or_else(|| Failure::error("the reply contains no token"))?;
-        Ok(Some((user.clone(), token.to_owned())))
-    }
-
-    /// The TLS configuration for a connection that does not use our client, if a node needs one.
-    pub(crate) fn tls_config(&self) -> Result<Option<Arc<ClientConfig>>, Failure> {
-        let uses_tls = self.urls.iter().any(|url| url.starts_with("https://"));
-        Ok(uses_tls.then(|| self.tls.config()).transpose()?.map(Arc::new))
-    }
-}
-
-impl Endpoints {
-    pub(crate) fn client(&self) -> Result<Client, Failure> {
-        self.access()?.client()
-    }
-
-    pub(crate) fn access(&self) -> Result<Access, Failure> {
-        suggestions::set_connection_flags(&findings::flags(self));
-        self.identity.access(self.named().as_deref(), &default_endpoints())
-    }
-
-    /// The value of `--endpoint`. Like the flag, its variable also has etcdctl's spelling.
-    pub(crate) fn named(&self) -> Option<String> {
-        let plural = || std::env::var("BELLWETHER_ENDPOINTS").ok().filter(|urls| !urls.is_empty());
-        self.endpoint.clone().or_else(|| plural().filter(|_| self.identity.context.is_none()))
-    }
-
-    /// Whether the user has named the nodes, by a flag, a variable or a context.
-    pub(crate) fn are_named(&self) -> Result<bool, Failure> {
-        if self.named().is_some() {
-            return Ok(true);
-        }
-        let context = Context::find(self.identity.context.as_deref())?;
-        Ok(context.is_some_and(|context| !context.endpoints.is_empty()))
-    }
-
-    /// The URLs of the nodes. Asks for no password.
-    pub(crate) fn urls(&self) -> Result<Vec<String>, Failure> {
-        Ok(self.identity.nodes(self.named().as_deref(), &default_endpoints())?.0)
-    }
-}
-
-impl Identity {
-    /// The value of `--user`, without a password.
-    pub(crate) fn user_name(&self) -> Option<&str> {
-        let login = self.login.as_deref()?;
-        login.split_once(':').filter(|_| self.password_file.is_none()).map(|(name, _)| name).or(Some(login))
-    }
-
-    /// `otherwise` lists the nodes to use if neither `endpoints` nor a context names any, and no `bellwether up` has
-    /// run in this directory.
-    pub(crate) fn access(&self, endpoints: Option<&str>, otherwise: &str) -> Result<Access, Failure> {
-        let (urls, tls, context) = self.nodes(endpoints, otherwise)?;
-        let file = self.password_file.clone().or(context.password_file);
-        let saved = Logins::read()?.find(&urls).cloned();
-        let (mut password, mut token) = (None, None);
-        match (self.login.clone().or(context.user), saved) {
-            (None, saved) => token = saved.map(|saved| saved.token),
-            (Some(name), Some(saved)) if file.is_none() && self.login.is_none() && saved.user == name => {
-                token = Some(saved.token);
-            }
-            // With a password file or in a context, a colon is part of the name.
-            (Some(login), _) if file.is_none() && self.login.is_some() && login.contains(':') => {
-                password = Some(name_and_password(login, &urls, &tls)?);
-            }
-            (Some(name), _) => password = Some((name.clone(), read_password(&name, file.as_deref())?)),
-        }
-        let password_file = file.filter(|file| file.as_os_str() != "-");
-        Ok(Access { urls, password, password_file, token, tls })
-    }
-
-    /// The URLs of the nodes, the TLS settings, and the context with the user's credentials for them.
-    fn nodes(
-        &self,
-        endpoints: Option<&str>,
-        otherwise: &str,
-    ) -> Result<(Vec<String>, Tls, Context), Failure> {
-        // The credentials of a context are only for the nodes of this context, unless the user names the
-        // context.
-        let context = match (&self.context, endpoints) {
-            (None, Some(_)) => None,
-            (name, _) => Context::find(name.as_deref())?,
-        };
-        let mut context = context.unwrap_or_default();
-        let certificate =
-            match (self.cert.clone().or(context.cert.take()), self.cert_key.clone().or(context.key.take())) {
-                (Some(cert), Some(key)) => Some((cert, key)),
-                (None, None) => None,
-                _ => return Err(Failure::usage("--cert and --key must be used together")),
-            };
-        let ca = self.cacert.clone().or(context.cacert.take());
-        let tls = Tls { ca, certificate, trusts_anybody: self.insecure_skip_tls_verify };
-        let urls = match endpoints {
-            Some(named) => parse_endpoints([named], tls.is_set())?,
-            None if !context.endpoints.is_empty() => parse_endpoints(&context.endpoints, tls.is_set())?,
-            None => {
-                parse_endpoints([local_cluster_endpoints().as_deref().unwrap_or(otherwise)], tls.is_set())?
-            }
-        };
-        Ok((urls, tls, context))
-    }
-}
-
-/// Splits `NAME:PASSWORD`. But a name may have a colon, so a user at a terminal is asked if the cluster refuses that.
-fn name_and_password(login: String, urls: &[String], tls: &Tls) -> Result<(String, String), Failure> {
-    let (name, password) = login.split_once(':').expect("the caller has seen a colon");
-    let split = (name.to_owned(), password.to_owned());
-    let access = Access {
-        urls: urls.to_vec(),
-        password: Some(split.clone()),
-        password_file: None,
-        token: None,
-        tls: tls.clone(),
-    };
-    let probe = move || block_on(async { Ok(Admin::Facts.perform(&access.client()?).await?) });
-    // The caller may be in a runtime already.
-    let is_refused = || {
-        let probed = std::thread::spawn(probe).join().expect("a request does not panic");
-        probed.is_err_and(|failure| failure.exit() == Exit::Authentication)
-    };
-    if !std::io::stdin().is_terminal() || !is_refused() {
-        return Ok(split);
-    }
-
-    // The prompt must not repeat the name, which may be a mistyped password.
-    let prompt = "NAME:PASSWORD was refused. If the colon is part of the name, type the password: ";
-    Ok((login, input::ask_password(prompt)?))
-}
-
-fn read_password(name: &str, file: Option<&Path>) -> Result<String, Failure> {
-    match file {
-        None => input::ask_password(&format!("Password of {name}: ")),
-        Some(file) if file.as_os_str() == "-" => input::password_from_stdin(),
-        Some(file) => input::password_from_file(file),
-    }
-}
 
 /// The flags of commands that read keys.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReadArgs {
-    /// Read the newest state: it includes every write that was acknowledged before the read began
-    #[arg(long, conflicts_with_all = ["from", "local"])]
-    linearizable: bool,
+    /// Read the newest state, as without this flag
+    #[arg(long = "linearizable", hide = true, conflicts_with_all = ["from", "local"])]
+    _is_linearizable: bool,
 
     #[command(flatten)]
     local: LocalArgs,
@@ -286,22 +57,21 @@ pub(crate) struct ReadArgs {
 impl ReadArgs {
     pub(crate) fn selection<'a>(&self, wanted: KeyFilter<'a>, raw: bool) -> Selection<'a> {
         let options = ReadOptions {
-            linearizable: self.linearizable,
             min_revision: self.min_revision,
             revision: self.revision,
             timeout: self.timeout,
             raw,
+            ..ReadOptions::default()
         };
         Selection { wanted, at: self.at, options, local: self.local }
     }
 }
 
-/// For a command that reads with the node's default consistency.
-#[derive(Clone, Copy, Debug, Default, clap::Args)]
+/// For a command that reads keys, and changes none.
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct LocalArgs {
-    /// Read the node's own state, also without a quorum. This is the default, unless the node has
-    /// another BELLWETHER_CONSISTENCY
-    #[arg(long, conflicts_with = "from")]
+    /// Read a node's own data, which needs no quorum, but may lack the latest writes
+    #[arg(long)]
     local: bool,
 }
 
@@ -310,6 +80,9 @@ impl LocalArgs {
         let client = endpoints.client()?;
         if self.local {
             client.read_locally();
+        } else {
+            let advice = "without a quorum, --local reads a node's own data, which may be stale";
+            failure::advise(&[Exit::NoLeader, Exit::Unknown], advice);
         }
         Ok(client)
     }
@@ -465,37 +238,5 @@ mod tests {
         for bad in ["", "5", "0d", "-1h", "h", "1s500ms", "5M"] {
             assert!(ttl(bad).is_err(), "{bad}");
         }
-    }
-
-    fn named(endpoint: &str) -> Endpoints {
-        Endpoints { endpoint: Some(endpoint.to_owned()), ..Endpoints::default() }
-    }
-
-    #[test]
-    fn the_default_endpoints_are_valid() {
-        assert_eq!(named(DEFAULT_ENDPOINTS).client().expect("valid").endpoints().len(), 4);
-    }
-
-    #[test]
-    fn a_bad_endpoint_is_a_usage_error() {
-        for bad in ["ftp://localhost:4001", "", "http://a:1/x"] {
-            let failure = named(bad).client().map(|_| ()).expect_err(bad);
-            assert_eq!(failure.exit(), Exit::Usage);
-        }
-    }
-
-    #[test]
-    fn tls_settings_mean_https_unless_a_url_says_otherwise() {
-        let mut endpoints = named("a:1, b http://c:2/");
-        assert_eq!(endpoints.access().expect("nodes").urls, ["http://a:1", "http://b:4000", "http://c:2"]);
-        endpoints.identity.cacert = Some("ca.crt".into());
-        assert_eq!(endpoints.access().expect("nodes").urls, ["https://a:1", "https://b:4000", "http://c:2"]);
-    }
-
-    #[test]
-    fn a_certificate_without_its_key_is_a_usage_error() {
-        let mut endpoints = named("https://a:1");
-        endpoints.identity.cert = Some("a.crt".into());
-        assert_eq!(endpoints.access().map(|_| ()).expect_err("no key").exit(), Exit::Usage);
     }
 }

@@ -78,6 +78,11 @@ async fn forward(request: Request, requests: &mpsc::UnboundedSender<ControlReque
     response.await.unwrap_or_else(|_| Err(gone()))
 }
 
+/// Whether an `up` runs in `dir`. One that was killed leaves its socket behind.
+pub(crate) fn is_running(dir: &Path) -> bool {
+    std::os::unix::net::UnixStream::connect(dir.join(SOCKET)).is_ok()
+}
+
 /// Sends a request to the `up` that runs in `dir`.
 pub(crate) fn ask(dir: &Path, request: &Request) -> Result<Done, Failure> {
     let failed = |error: std::io::Error| match error.kind() {

@@ -47,7 +47,8 @@ pub(crate) fn keys() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
         let prefix = typed.to_string_lossy().into_owned();
         let keys = query_cluster(async |client| {
-            let options = ReadOptions { timeout: COMPLETION_TIMEOUT, ..ReadOptions::default() };
+            let options =
+                ReadOptions { linearizable: false, timeout: COMPLETION_TIMEOUT, ..ReadOptions::default() };
             let page = client
                 .pages(&KeyRange::prefix(&prefix), &options)
                 .with_rows(ROWS)
@@ -82,8 +83,7 @@ fn candidates(names: impl IntoIterator<Item = String>) -> Vec<CompletionCandidat
 }
 
 fn query_cluster<T>(query: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
-    let endpoints = Endpoints { endpoint: std::env::var("BELLWETHER_ENDPOINT").ok(), ..Endpoints::default() };
-    let client = endpoints.client().ok()?;
+    let client = Endpoints::silent_client().ok()?;
     let response = async { Ok(tokio::time::timeout(COMPLETION_TIMEOUT, query(client)).await.ok().flatten()) };
     block_on(response).ok().flatten()
 }

@@ -4,6 +4,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard};
 
 use bellwether_base::problem::{self, Problem};
 use bellwether_client::{Cause, ConnectFault, Error};
@@ -111,6 +112,9 @@ impl Failure {
         if let Some(hint) = &self.hint {
             output::note(format_args!("hint: {hint}"));
         }
+        for (_, advice) in advice().iter().filter(|(exits, _)| exits.contains(&self.exit)) {
+            output::note(format_args!("hint: {advice}"));
+        }
         ExitCode::from(self.exit as u8)
     }
 
@@ -118,6 +122,22 @@ impl Failure {
     pub(in crate::cli) fn end_process(&self) -> ! {
         self.report();
         std::process::exit(self.passed.unwrap_or(self.exit as u8).into())
+    }
+}
+
+type Advice = Vec<(&'static [Exit], &'static str)>;
+
+fn advice() -> MutexGuard<'static, Advice> {
+    static ADVICE: Mutex<Advice> = Mutex::new(Vec::new());
+    ADVICE.lock().expect("nothing panics under this lock")
+}
+
+/// Adds a hint for the case that the command ends with one of these codes. It comes from code that knows the flags,
+/// and does not see the failure.
+pub(in crate::cli) fn advise(exits: &'static [Exit], hint: &'static str) {
+    let mut advice = advice();
+    if !advice.contains(&(exits, hint)) {
+        advice.push((exits, hint));
     }
 }
 

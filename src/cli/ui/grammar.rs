@@ -222,11 +222,11 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_reads_with_the_default_of_the_node_can_read_locally() {
-        // These choose their consistency themselves.
-        const OTHERS: [&str; 4] = ["export", "revert", "watch", "bench"];
-        for (path, command) in clients().iter().filter(|(path, _)| !OTHERS.contains(&&**path)) {
-            assert_eq!(has(command, "--local"), has(command, "--from"), "{path}");
+    fn a_command_that_only_reads_keys_can_read_locally() {
+        for (path, command) in clients().iter().filter(|(path, _)| path != "bench") {
+            let only_reads = (has(command, "--from") && path != "revert")
+                || ["watch", "template", "lock"].contains(&&**path);
+            assert_eq!(has(command, "--local"), only_reads, "{path}");
         }
     }
 

@@ -132,7 +132,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
     (
         "consistency, consistent, stale",
         "get, ls",
-        "use --linearizable or --local. If a node refuses both, try curl 'NODE/key/KEY?consistency=stale'",
+        "reads are linearizable unless you add --local. If a node refuses both, try curl 'NODE/key/KEY?consistency=stale'",
     ),
     ("recurse", "ls", "use --recursive"),
     ("recurse, recursive, r, R, from-key, all", "get, del, watch, revert", "use --prefix"),

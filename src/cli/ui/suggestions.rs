@@ -37,10 +37,7 @@ fn quote(flags: &[String]) -> Flags {
     let mut words = flags.iter().peekable();
     while let Some(flag) = words.next() {
         let value = words.next_if(|word| !word.starts_with("--"));
-        let variable =
-            format!("BELLWETHER_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase());
         let text = match value {
-            Some(value) if std::env::var(variable).as_ref() == Ok(value) => continue,
             Some(value) => format!(" {flag} {}", shell::word(value)),
             None => format!(" {flag}"),
         };

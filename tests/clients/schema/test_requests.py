@@ -78,7 +78,7 @@ class Cluster:
         self.call("PUT", f"{self.url}/key/{extremes.KEY}", 1)
         if self.lease:
             self.session.delete(f"{self.url}/v1/leases/{self.lease}", timeout=DEADLINE_SECONDS)
-        self.lease = self.call("POST", f"{self.url}/v1/leases", ttl=3_600_000)["lease"]
+        self.lease = self.call("POST", f"{self.url}/v1/leases", ttl="1h")["lease"]
         self.call("POST", f"{self.url}/v1/locks/{extremes.NAME}", lease=self.lease)
         self.call("POST", f"{self.url}/v1/elections/{extremes.NAME}", 1, lease=self.lease)
 

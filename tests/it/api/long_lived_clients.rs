@@ -153,14 +153,17 @@ async fn the_keys_of_a_transaction_expire_together() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_to_live_that_looks_like_seconds_gets_a_warning() {
+async fn a_time_to_live_without_a_unit_is_refused() {
     let cluster = Cluster::started(1, &[]).await;
-    let reply = cluster.put(0, "/key/a?ttl=3600", "1").await.expect_json(200, json!({"ttl": 4}));
-    assert!(reply.header("x-bellwether-warning").is_some_and(|it| it.contains("ttl=3600s")));
-    assert!(reply.json()["warning"].is_string());
-    assert!(
-        cluster.put(0, "/key/a?ttl=30000", "1").await.expect(200).header("x-bellwether-warning").is_none()
-    );
+    let mut refusals = vec![cluster.put(0, "/key/a?ttl=3600", "1").await];
+    for path in ["/v1/leases", "/v1/locks/a", "/v1/elections/a"] {
+        refusals.push(cluster.post(0, &format!("{path}?ttl=3600"), "1").await);
+    }
+    for refusal in refusals {
+        let said = refusal.expect(400).json().to_string();
+        assert!(said.contains("3600s"), "{said}");
+    }
+    cluster.get(0, "/v1/keys").await.expect_json(200, json!({"count": 0}));
 }
 
 #[tokio::test(flavor = "multi_thread")]

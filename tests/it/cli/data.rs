@@ -40,7 +40,7 @@ async fn run_ok(cluster: &Cluster, dir: &Path, arguments: &str) -> String {
 }
 
 async fn list(client: &Client, prefix: &str) -> Vec<KeyValue> {
-    let options = ReadOptions { linearizable: true, ..ReadOptions::default() };
+    let options = ReadOptions::default();
     client.list(&KeyRange::prefix(prefix), &options).await.expect("read").entries
 }
 

@@ -120,7 +120,7 @@ async fn transactions(cluster: &Cluster) {
 }
 
 async fn ends_of_keys(cluster: &Cluster) {
-    let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+    let newest = ReadOptions::default();
     ok(cluster, &["put", "session", "1", "--ttl", "10m"]).await;
     ok(cluster, &["put", "session", "2", "--ttl", "keep"]).await;
     let session = client(cluster).get("session", &newest).await.expect("read").expect("a key");

@@ -6,6 +6,7 @@ mod data;
 mod dry_runs;
 mod keys;
 mod long_running;
+mod named_cluster;
 pub mod revert;
 mod slips;
 mod top_and_slow_log;

@@ -30,7 +30,7 @@ async fn a_local_read_does_not_wait_behind_writes_that_lack_a_quorum() {
         assert!(futures::poll!(tokio::task::unconstrained(write)).is_pending());
     }
 
-    let local = ReadOptions { timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
+    let local = ReadOptions { linearizable: false, timeout: WAIT_TIMEOUT, ..ReadOptions::default() };
     tokio::select! {
         read = client.get("color", &local) => assert!(matches!(read, Ok(Some(_))), "{read:?}"),
         _ = futures::future::select_all(writes) => panic!("a write has ended without a quorum"),

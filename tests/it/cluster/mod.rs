@@ -4,6 +4,7 @@ mod address_changes;
 mod aged_clusters;
 mod bootstrap;
 mod campaigns;
+mod default_reads;
 mod election_policies;
 mod leader_placement;
 mod leadership;

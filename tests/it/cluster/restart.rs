@@ -182,17 +182,17 @@ async fn a_node_that_stopped_gracefully_serves_local_reads_without_a_leader() {
         cluster.wait_exit(i).await;
     });
     let cluster = cluster.await;
-    let local = cluster.get(0, "/key/a").await.expect_json(200, json!({"value": 1}));
+    let local = cluster.get(0, "/key/a?consistency=local").await.expect_json(200, json!({"value": 1}));
     assert_eq!(local.header("x-bellwether-may-be-older"), None);
     // The mark of a graceful stop is used only once. After a crash there is none.
     cluster.kill9(0);
     cluster.start(0).await;
-    cluster.get(0, "/key/a").await.expect(503);
+    cluster.get(0, "/key/a?consistency=local").await.expect(503);
     // A boot that has not recovered from that crash does not leave the mark either.
     cluster.term(0);
     cluster.wait_exit(0).await;
     cluster.start(0).await;
-    cluster.get(0, "/key/a").await.expect(503);
+    cluster.get(0, "/key/a?consistency=local").await.expect(503);
 }
 
 /// When all nodes stop at once, the last one would otherwise wait in vain, and the restart takes longer.

@@ -117,8 +117,8 @@ async fn exercise_1() {
     assert_eq!(refused.json()["outcome"], "not_applied", "{}", refused.text());
     assert!(refused.text().to_lowercase().contains("quorum"), "says why: {}", refused.text());
 
-    cluster.get(1, "/key/kept").await.expect_json(200, json!({"value": 2}));
-    let linearizable = Request::get("/key/kept?consistency=linearizable&timeout=2s");
+    cluster.get(1, "/key/kept?consistency=local").await.expect_json(200, json!({"value": 2}));
+    let linearizable = Request::get("/key/kept?timeout=2s");
     cluster.ask(1, linearizable).await.expect(503);
     cluster.get(1, "/readyz").await.expect(503);
     cluster.get(1, "/health").await.expect_json(503, json!({"health": "false", "reason": "RAFT NO LEADER"}));

@@ -162,7 +162,7 @@ async fn a_follower_shows_nothing_that_its_own_disk_does_not_have() {
     // This read asks the leader what is committed, and waits until the follower has applied it.
     let newest = cluster.get(follower, "/key/a?consistency=linearizable&timeout=1s").await;
     assert_ne!(newest.status, 200, "{}", newest.text());
-    cluster.get(follower, "/key/a").await.expect_json(200, json!({"value": 1}));
+    cluster.get(follower, "/key/a?consistency=local").await.expect_json(200, json!({"value": 1}));
 }
 
 /// A large database takes minutes to install. Here a slow sync takes longer than a leader keeps entries for a member

@@ -222,10 +222,16 @@ impl Workload {
         let newest = self.facts.newest();
         let deadline = &self.deadline;
         let path = match weak_read {
-            WeakRead::Local => format!("/key/{key}?timeout={deadline}"),
-            WeakRead::MinRevision => format!("/key/{key}?min_revision={newest}&timeout={deadline}"),
-            WeakRead::Old(revision) => format!("/key/{key}?revision={revision}&timeout={deadline}"),
-            WeakRead::List => format!("/v1/keys?prefix=register-&limit=1000&timeout={deadline}"),
+            WeakRead::Local => format!("/key/{key}?consistency=local&timeout={deadline}"),
+            WeakRead::MinRevision => {
+                format!("/key/{key}?consistency=local&min_revision={newest}&timeout={deadline}")
+            }
+            WeakRead::Old(revision) => {
+                format!("/key/{key}?consistency=local&revision={revision}&timeout={deadline}")
+            }
+            WeakRead::List => {
+                format!("/v1/keys?consistency=local&prefix=register-&limit=1000&timeout={deadline}")
+            }
         };
         let reply = send(node, Request::get(path), TIMEOUT).await;
         let source = format!("{weak_read:?} ({})", note(node, &reply));

@@ -213,6 +213,15 @@ impl ApiError {
         self
     }
 
+    /// Names the way out for a read that no quorum has confirmed.
+    pub(crate) fn or_read_locally(self) -> Self {
+        let lacks_quorum = matches!(self.0.body.code, "not-leader" | "no-quorum" | "timeout");
+        let Some(why) = self.0.body.hint.as_ref().filter(|_| lacks_quorum) else { return self };
+        let hint =
+            format!("{why}; with consistency=local, this node answers from its own data, which may be stale");
+        self.with_hint(hint)
+    }
+
     fn with_header(mut self, name: header::HeaderName, value: HeaderValue) -> Self {
         self.0.headers.insert(name, value);
         self
@@ -360,9 +369,7 @@ impl From<Error> for ApiError {
                 api.with_hint(hint)
             }
             Error::NoQuorum { role, why } => {
-                unavailable("no-quorum", "No quorum").with_role(role).with_hint(format!(
-                    "{why}; local reads still work, such as `bellwether get KEY --local` or consistency=local"
-                ))
+                unavailable("no-quorum", "No quorum").with_role(role).with_hint(why)
             }
             Error::NotReady { why } => unavailable("not-ready", "Not ready").with_hint(why),
             Error::Stopping => unavailable("not-ready", "Not ready").with_hint("this node is stopping"),

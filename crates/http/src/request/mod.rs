@@ -178,6 +178,13 @@ impl<'a> Request<'a> {
         is_default && !self.session.is_leaderless()
     }
 
+    /// Whether this is a linearizable read whose client may not know that there are others.
+    fn needs_quorum_by_default(&self) -> bool {
+        self.contract.query.iter().any(|param| param.name == CONSISTENCY.name)
+            && !self.query.has(CONSISTENCY)
+            && self.read_options().consistency == Consistency::Linearizable
+    }
+
     /// Whether a follower passes this write on to the leader. A client that asks for a redirect has chosen, too.
     fn forwards(&self) -> bool {
         let is_default = || {
@@ -212,6 +219,7 @@ impl<'a> Request<'a> {
             _ => error,
         };
         let error = error.or_lacking(self.session.missing_permission());
+        let error = if self.needs_quorum_by_default() { error.or_read_locally() } else { error };
         let has_short_timeout = self.query.time(TIMEOUT).is_some_and(|timeout| timeout < FAIR_TIMEOUT);
         let expects_timeout = has_short_timeout || self.query.number(MIN_REVISION).is_some();
         let error = match error.status() {

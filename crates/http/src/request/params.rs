@@ -90,7 +90,7 @@ pub(crate) const BY: Param = param("by", ParamType::Integer, "the number to add,
 pub const CONSISTENCY: Param = param(
     "consistency",
     ParamType::OneOf(&["local", "linearizable", "stale", "strong", "eventual", "read_your_writes"]),
-    "`local`, the usual default, may be stale; `linearizable` never is",
+    "`linearizable`, the usual default, needs a quorum; `local` may be stale",
 );
 pub(crate) const CURSOR: Param =
     param("cursor", ParamType::Text, "continue where the previous response ended");

@@ -196,36 +196,22 @@ fn time(param: &Param, value: &str) -> Result<Duration, ApiError> {
         let shown =
             |ms: u64| if ms.is_multiple_of(1000) { format!("{}s", ms / 1000) } else { format!("{ms}ms") };
         let (name, least, most) = (param.name, shown(least), shown(most));
-        let error = ApiError::invalid(format!(
-            "{name} must be {least} to {most}, such as 2500ms, 30s or 2500 (milliseconds)"
-        ));
-        match warning_about(param, value) {
-            Some(warning) => error.with_hint(warning),
-            None => error,
-        }
+        ApiError::invalid(format!("{name} must be {least} to {most}, such as 2500ms or 30s"))
     })
 }
 
 /// A bare number is milliseconds. Returns a warning if it looks like seconds.
 fn warning_about(param: &Param, value: &str) -> Option<String> {
-    let number = digits(value).filter(|number| *number > 0)?;
-    let looks_like_seconds = match param.takes {
-        // A lease lives for whole seconds, and 3600 or 86400 are hours in seconds.
-        ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
-            !number.is_multiple_of(1000) || number.is_multiple_of(3600)
-        }
-        ParamType::Time(_, most_ms) => number <= most_ms / 1000,
-        _ => false,
-    };
-    let name = param.name;
-    looks_like_seconds
-        .then(|| format!("{name}={number} means {number} milliseconds; for seconds, write {name}={number}s"))
+    let ParamType::Time(_, most_ms) = param.takes else { return None };
+    let (name, number) = (param.name, digits(value).filter(|number| (1..=most_ms / 1000).contains(number))?);
+    Some(format!("{name}={number} means {number} milliseconds; for seconds, write {name}={number}s"))
 }
 
-/// Parses the time to live in a transaction, in seconds.
+/// Parses a time to live, in seconds. It needs a unit, because people mean seconds where other times are milliseconds.
 pub(crate) fn seconds_to_live(value: &str) -> Result<i64, ApiError> {
     if digits(value).is_some() {
-        return Err(ApiError::invalid(format!("ttl needs a unit, as in \"{value}s\"")));
+        let why = format!("ttl needs a unit: write {value}s for seconds, or {value}ms for milliseconds");
+        return Err(ApiError::invalid(why));
     }
     time(&TTL, value).map(whole_seconds)
 }
@@ -234,7 +220,7 @@ fn time_to_live(param: &Param, value: &str) -> Result<TimeToLive, ApiError> {
     if param.takes == ParamType::TimeToLiveOrKeep && value == "keep" {
         return Ok(TimeToLive::Keep);
     }
-    time(param, value).map(whole_seconds).map(TimeToLive::Seconds)
+    seconds_to_live(value).map(TimeToLive::Seconds)
 }
 
 /// Leases live for whole seconds, so a part of a second counts as a whole one.
@@ -283,20 +269,19 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_number_that_looks_like_seconds_gets_a_warning() {
+    fn a_time_to_live_needs_a_unit() {
         assert_eq!(ok("ttl=1h").ttl(), Some(TimeToLive::Seconds(3600)));
-        assert_eq!(ok("ttl=3600").ttl(), Some(TimeToLive::Seconds(4)));
-        for suspect in ["ttl=3600", "ttl=86400", "ttl=604800", "timeout=5"] {
-            assert!(
-                ok(suspect).warning().is_some_and(|it| it.ends_with(&format!("{suspect}s"))),
-                "{suspect}"
-            );
+        for bare in ["ttl=3600", "ttl=30000", "ttl=30", "ttl=0", "ttl=2.5"] {
+            assert!(Query::parse(Some(bare), ALL).is_err(), "{bare}");
         }
-        for plain in ["ttl=30000", "ttl=3600s", "timeout=500", "limit=5"] {
+    }
+
+    #[test]
+    fn a_bare_number_that_looks_like_seconds_gets_a_warning() {
+        assert!(ok("timeout=5").warning().is_some_and(|it| it.ends_with("timeout=5s")));
+        for plain in ["ttl=3600s", "timeout=500", "limit=5"] {
             assert_eq!(ok(plain).warning(), None, "{plain}");
         }
-        let refused = Query::parse(Some("ttl=30"), ALL).expect_err("too short");
-        assert!(refused.hint().is_some_and(|hint| hint.ends_with("ttl=30s")));
     }
 
     /// The values that the table names must be those that are accepted.
@@ -315,10 +300,11 @@ mod tests {
                     vec![i64::MIN.to_string(), i64::MAX.to_string()],
                     vec!["1.5".into(), (i128::from(i64::MAX) + 1).to_string()],
                 ),
-                ParamType::Number(..)
-                | ParamType::Time(..)
-                | ParamType::TimeToLive
-                | ParamType::TimeToLiveOrKeep => {
+                ParamType::TimeToLive | ParamType::TimeToLiveOrKeep => {
+                    let ms = |numbers: [u64; 2]| numbers.map(|ms| format!("{ms}ms")).to_vec();
+                    (ms([least, most]), ms([least - 1, most + 1]))
+                }
+                ParamType::Number(..) | ParamType::Time(..) => {
                     let above = u128::from(most) + 1;
                     let below = i128::from(least) - 1;
                     (vec![least.to_string(), most.to_string()], vec![above.to_string(), below.to_string()])

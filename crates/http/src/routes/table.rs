@@ -227,7 +227,8 @@ routes! { |request, body, scrape|
         rows::<changes::ChangesHead, ChangeRow<'_>>("changes", "The changes, oldest first.").example("?prefix=a", ""),
         Box::pin(changes::get(request)).await;
 
-    Watch: GET "/v1/watch" [KEY, PREFIX, START, END, SINCE, INITIAL],
+    Watch: GET "/v1/watch"
+        [KEY, PREFIX, START, END, SINCE, INITIAL, CONSISTENCY.meaning("with `initial`, how fresh the keys are")],
         long(AccessLevel::Read, "a stream of all changes of some keys"),
         READ,
         text(&[EVENTS]).resumable().example("?prefix=a", ""),
@@ -239,7 +240,7 @@ routes! { |request, body, scrape|
         json::<txn::Reply<'_>>().takes(txn_body()).fails(&[NO_LEASE]).example("", r#"{"then":[{"put":"a","value":1}]}"#),
         Box::pin(txn::post(request, body)).await;
 
-    Revision: GET "/v1/revision" [AT, TIMEOUT],
+    Revision: GET "/v1/revision" [AT, CONSISTENCY.meaning("`linearizable` unless you ask for another"), TIMEOUT],
         read("the revision that the store had at a time"),
         READ,
         json::<revision::RevisionReply>().fails(&[TOO_OLD]).example("?at=1", ""),

@@ -148,7 +148,7 @@ impl Reads {
         let until = deadline.min(self.recovery_deadline(cluster.joined));
         let recovered = tokio::time::timeout_at(until, cluster.consensus.recovered()).await;
         recovered.map_err(|_| Error::NotReady {
-            why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; to read it anyway, use HTTP: curl 'NODE/key/KEY?consistency=stale'".to_owned(),
+            why: "this node did not shut down cleanly and has not found a leader since the start, so its data may be older than before; to read it anyway, use HTTP: curl 'NODE/key/KEY?consistency=stale', or 'NODE/v1/keys?consistency=stale' for a list".to_owned(),
         })
     }
 

@@ -4,13 +4,12 @@
 //! 7 to 9 have the time 12:00:00.4, the store was at one of them at 12:00:01. The answer is then 9, the newest
 //! revision whose recorded time is not later, together with 7 as the earliest one that is possible.
 
-use std::time::Duration;
-
 use bellwether_base::error::Result;
-use bellwether_base::types::Revision;
+use bellwether_base::types::{Consistency, Revision};
 use bellwether_store::{Access, MAX_CLOCK_SKEW_MS, NoRevision, Store, TimelineContext, Times};
 
 use super::Session;
+use crate::reads::ReadOptions;
 
 /// The part of the history that a node can read, as of its newest revision.
 pub struct Timeline<'a> {
@@ -24,10 +23,13 @@ pub struct Timeline<'a> {
 }
 
 impl Session {
-    /// Returns the timeline once this node has every acknowledged write. A node that is behind would mistake its
-    /// last revision for the state at all later times.
-    pub async fn timeline(&self, timeout: Duration) -> Result<Timeline<'_>> {
-        let clock_ms = self.node().reads.lease_clock_ms(timeout).await?;
+    /// Returns the timeline, once this node is as fresh as `options` ask. A node that is behind mistakes its last
+    /// revision for the state at all later times.
+    pub async fn timeline(&self, options: ReadOptions) -> Result<Timeline<'_>> {
+        let clock_ms = match options.consistency {
+            Consistency::Linearizable => self.node().reads.lease_clock_ms(options.timeout).await?,
+            _ => self.readable(options).await.map(|()| self.node().store.lease_clock_ms())?,
+        };
         let node = self.node();
         let (newest, compacted) =
             self.read_authorized("revision", Access::Login, |node| node.store.revisions())?;

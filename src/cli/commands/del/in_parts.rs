@@ -43,7 +43,7 @@ async fn delete_parts(
     options: &WriteOptions,
     done: &mut Deleted,
 ) -> Result<(), Error> {
-    let read = ReadOptions { linearizable: true, timeout: options.timeout, ..ReadOptions::default() };
+    let read = ReadOptions { timeout: options.timeout, ..ReadOptions::default() };
     let total = ranges::count(client, range, &read).await?;
     if total == 0 {
         return Ok(());

@@ -116,7 +116,7 @@ impl Existing<'_> {
     }
 
     fn keys_below(&self, prefix: &str, rows: usize) -> Pages {
-        let options = ReadOptions { linearizable: true, timeout: TIMEOUT, ..ReadOptions::default() };
+        let options = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
         self.client.pages(&KeyRange::prefix(prefix), &options).with_rows(rows).keys_only()
     }
 

@@ -254,12 +254,8 @@ impl Writes<'_> {
             return Ok((change.revision() > Some(since)).then(|| last_change(change.revision())));
         }
 
-        let then = ReadOptions {
-            linearizable: true,
-            revision: Some(since),
-            timeout: self.options.timeout,
-            ..ReadOptions::default()
-        };
+        let then =
+            ReadOptions { revision: Some(since), timeout: self.options.timeout, ..ReadOptions::default() };
         match self.client.get(&change.key, &then).await {
             Err(Error::Compacted { .. }) => {
                 Ok(Some(format!("may have been deleted after revision {since}, which is compacted")))

@@ -100,7 +100,7 @@ fn revisions<'a>(entries: impl Iterator<Item = &'a KeyValue>) -> Revisions {
 /// Returns the revisions as soon as they differ from the known ones.
 async fn poll(client: &Client, group: &[&Call], known: Revisions) -> Result<Revisions, Error> {
     let (gets, lists): (Vec<&Call>, Vec<&Call>) = group.iter().partition(|call| matches!(call, Call::Get(_)));
-    let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+    let newest = ReadOptions::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut found = Vec::new();

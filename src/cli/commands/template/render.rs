@@ -104,8 +104,7 @@ impl Keys {
 
     async fn read(&mut self, client: &Client, call: Call) -> Result<Vec<KeyValue>, Error> {
         if !self.found.contains_key(&call) {
-            let options =
-                ReadOptions { linearizable: true, revision: self.revision, ..ReadOptions::default() };
+            let options = ReadOptions { revision: self.revision, ..ReadOptions::default() };
             let listing = client.list(&call.range(), &options).await?;
             self.revision = Some(listing.revision);
             self.found.insert(call.clone(), listing.entries);

@@ -60,7 +60,7 @@ pub(crate) async fn run(client: &Client, text: &str, format: Format) -> Result<(
 }
 
 async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<(), Failure> {
-    let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+    let newest = ReadOptions::default();
     let deleted = match serde_json::from_str(json.get()).map_err(invalid)? {
         Operation { put: Some(key), .. } => {
             // A put has the fields of a listed key, apart from its name.

@@ -67,7 +67,7 @@ impl<'a> Group<'a> {
     /// Waits until the last place of the queue is younger than this revision.
     pub async fn place_after(&self, revision: u64) -> KeyValue {
         let client = client(self.cluster);
-        let newest = ReadOptions { linearizable: true, ..ReadOptions::default() };
+        let newest = ReadOptions::default();
         eventually(WAIT_TIMEOUT, || async {
             let queue =
                 client.list(&KeyRange::prefix("locks/job/"), &newest).await.map_err(|it| it.to_string())?;

@@ -18,8 +18,8 @@ fn a_leader_that_is_cut_off_gives_way_to_the_majority() {
 
         // The minority refuses writes with a clear error, and has old data only for local reads.
         cluster.put(old, "/key/a", "0").expect_json(503, json!({"outcome": "not_applied"}));
-        cluster.get(old, "/key/a?consistency=linearizable").expect(503);
-        cluster.get(old, "/key/a").expect_json(200, json!({"value": "before"}));
+        cluster.get(old, "/key/a").expect(503);
+        cluster.get(old, "/key/a?consistency=local").expect_json(200, json!({"value": "before"}));
 
         cluster.expect_fault_hit(old, "cut");
         cluster.heal();
@@ -131,12 +131,12 @@ fn a_leader_without_followers_says_so() {
         cluster.wait_status(leader, |status| status["role"] != "leader");
         cluster.put(leader, "/key/a", "2").expect_json(503, json!({"outcome": "not_applied"}));
         assert!(cluster.now() - paused_at < SECOND);
-        cluster.get(leader, "/key/a?consistency=linearizable").expect(503);
-        cluster.get(leader, "/key/a").expect_json(200, json!({"value": 1}));
+        cluster.get(leader, "/key/a").expect(503);
+        cluster.get(leader, "/key/a?consistency=local").expect_json(200, json!({"value": 1}));
 
         others(leader).into_iter().for_each(|i| cluster.resume(i));
         let leader = cluster.wait_leader();
-        cluster.get(leader, "/key/a?consistency=linearizable").expect_json(200, json!({"value": 1}));
+        cluster.get(leader, "/key/a").expect_json(200, json!({"value": 1}));
         cluster.put(leader, "/key/a", "3").expect(200);
     });
 }

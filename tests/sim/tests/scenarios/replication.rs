@@ -76,16 +76,17 @@ fn a_delayed_follower_is_stale_only_for_local_reads() {
         let leader = cluster.wait_leader();
         let [late, _] = others(leader);
         let old = cluster.put(leader, "/key/a?ack=all", "\"old\"").expect(200).json();
-        let caught_up = cluster.get(late, &format!("/key/a?min_revision={}", old["revision"]));
+        let caught_up =
+            cluster.get(late, &format!("/key/a?consistency=local&min_revision={}", old["revision"]));
         caught_up.expect_json(200, json!({"value": "old"}));
 
         cluster.set_faults(leader, late, slow(2000));
         let new = cluster.put(leader, "/key/a", "\"new\"").expect(200).json();
-        cluster.get(late, "/key/a").expect_json(200, json!({"value": "old"}));
+        cluster.get(late, "/key/a?consistency=local").expect_json(200, json!({"value": "old"}));
 
-        let by_revision =
-            cluster.begin(late, Request::get(format!("/key/a?min_revision={}", new["revision"])));
-        cluster.get(late, "/key/a?consistency=linearizable").expect_json(200, json!({"value": "new"}));
+        let by_revision = cluster
+            .begin(late, Request::get(format!("/key/a?consistency=local&min_revision={}", new["revision"])));
+        cluster.get(late, "/key/a").expect_json(200, json!({"value": "new"}));
         by_revision.wait().expect_json(200, json!({"value": "new"}));
 
         cluster.expect_fault_hit(leader, "delayed");

@@ -8,10 +8,10 @@ use crate::at::At;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::time;
 use crate::request::Request;
-use crate::request::params::AT;
+use crate::request::params::{AT, CONSISTENCY};
 use bellwether_base::env::panics;
 use bellwether_base::error::Error;
-use bellwether_base::types::Revision;
+use bellwether_base::types::{Consistency, Revision};
 use bellwether_node::session::Timeline;
 use bellwether_node::session::ops::NoRevision;
 
@@ -29,7 +29,12 @@ pub(crate) struct RevisionReply {
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let session = request.session;
-    let timeline = session.timeline(request.timeout()).await?;
+    // A revert may follow, so the node's own default does not apply.
+    let mut options = request.read_options();
+    if !request.query.has(CONSISTENCY) {
+        options.consistency = Consistency::Linearizable;
+    }
+    let timeline = session.timeline(options).await?;
     let now = timestamp(timeline.now_ms);
     let text = request.query.text(AT).unwrap_or("now");
     let at = panics::catch_in_parser(|| At::parse(text, now, None))?.map_err(ApiError::invalid)?;

@@ -26,7 +26,7 @@ use crate::request::params::{INITIAL, SINCE};
 use crate::request::{Request, media, range};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::error::Error;
-use bellwether_base::types::{Consistency, Revision};
+use bellwether_base::types::Revision;
 use bellwether_etcd_api::mvccpb::Event;
 use bellwether_etcd_api::mvccpb::event::EventType;
 use bellwether_node::session::ops::{Change, KeyRange, KeyValue, Pace, RangeQuery, RangeRead, Unauthorized};
@@ -48,7 +48,8 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
         None => true,
     };
 
-    let (initial, long_reads) = (request.query.flag(INITIAL), request.shared.long_reads.clone());
+    let initial = request.query.flag(INITIAL).then(|| request.read_options());
+    let long_reads = request.shared.long_reads.clone();
     let mut watch_stream = WatchStream::begin(session, range, cursor, initial, long_reads).await?;
     if !is_cursor_valid {
         // The error is an event, because a browser does not reconnect after a status other than 200.
@@ -201,15 +202,13 @@ impl WatchStream {
         session: &Session,
         range: KeyRange,
         cursor: Option<Revision>,
-        initial: bool,
+        initial: Option<ReadOptions>,
         long_reads: Arc<LongReadQueue>,
     ) -> Result<Self, ApiError> {
         let timeout = session.config().request_timeout;
         let mut watches = session.watch(timeout).await?;
-        let initial_keys = if initial && cursor.is_none() {
+        let initial_keys = if let Some(options) = initial.filter(|_| cursor.is_none()) {
             let query = RangeQuery { range: range.clone(), ..RangeQuery::default() };
-            let consistency = Consistency::Local;
-            let options = ReadOptions { consistency, min_revision: None, timeout, awaits_leader: false };
             let mut read = session.range(query, options).await?;
             // The client may take any time to read the keys.
             read.give_way();
