@@ -18,6 +18,7 @@ same = { endpoints = ["https://127.0.0.1:1/"] }
 staging = { endpoints = ["staging:1"] }
 asks = { endpoints = ["localhost:1"], user = "ann" }
 """
+PARENT = '{"context": {"endpoints": ["a:1"], "user": "al", "password_file": "vera", "cacert": "parent.crt"}}'
 LOGIN = {"USER": "vera", "PASSWORD_FILE": "vera"}
 SHELL = {"ENDPOINT": "localhost:1", "CACERT": "shell.crt", **LOGIN}
 
@@ -51,10 +52,12 @@ def choose(tmp_path, monkeypatch):
         # A context argument.
         (SHELL, {"context": "staging"}, ("http://staging:1", None, None)),
         (SHELL, {"context": "same"}, ("https://127.0.0.1:1", "vera:of-vera", "shell.crt")),
-        (SHELL, {"context": "production"}, ("https://localhost:1", "paul:of-paul", "production.crt")),
+        (SHELL, {"context": "production"}, ("https://localhost:1", "vera:of-vera", "shell.crt")),
+        (LOGIN, {"context": "production"}, ("https://localhost:1", "paul:of-paul", "production.crt")),
         ({"CONTEXT": "production", **LOGIN}, {"context": "staging"}, ("http://staging:1", None, None)),
         ({"CONTEXT": "unknown", **LOGIN}, {"context": "staging"}, ("http://staging:1", None, None)),
         ({}, {"context": "production", "endpoints": "new:1"}, ("https://new:1", "paul:of-paul", "production.crt")),
+        ({"PASSWORD_FILE": "vera"}, {"context": "asks", "endpoints": "default:1"}, ("http://default:1", "ann:of-vera", None)),
         # An endpoints argument.
         ({}, {"endpoints": "default:1"}, ("http://default:1", None, None)),
         (SHELL, {"endpoints": "localhost:2"}, ("https://localhost:2", None, "shell.crt")),
@@ -64,10 +67,15 @@ def choose(tmp_path, monkeypatch):
         ({"ENDPOINTS": "other:1", **LOGIN}, {"endpoints": "a:1"}, ("http://a:1", None, None)),
         ({"CONTEXT": "production", **LOGIN}, {"endpoints": "a:1"}, ("https://a:1", None, "production.crt")),
         ({"CONTEXT": "production"}, {"endpoints": "TWO:1"}, ("https://TWO:1", "paul:of-paul", "production.crt")),
+        # Under `bellwether lock`.
+        ({"ENDPOINT": "a:1", "PARENT": PARENT}, {}, ("https://a:1", "al:of-vera", "parent.crt")),
+        ({"ENDPOINT": "b:1", "PARENT": PARENT}, {}, ("http://b:1", None, None)),
+        ({"ENDPOINT": "a:1", "PARENT": PARENT}, {"endpoints": "b:1"}, ("http://b:1", None, None)),
         # Variables that name no cluster.
         (LOGIN, {}, ("http://default:1", "vera:of-vera", None)),
-        (LOGIN, {"endpoints": "a:1"}, ("http://a:1", "vera:of-vera", None)),
-        (LOGIN, {"context": "staging"}, ("http://staging:1", "vera:of-vera", None)),
+        (LOGIN, {"endpoints": "default:1"}, ("http://default:1", "vera:of-vera", None)),
+        (LOGIN, {"endpoints": "a:1"}, ("http://a:1", None, None)),
+        (LOGIN, {"context": "staging"}, ("http://staging:1", None, None)),
         # Variables come before their context.
         ({"CONTEXT": "production", "ENDPOINT": "two:1"}, {}, ("https://two:1", "paul:of-paul", "production.crt")),
         ({"CONTEXT": "production", **SHELL}, {}, ("https://localhost:1", "vera:of-vera", "shell.crt")),
@@ -83,7 +91,7 @@ def test_the_choice(choose, variables, arguments, expected):
     ("variables", "arguments", "error"),
     [
         ({"CONTEXT": "staging", **SHELL}, {}, "different clusters"),
-        (SHELL, {"context": "asks"}, "both user and password"),
+        (LOGIN, {"context": "asks"}, "both user and password"),
         (SHELL, {"endpoints": "a:1", "user": "al"}, "both user and password"),
         ({}, {"context": ""}, "unknown context"),
         ({"ENDPOINT": " "}, {}, "no endpoint given"),

@@ -5,6 +5,7 @@ to the nodes that are named beside it: `Client("staging:4000")` does not get the
 `BELLWETHER_ENDPOINT` is `production:4000`.
 """
 
+import json
 import os
 import ssl
 from collections.abc import Iterable, Iterator
@@ -76,10 +77,15 @@ def _fallbacks_with(context: Json, nodes: list[str] | None) -> list[Json]:
         is_elsewhere = _are_apart(nodes or context["endpoints"], theirs)
     except ValueError:
         # Whichever cluster these variables are meant for, nothing shows that it is this one.
-        is_elsewhere = True
-    if is_elsewhere:
         return [context]
-    return [context, _without_login(variables) if context.get("user") else variables]
+    if theirs:
+        return [context] if is_elsewhere else [variables | {"endpoints": context["endpoints"] or theirs}, context]
+
+    # These variables may be meant for any cluster. A context without a password may take theirs, if the user fits.
+    user = context.get("user")
+    is_another_login = user and (context.get("password_file") or variables["user"] not in (None, user))
+    is_for_others = _is_apart_from_default(nodes or context["endpoints"])
+    return [context, _without_login(variables) if is_another_login or is_for_others else variables]
 
 
 def _fallbacks(nodes: list[str] | None) -> list[Json]:
@@ -88,6 +94,8 @@ def _fallbacks(nodes: list[str] | None) -> list[Json]:
     named = variables["endpoints"]
     if not (nodes or named or context):
         return [variables, _default_context()]
+    if not context and not _are_apart(nodes or named, (inherited := _context_of_parent()).get("endpoints")):
+        context = inherited
     if not nodes and _are_apart(named, context.get("endpoints")):
         raise ValueError(
             "BELLWETHER_ENDPOINT and BELLWETHER_CONTEXT name different clusters; unset one of them, or choose with "
@@ -95,8 +103,10 @@ def _fallbacks(nodes: list[str] | None) -> list[Json]:
         )
 
     # Certificates give nothing away, so they stay.
+    theirs = named or context.get("endpoints")
+    is_for_others = _are_apart(nodes, theirs) if theirs else _is_apart_from_default(nodes)
     return [
-        _without_login(variables) if _are_apart(nodes, named or context.get("endpoints")) else variables,
+        _without_login(variables) if is_for_others else variables,
         _without_login(context) if _are_apart(nodes, context.get("endpoints")) else context,
     ]
 
@@ -114,10 +124,24 @@ def _context_of_variable() -> Json:
     return _contexts.find(name) if name else {}
 
 
+def _context_of_parent() -> Json:
+    """What `bellwether lock` and its like pass on to their command. They pass on no password that was typed."""
+    context = json.loads(_variable("PARENT") or "{}").get("context", {})
+    return context if not context or context.get("password_file") else _without_login(context)
+
+
 def _default_context() -> Json:
     """Somebody who tries things out beside a running `bellwether up` must not reach production."""
     running = _contexts.nodes_of_up() if _contexts.is_up_running() else None
     return next((it for it in _contexts.defaults() if not _are_apart(running, it["endpoints"])), {})
+
+
+def _is_apart_from_default(nodes: list[str] | None) -> bool:
+    """Variables that name no cluster have the login for the default context."""
+    try:
+        return _are_apart(nodes, _default_context().get("endpoints"))
+    except ValueError:
+        return False
 
 
 def _without_login(source: Json) -> Json:
@@ -153,7 +177,7 @@ def _login(user: str | None, password: str | None, file: File | None) -> Login |
     if user or password is not None:
         raise ValueError(
             "a login needs both user and password; BELLWETHER_USER and BELLWETHER_PASSWORD_FILE count only for the "
-            "cluster that the variables name, and not for a context argument that has its own user"
+            "cluster that the variables name"
         )
     return None
 
