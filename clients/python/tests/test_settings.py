@@ -57,7 +57,11 @@ def choose(tmp_path, monkeypatch):
         ({"CONTEXT": "production", **LOGIN}, {"context": "staging"}, ("http://staging:1", None, None)),
         ({"CONTEXT": "unknown", **LOGIN}, {"context": "staging"}, ("http://staging:1", None, None)),
         ({}, {"context": "production", "endpoints": "new:1"}, ("https://new:1", "paul:of-paul", "production.crt")),
-        ({"PASSWORD_FILE": "vera"}, {"context": "asks", "endpoints": "default:1"}, ("http://default:1", "ann:of-vera", None)),
+        (
+            {"PASSWORD_FILE": "vera"},
+            {"context": "asks", "endpoints": "default:1"},
+            ("http://default:1", "ann:of-vera", None),
+        ),
         # An endpoints argument.
         ({}, {"endpoints": "default:1"}, ("http://default:1", None, None)),
         (SHELL, {"endpoints": "localhost:2"}, ("https://localhost:2", None, "shell.crt")),
