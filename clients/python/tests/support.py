@@ -64,9 +64,13 @@ def build_go(directory, body):
 
 
 class LossyProxy:
-    """Passes everything on to a node, but swallows the responses to the next `losses` requests with this text."""
+    """Passes everything on to a node, but swallows the responses to the next `losses` requests with this text.
 
-    def __init__(self, endpoint, text, losses):
+    `before` runs before each request with the text is passed on, and `on_loss` before the client notices a loss.
+    """
+
+    def __init__(self, endpoint, text, losses, before=lambda: None, on_loss=lambda: None):
+        self._before, self._on_loss = before, on_loss
         self.losses, self._text, self._port = losses, text, int(endpoint.rpartition(":")[2])
         self._server = socket.create_server(("127.0.0.1", 0))
         self.endpoint = f"127.0.0.1:{self._server.getsockname()[1]}"
@@ -83,11 +87,15 @@ class LossyProxy:
             with suppress(OSError):
                 while (data := node.recv(65536)) and not is_doomed.is_set():
                     client.sendall(data)
+                if is_doomed.is_set():
+                    self._on_loss()
                 client.shutdown(socket.SHUT_RDWR)
 
         threading.Thread(target=respond, daemon=True).start()
         with client, node, suppress(OSError):
             while data := client.recv(65536):
+                if self._text in data:
+                    self._before()
                 if self._text in data and self.losses:
                     self.losses -= 1
                     is_doomed.set()

@@ -23,6 +23,9 @@ from ._errors import (
     RefusedError,
     UnavailableError,
 )
+from ._history import History, Version
+from ._revert import RevertResult
+from ._tree import Release, ReleasedKey, Tree
 from ._values import Change, Compare, Entry, Leader, Listing, Op, TxnResult
 from ._view import View
 
@@ -40,6 +43,7 @@ __all__ = [
     "ConditionFailedError",
     "Entry",
     "Error",
+    "History",
     "Leader",
     "Listing",
     "Lock",
@@ -49,8 +53,13 @@ __all__ = [
     "OutcomeUnknownError",
     "RefusedError",
     "Registration",
+    "Release",
+    "ReleasedKey",
+    "RevertResult",
+    "Tree",
     "TxnResult",
     "UnavailableError",
+    "Version",
     "View",
     "Watch",
 ]

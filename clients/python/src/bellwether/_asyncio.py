@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar
 
-from . import _keys, _locks, _register, _settings, _view, _watch
+from . import _history, _keys, _locks, _register, _revert, _settings, _tree, _view, _watch
 from ._asyncio_http import Connections
 from ._errors import ClosedError, UnavailableError
 from ._leases import URGENT_SECONDS
@@ -318,6 +318,10 @@ class AsyncClient:
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)
     txn = _method(_keys.txn)
+    tree = _method(_tree.tree)
+    apply = _method(_tree.apply)
+    history = _method(_history.history)
+    revert = _method(_revert.revert)
     leader = _method(_keys.leader)
     view = _method(_view.view)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, Protocol, TypeVar
 
-from . import _keys, _locks, _register, _settings, _sockets, _view, _watch
+from . import _history, _keys, _locks, _register, _revert, _settings, _sockets, _tree, _view, _watch
 from ._blocking_http import Connections
 from ._errors import ClosedError, UnavailableError
 from ._reusable import Reusable
@@ -304,6 +304,10 @@ class Client:
     delete_prefix = _method(_keys.delete_prefix)
     increment = _method(_keys.increment)
     txn = _method(_keys.txn)
+    tree = _method(_tree.tree)
+    apply = _method(_tree.apply)
+    history = _method(_history.history)
+    revert = _method(_revert.revert)
     leader = _method(_keys.leader)
     view = _method(_view.view)
 

@@ -26,7 +26,7 @@ class RefusedError(Error):
 
 
 class ConditionFailedError(RefusedError):
-    """The key does not have the revision in `if_revision`. Read it again."""
+    """The key does not have the revision in `if_revision`, or the folder has changed after `since`. Read it again."""
 
 
 class AuthError(RefusedError):

@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 from ._errors import RefusedError
 from ._http import Response, parse
-from ._session import CLUSTER, PROMPT_SECONDS, Call, QueueName, Session
+from ._session import CLUSTER, PROMPT_SECONDS, Call, QueueName, Session, in_cluster
 from ._steps import Steps
 from ._values import (
     Compare,
@@ -38,14 +38,14 @@ def get(session: Session, key: str, default: Any = None, *, stale: bool = False)
 
 def get_bytes(session: Session, key: str, *, stale: bool = False) -> Steps[bytes | None]:
     """Returns the stored bytes, even if they happen to be valid JSON."""
-    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), headers={"Accept": BYTES}, queue=_queue(stale))
+    call = Call("GET", f"/key/{segment(key)}", consistency(stale), headers={"Accept": BYTES}, queue=queue_of(stale))
     response = yield from _unless_missing(session, call)
     return None if response is None else response.content
 
 
 def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | None]:
     """Returns the value with its revision, or `None`."""
-    call = Call("GET", f"/key/{segment(key)}", _consistency(stale), queue=_queue(stale))
+    call = Call("GET", f"/key/{segment(key)}", consistency(stale), queue=queue_of(stale))
     response = yield from _unless_missing(session, call)
     if response is None:
         return None
@@ -55,7 +55,7 @@ def entry(session: Session, key: str, *, stale: bool = False) -> Steps[Entry | N
 
 def list_keys(session: Session, prefix: str = "", *, stale: bool = False) -> Steps[Listing]:
     """Returns all keys with this prefix, and their values, as of one revision."""
-    return (yield from list_in_cluster(session, check_prefix(prefix), stale, _queue(stale)))[0]
+    return (yield from list_in_cluster(session, check_prefix(prefix), stale, queue_of(stale)))[0]
 
 
 def list_in_cluster(session: Session, prefix: str, stale: bool, queue: QueueName) -> Steps[tuple[Listing, str | None]]:
@@ -74,13 +74,13 @@ def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None
     """Visits the rows of all pages of a list. Returns their revision and their cluster."""
     revision = 0
     headers: dict[str, str] = {}
-    place: Json = _consistency(stale)
+    place: Json = consistency(stale)
     while True:
         response = yield from session.call(
             replace(call, params={**call.params, "limit": PAGE_ROWS, **place}, headers=headers)
         )
         page, cluster = parse(response), response.headers.get(CLUSTER)
-        headers = {CLUSTER: cluster} if cluster else {}
+        headers = in_cluster(cluster)
         revision = revision or page["revision"]
         for row in page["keys"]:
             visit(row)
@@ -89,12 +89,19 @@ def scan(session: Session, call: Call, stale: bool, visit: Callable[[Json], None
 
         # The revision decides what the next page shows, so that needs no quorum. Another node must first reach it.
         place = {"cursor": page["cursor"]} if "cursor" in page else {"start": page["next"]}
-        place |= {"revision": revision, "min_revision": revision, **_consistency(stale=True)}
+        place |= {"revision": revision, "min_revision": revision, **consistency(stale=True)}
+
+
+def newest_revision(session: Session, prefix: str, queue: QueueName) -> Steps[tuple[int, str | None]]:
+    """Returns the store's revision and its cluster. It needs the permission to read this prefix."""
+    params: Json = {"prefix": prefix, "limit": 1, "keys_only": "true", **consistency(stale=False)}
+    response = yield from session.call(Call("GET", "/v1/keys", params, queue=queue))
+    return parse(response)["revision"], response.headers.get(CLUSTER)
 
 
 def row_of(session: Session, key: str) -> Steps[Json | None]:
     """Reads a key with its lease and its create revision."""
-    params = {"start": key, "end": key + "\0", **_consistency(stale=False)}
+    params = {"start": key, "end": key + "\0", **consistency(stale=False)}
     response = yield from session.call(Call("GET", "/v1/keys", params, patience=PROMPT_SECONDS, queue=None))
     rows: list[Json] = parse(response)["keys"]
     return rows[0] if rows else None
@@ -103,7 +110,7 @@ def row_of(session: Session, key: str) -> Steps[Json | None]:
 def bytes_of(session: Session, key: str, revision: int) -> Steps[bytes | None]:
     """Reads the exact value of a row, unless the key has changed since."""
     path, headers = f"/key/{segment(key)}", {"Accept": BYTES}
-    call = Call("GET", path, _consistency(stale=False), headers=headers, patience=PROMPT_SECONDS, queue=None)
+    call = Call("GET", path, consistency(stale=False), headers=headers, patience=PROMPT_SECONDS, queue=None)
     response = yield from _unless_missing(session, call)
     # A proxy that compresses puts `W/` before the tag.
     return response.content if response and response.headers.get("etag", "").endswith(f'"{revision}"') else None
@@ -198,11 +205,11 @@ def read_leader(session: Session, name: str, queue: QueueName) -> Steps[Leader |
     return Leader(value_of(found), found["fencingToken"]) if found["led"] else None
 
 
-def _consistency(stale: bool) -> Json:
+def consistency(stale: bool) -> Json:
     return {"consistency": "local" if stale else "linearizable"}
 
 
-def _queue(stale: bool) -> QueueName:
+def queue_of(stale: bool) -> QueueName:
     return "local" if stale else "ordinary"
 
 

@@ -4,7 +4,8 @@ Requests go to the leader if it is among the endpoints, and otherwise to a node 
 nodes advertise are never used, so a tunnel or a load balancer is enough, and the login goes nowhere else.
 
 A write that got no response may have been applied. It is repeated only with its idempotency key, by which the cluster
-applies it once. From then on, only the cluster's log can say that it failed; every other error means *unknown*.
+applies it once. From then on, only the cluster's log can say that it failed; every other error means *unknown*. A release
+or a revert has a revision in place of that key. No refusal of its repetition says what became of the first attempt.
 
 Calls wait in a queue for their turn, and share one search for the leader and one login (`_sharing`).
 
@@ -47,6 +48,7 @@ LEADERLESS_SECONDS = 10.0
 REJOIN_SECONDS = 0.5
 
 CLUSTER = "x-bellwether-cluster"
+REVISION = "x-bellwether-revision"
 # Results that the cluster stores with the idempotency key, so a repetition gets them only if the first attempt did.
 RESULTS = ("precondition-failed", "key-not-found", "no-integer")
 
@@ -62,8 +64,8 @@ class Call:
     params: Mapping[str, str | int] = field(default_factory=dict)
     body: bytes = b""
     headers: Mapping[str, str] = field(default_factory=dict)
-    effect: Literal["none", "harmless", "once"] = "none"
-    """A harmless write, such as a renewal, may be applied twice."""
+    effect: Literal["none", "harmless", "conditional", "once"] = "none"
+    """A harmless write, such as a renewal, may be applied twice. A conditional one has a revision that prevents it."""
     wait: float = 0
     """The seconds for which the node may hold the request back, in addition to the timeout."""
     patience: float = math.inf
@@ -144,17 +146,17 @@ class Session:
                 due = now() + rest.wait + limit - FIRST_PAUSE
                 return (yield from self._attempt(node, rest, key, max(limit, 0.001), is_patient=node == failed))
             except RefusedError as error:
-                if doubt is None or error.code in RESULTS:
+                if doubt is None or (key and error.code in RESULTS):
                     raise
-                raise OutcomeUnknownError(f"{doubt}; then: {error}") from None
+                raise OutcomeUnknownError(f"{IN_DOUBT}{doubt}; then: {error}") from None
             except (UnavailableError, NoAnswerError) as error:
                 self._leave(node)
                 silent = node if now() >= due else None
                 failed = node
                 refusals = None if node else str(error)
-                if isinstance(error, NoAnswerError) and call.effect == "once":
+                if isinstance(error, NoAnswerError) and call.effect in ("conditional", "once"):
                     doubt = doubt or error
-                if doubt and (key is None or now() + pause >= deadline):
+                if doubt and now() + pause >= deadline:
                     raise OutcomeUnknownError(f"{IN_DOUBT}{doubt}") from None
                 if now() + pause >= deadline:
                     raise UnavailableError(str(error), error.code) from None
@@ -323,6 +325,11 @@ class Session:
             raise AuthError(message) if response.status in (400, 401, 403) else UnavailableError(message)
         self._token = token
         return token
+
+
+def in_cluster(cluster: str | None) -> dict[str, str]:
+    """The headers of a request with a revision, which would select another state in any other cluster."""
+    return {CLUSTER: cluster} if cluster else {}
 
 
 def _fingerprint(status: Json) -> str | None:

@@ -22,6 +22,11 @@ def ttl_field(ttl: float | None) -> dict[str, str]:
     return {} if ttl is None else {"ttl": f"{ttl * 1000:.0f}ms"}
 
 
+def flags(**wanted: bool) -> Json:
+    """The parameters for those that are true."""
+    return {name: "true" for name, is_set in wanted.items() if is_set}
+
+
 def to_json(value: object) -> bytes:
     # A condition compares the stored text, so a value must always get the same one.
     return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()

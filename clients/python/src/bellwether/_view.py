@@ -3,7 +3,7 @@
 import inspect
 import os
 import threading
-from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import Any
 
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
@@ -52,6 +52,10 @@ class View(Mapping[str, Any]):
     def __repr__(self) -> str:
         return f"View({self._values!r})"
 
+    def keys(self) -> KeysView[str]:
+        """Returns the keys, as of one revision."""
+        return self._current().keys()
+
     def items(self) -> ItemsView[str, Any]:
         """Returns the keys and their values, as of one revision."""
         return self._current().items()
@@ -61,7 +65,7 @@ class View(Mapping[str, Any]):
         return self._current().values()
 
     def snapshot(self) -> dict[str, Any]:
-        """All values as of one revision, for settings that belong together."""
+        """All values as of one revision, for settings that belong together. `dict(view)` reads each key separately."""
         return dict(self._current())
 
     @property

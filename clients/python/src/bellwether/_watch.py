@@ -11,8 +11,8 @@ from typing import Generic
 from ._errors import ClosedError, CompactedError, Error, UnavailableError
 from ._freshness import POLL_SECONDS, Freshness
 from ._http import parse
-from ._keys import PAGE_ROWS, read_leader
-from ._session import CLUSTER, PROMPT_SECONDS, Call, Session
+from ._keys import PAGE_ROWS, newest_revision, read_leader
+from ._session import CLUSTER, PROMPT_SECONDS, Call, Session, in_cluster
 from ._steps import Steps, T, until
 from ._values import Change, Json, Leader, check_prefix, key_of, value_of
 
@@ -28,7 +28,7 @@ class Cursor:
     def poll(self, wait: float = POLL_SECONDS, timeout: float | None = None) -> Steps[list[Change]]:
         """Returns the next whole revisions, or nothing after `wait`."""
         params = {**self._keys, "since": self.revision, "limit": PAGE_ROWS, "consistency": "linearizable"}
-        headers = {CLUSTER: self._cluster} if self._cluster else {}
+        headers = in_cluster(self._cluster)
         call = Call("GET", "/v1/changes", params, headers=headers, wait=wait, patience=PROMPT_SECONDS, queue=None)
         response = yield from self._session.call(call, timeout)
 
@@ -42,13 +42,11 @@ class Cursor:
 
 
 def begin(session: Session, prefix: str, after: int | None = None) -> Steps[Cursor]:
-    # This read shows a missing permission at once, and tells the newest revision.
-    params: Json = {"prefix": prefix, "limit": 1, "keys_only": "true", "consistency": "linearizable"}
-    response = yield from session.call(Call("GET", "/v1/keys", params, queue=None))
-    newest = parse(response)["revision"]
+    # This read shows a missing permission at once.
+    newest, cluster = yield from newest_revision(session, prefix, queue=None)
     after = newest if after is None else after
     _require_reached(newest, after)
-    return Cursor(session, {"prefix": prefix}, after, response.headers.get(CLUSTER))
+    return Cursor(session, {"prefix": prefix}, after, cluster)
 
 
 def _require_reached(newest: int, seen: int) -> None:

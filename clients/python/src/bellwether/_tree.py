@@ -1,0 +1,115 @@
+"""A folder as one document, and its replacement in one revision, which is called a *release*."""
+
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from ._errors import ConditionFailedError, RefusedError
+from ._http import parse
+from ._keys import consistency, newest_revision, queue_of
+from ._session import REVISION, Call, Session, in_cluster
+from ._steps import Steps
+from ._values import Json, check_prefix, flags, key_of, segment, to_json, value_of
+
+# How often a release without `since` begins again if another one gets in between.
+ATTEMPTS = 8
+
+
+@dataclass(frozen=True)
+class Tree:
+    """A folder at one revision, returned by `Client.tree`."""
+
+    document: Json
+    """The keys that have no lease. The key `db/port` is `document["db"]["port"]`, and plain text is a `str`."""
+    revision: int
+    """The store's revision at the time of the read. Pass it to `Client.apply` as `since`."""
+
+
+@dataclass(frozen=True)
+class ReleasedKey:
+    """A key that a release adds, changes or deletes."""
+
+    key: str
+    """The whole key, including the folder."""
+    action: Literal["add", "change", "delete"]
+    """What happens to the key. It tells a missing key apart from a stored `None`."""
+    before: Any
+    """The old value, or `None` if the key is new. Plain text is `bytes`, as in `Client.get`."""
+    after: Any
+    """The new value, or `None` if the key is deleted."""
+
+
+@dataclass(frozen=True)
+class Release:
+    """The result of `Client.apply`."""
+
+    revision: int
+    """The revision that has the changes. For a dry run, or without changes, the revision that was read."""
+    changes: list[ReleasedKey]
+    """In the order of their keys. Empty if the folder was as wanted, which it also is after a lost response."""
+
+
+def tree(session: Session, folder: str, *, stale: bool = False) -> Steps[Tree]:
+    """Reads a folder such as `config/prod/` as one nested document. The last `/` is optional.
+
+    `RefusedError` is raised if the folder is no document, as with a binary value or both `db` and `db/port`.
+    """
+    response = yield from session.call(Call("GET", _path(folder), consistency(stale), queue=queue_of(stale)))
+    return Tree(parse(response), int(response.headers[REVISION]))
+
+
+def apply(
+    session: Session,
+    folder: str,
+    document: Json,
+    *,
+    since: int | None = None,
+    dry_run: bool = False,
+    raw: bool = False,
+    all: bool = False,
+) -> Steps[Release]:
+    """Makes a folder equal to a nested document, in one revision or not at all. Keys with a lease stay as they are.
+
+    With `since`, `ConditionFailedError` is raised if the folder differs from its state at that revision, unless it
+    equals the document. `dry_run` only returns the changes, and the revision for `since`. `raw` stores strings as plain
+    text. `all` confirms that you mean the folder `""` or `"/"`.
+
+    A retry never overwrites another client's change. If a response is lost and the folder then changes again,
+    `OutcomeUnknownError` is raised.
+    """
+    params, headers = flags(dry_run=dry_run, raw=raw, all=all), {"Content-Type": "application/json"}
+    call = Call("PUT", _path(folder), params, to_json(document), headers, "harmless" if dry_run else "conditional")
+    if since is not None or dry_run:
+        return (yield from _put(session, call, since))
+
+    # Without a revision, a retry could overwrite a release that has followed this one.
+    for _ in range(ATTEMPTS):
+        revision, cluster = yield from newest_revision(session, _prefix(folder), "ordinary")
+        try:
+            return (yield from _put(session, replace(call, headers=headers | in_cluster(cluster)), revision))
+        except ConditionFailedError:
+            # Nothing was written: after an attempt that may have been applied, the error is `OutcomeUnknownError`.
+            continue
+    raise RefusedError("the folder keeps changing; nothing was written, so try again", "conflict")
+
+
+def _put(session: Session, call: Call, since: int | None) -> Steps[Release]:
+    if since is not None:
+        call = replace(call, params={**call.params, "since": since})
+    reply = parse((yield from session.call(call)))
+    return Release(reply["revision"], [_released_key(row) for row in reply["changes"]])
+
+
+def _released_key(row: Json) -> ReleasedKey:
+    before, after = row.get("before", {}), row.get("after", {})
+    action: Literal["add", "change", "delete"] = "change" if before and after else "add" if after else "delete"
+    return ReleasedKey(key_of(row), action, value_of(before), value_of(after))
+
+
+def _prefix(folder: str) -> str:
+    """A user who may read `app/` may not read `app`, which includes `apple`."""
+    folder = check_prefix(folder)
+    return folder and folder.removesuffix("/") + "/"
+
+
+def _path(folder: str) -> str:
+    return f"/v1/tree/{segment(_prefix(folder))}"
