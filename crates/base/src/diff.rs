@@ -1,13 +1,17 @@
 //! Finds the parts in which two values differ, so that one line can show a change.
 //!
 //! JSON objects are compared field by field, at any depth: `db.pool.max 50 → 5, +db.tls true, -debug`. Lists, texts and
-//! everything else are cut around their first difference.
+//! everything else are cut around their first difference. [`parts`] leaves out nothing, and takes as many lines as that needs.
+
+mod align;
+mod parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use serde_json::value::RawValue;
 
+pub use self::parts::{Part, parts};
 use crate::text::{cell, excerpt, excerpts, truncated};
 
 /// Deeper objects are compared like texts, because each level parses all those below it again.
@@ -38,31 +42,11 @@ impl ChangedFields {
     /// `None` if one of the values is no object, or if they differ only in their layout.
     pub fn between(old: &[u8], new: &[u8]) -> Option<Self> {
         let mut fields = Self::default();
-        fields.compare(
-            &serde_json::from_slice(old).ok()?,
-            &serde_json::from_slice(new).ok()?,
-            &mut Vec::new(),
-        );
+        each_field(old, new, &mut |path, from, to| fields.add(path, from.map(compact), to.map(compact)))?;
         (!fields.listed.is_empty()).then_some(fields)
     }
 
-    fn compare(&mut self, old: &Object<'_>, new: &Object<'_>, path: &mut Vec<String>) {
-        for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
-            let [from, to] = [old, new].map(|object| object.get(name).map(|json| json.get()));
-            if from == to {
-                continue;
-            }
-
-            path.push(cell(&truncated(name)).into_owned());
-            match (object(from), object(to)) {
-                (Some(old), Some(new)) if path.len() < MAX_DEPTH => self.compare(&old, &new, path),
-                _ => self.add(path, from.map(compact), to.map(compact)),
-            }
-            path.pop();
-        }
-    }
-
-    fn add(&mut self, path: &[String], from: Option<Vec<u8>>, to: Option<Vec<u8>>) {
+    fn add(&mut self, path: &[&str], from: Option<Vec<u8>>, to: Option<Vec<u8>>) {
         if from == to {
             return;
         }
@@ -76,8 +60,37 @@ impl ChangedFields {
             _ => [from, to].map(|json| json.as_deref().map(excerpt)),
         };
         let [from, to] = shown.map(|text| text.map(|text| cell(&text).into_owned()));
-        self.listed.push(ChangedField { path: path.join("."), from, to });
+        self.listed.push(ChangedField { path: shown_path(path), from, to });
     }
+}
+
+/// Gets the names that lead to a field, and its old and its new JSON.
+type Visit<'a> = dyn FnMut(&[&str], Option<&str>, Option<&str>) + 'a;
+
+/// Visits the innermost fields whose texts differ. `None` if one of the values is no object.
+fn each_field(old: &[u8], new: &[u8], visit: &mut Visit<'_>) -> Option<()> {
+    compare(&serde_json::from_slice(old).ok()?, &serde_json::from_slice(new).ok()?, &[], visit);
+    Some(())
+}
+
+fn compare(old: &Object<'_>, new: &Object<'_>, parents: &[&str], visit: &mut Visit<'_>) {
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let [from, to] = [old, new].map(|object| object.get(name).map(|json| json.get()));
+        if from == to {
+            continue;
+        }
+
+        let path = [parents, &[name.as_str()]].concat();
+        match (object(from), object(to)) {
+            (Some(old), Some(new)) if path.len() < MAX_DEPTH => compare(&old, &new, &path, visit),
+            _ => visit(&path, from, to),
+        }
+    }
+}
+
+/// Long names are cut, because a path is repeated for all that it leads to.
+fn shown_path(path: &[&str]) -> String {
+    path.iter().map(|name| cell(&truncated(name)).into_owned()).collect::<Vec<_>>().join(".")
 }
 
 fn object(json: Option<&str>) -> Option<Object<'_>> {

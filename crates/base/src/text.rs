@@ -9,6 +9,8 @@ use encoding_rs::{Encoding, UTF_8};
 pub const EXCERPT_CHARS: usize = 60;
 /// The part of an excerpt that comes before a difference.
 const CONTEXT_CHARS: usize = EXCERPT_CHARS / 4;
+/// Follows two excerpts that end before the last difference of their values.
+const MORE: &str = " (and more)";
 
 /// Fails if ansible-vault has encrypted this secret. Its encrypted text is public, so it must not become a secret itself.
 pub fn require_decrypted(secret: &[u8]) -> Result<(), &'static str> {
@@ -56,22 +58,45 @@ pub fn differ_early(one: &[u8], other: &[u8]) -> bool {
     is_early && excerpt(one) != excerpt(other)
 }
 
-fn same_bytes(one: &[u8], other: &[u8]) -> usize {
+pub(crate) fn same_bytes(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
-/// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
-/// would hide it.
-pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
-    if differ_early(one, other) {
-        return [one, other].map(excerpt);
-    }
-    let same_bytes = same_bytes(one, other);
-    [one, other].map(|value| excerpt_around(value, same_bytes))
+/// The bytes of each value up to the end of the last difference.
+pub(crate) fn ends_of_difference(one: &[u8], other: &[u8]) -> [usize; 2] {
+    // In `aa` and `aaa`, no byte may count both for the same beginning and for the same end.
+    let start = same_bytes(one, other);
+    let pairs = one[start..].iter().rev().zip(other[start..].iter().rev());
+    let same_end = pairs.take_while(|(one, other)| one == other).count();
+    [one, other].map(|value| value.len() - same_end)
 }
 
-/// The difference may be a line break or a byte that is no text, so these are escaped.
-fn excerpt_around(value: &[u8], at: usize) -> String {
+/// Whether two values also differ after their beginnings, as [`excerpt`] shows them.
+pub fn differ_late(one: &[u8], other: &[u8]) -> bool {
+    let shown_bytes = |value: &[u8]| {
+        let cut = std::str::from_utf8(value).ok().and_then(|text| text.char_indices().nth(EXCERPT_CHARS));
+        cut.map_or(value.len(), |(end, _)| end)
+    };
+    let [one_end, other_end] = ends_of_difference(one, other);
+    one != other && (one_end > shown_bytes(one) || other_end > shown_bytes(other))
+}
+
+/// Excerpts of two different values, which differ, too. They begin shortly before the difference if the usual ones
+/// would hide it. The second one says so if they leave out a further difference.
+pub fn excerpts(one: &[u8], other: &[u8]) -> [String; 2] {
+    let ([from, to], has_more) = if differ_early(one, other) {
+        ([one, other].map(excerpt), differ_late(one, other))
+    } else {
+        let (start, [one_end, other_end]) = (same_bytes(one, other), ends_of_difference(one, other));
+        let [(from, from_end), (to, to_end)] = [one, other].map(|value| excerpt_around(value, start));
+        ([from, to], one != other && (one_end > from_end || other_end > to_end))
+    };
+    [from, if has_more { to + MORE } else { to }]
+}
+
+/// The difference may be a line break or a byte that is no text, so these are escaped. Also returns the byte at which
+/// the excerpt ends.
+fn excerpt_around(value: &[u8], at: usize) -> (String, usize) {
     const AFTER: usize = EXCERPT_CHARS - CONTEXT_CHARS;
     let (start, end, shown) = match std::str::from_utf8(value) {
         Ok(text) => {
@@ -88,7 +113,7 @@ fn excerpt_around(value: &[u8], at: usize) -> String {
         }
     };
     let dots = |is_cut| if is_cut { "…" } else { "" };
-    format!("{}{shown}{}", dots(start > 0), dots(end < value.len()))
+    (format!("{}{shown}{}", dots(start > 0), dots(end < value.len())), end)
 }
 
 /// The beginning of a long string.
@@ -155,6 +180,16 @@ mod tests {
             let value = |word| format!("{}{word}{}", filler.repeat(length), "y".repeat(100));
             let [old, new] = excerpts(value("old word").as_bytes(), value("new word").as_bytes());
             assert!(old.contains("old word") && new.contains("new word"), "{old} → {new}");
+        }
+    }
+
+    #[test]
+    fn excerpts_show_a_second_difference_or_say_that_they_leave_it_out() {
+        for (before, between) in (0..130).flat_map(|before| (0..130).map(move |between| (before, between))) {
+            let [before, between, after] = [before, between, 100].map(|length| "é".repeat(length));
+            let value = |first, second| format!("{before}{first}{between}{second}{after}");
+            let [_, new] = excerpts(value(1, 3).as_bytes(), value(2, 4).as_bytes());
+            assert_ne!(new.contains('4'), new.ends_with(MORE), "{new}");
         }
     }
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
 use crate::value::Encoding;
-use crate::{Client, Error, Key, LeaseId, rows};
+use crate::{Client, Error, Key, LeaseId, ReadOptions, Value, rows};
 
 /// The time for one part of a revert. It is longer than any election, and a node may read from a slow disk.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,22 +46,58 @@ pub enum RevertAction {
 
 /// A key that differs from its earlier state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Difference {
     pub key: Key,
     pub action: RevertAction,
-    /// An excerpt of the value that the revert replaces, for people.
-    pub from: Option<String>,
-    /// An excerpt of the old value.
-    pub to: Option<String>,
+    /// The value that the revert replaces.
+    pub from: Option<ComparedValue>,
+    /// The old value.
+    pub to: Option<ComparedValue>,
+    pub from_lease: Option<LeaseId>,
     /// The lease of the old value.
     pub lease: Option<LeaseId>,
+}
+
+/// One side of a [`Difference`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ComparedValue {
+    Whole(Value),
+    /// The key has the value at this revision. The reply had no room for it, or came from a node of 0.10.
+    Excerpt {
+        excerpt: String,
+        revision: u64,
+    },
+}
+
+impl ComparedValue {
+    /// The stored bytes. Only if the key is not text, so that it cannot be read, these may be those of the excerpt.
+    pub async fn read(&self, client: &Client, key: &Key) -> Result<Value, Error> {
+        let (key, revision) = match (self, key.as_str()) {
+            (Self::Whole(value), _) => return Ok(value.clone()),
+            (Self::Excerpt { excerpt, .. }, None) => return Ok(Value::bytes(excerpt.clone())),
+            (Self::Excerpt { revision, .. }, Some(key)) => (key, Some(*revision)),
+        };
+        let options = ReadOptions {
+            raw: true,
+            revision,
+            min_revision: revision,
+            timeout: PART_TIMEOUT,
+            ..ReadOptions::default()
+        };
+        let entry = client.get(key, &options).await?;
+        entry.map(|entry| entry.value).ok_or_else(|| Error::Compacted {
+            message: format!("the history no longer has the compared value of {key:?}"),
+            oldest: None,
+        })
+    }
 }
 
 /// A revert of a prefix, part by part. Each part is one transaction.
 pub struct Revert {
     client: Client,
     prefix: String,
+    /// Whether `prefix` is one whole key.
+    is_key: bool,
     revision: u64,
     since: Option<u64>,
     /// Whether only the revisions up to `since` are undone, which may lie far back.
@@ -92,6 +129,26 @@ struct DifferenceRow {
     from: Option<String>,
     to: Option<String>,
     lease: Option<LeaseId>,
+    from_value: Option<WholeValue>,
+    to_value: Option<WholeValue>,
+    from_lease: Option<LeaseId>,
+}
+
+#[derive(Deserialize)]
+struct WholeValue {
+    value: Box<RawValue>,
+    encoding: Option<Encoding>,
+}
+
+fn compared(
+    whole: Option<WholeValue>,
+    excerpt: Option<String>,
+    revision: u64,
+) -> Result<Option<ComparedValue>, String> {
+    Ok(match whole {
+        Some(whole) => Some(ComparedValue::Whole(Value::from_fields(&whole.value, whole.encoding)?)),
+        None => excerpt.map(|excerpt| ComparedValue::Excerpt { excerpt, revision }),
+    })
 }
 
 #[derive(Deserialize)]
@@ -120,6 +177,7 @@ impl Client {
         Revert {
             client,
             prefix,
+            is_key: false,
             revision,
             since,
             is_undo: false,
@@ -142,6 +200,12 @@ impl Client {
 }
 
 impl Revert {
+    /// Takes the prefix as one whole key.
+    #[must_use]
+    pub fn of_one_key(self) -> Self {
+        Self { is_key: true, ..self }
+    }
+
     /// Keys that were changed after this revision stay as they are. It is known after the first part.
     pub fn since(&self) -> Option<u64> {
         self.since
@@ -168,7 +232,8 @@ impl Revert {
         if self.has_ended {
             return Ok(None);
         }
-        let target = Target::new("/v1/revert").with("prefix", &self.prefix).with("revision", self.revision);
+        let target = Target::new("/v1/revert").with(if self.is_key { "key" } else { "prefix" }, &self.prefix);
+        let target = target.with("revision", self.revision);
         let target = target.with_some("since", self.since).with_some("cursor", self.cursor.as_ref());
         let target = target.with_some("only", self.is_undo.then_some(true));
         // In another cluster, the revisions of the preview would select other states.
@@ -183,11 +248,19 @@ impl Revert {
         self.cluster.learn(response.headers());
         let PartBody { since, next, changes, places } = parse(&response)?;
         let (mut differences, mut already_reverted) = (Vec::new(), Vec::new());
-        for DifferenceRow { action, key, key_encoding, from, to, lease } in changes {
-            let key = rows::key(key, key_encoding).map_err(|why| unexpected_reply(&response, why))?;
-            match action {
+        let unexpected = |why| unexpected_reply(&response, why);
+        for row in changes {
+            let key = rows::key(row.key, row.key_encoding).map_err(unexpected)?;
+            match row.action {
                 RowAction::AlreadyReverted => already_reverted.push(key),
-                RowAction::Other(action) => differences.push(Difference { key, action, from, to, lease }),
+                RowAction::Other(action) => differences.push(Difference {
+                    key,
+                    action,
+                    from: compared(row.from_value, row.from, since).map_err(unexpected)?,
+                    to: compared(row.to_value, row.to, self.revision).map_err(unexpected)?,
+                    from_lease: row.from_lease,
+                    lease: row.lease,
+                }),
             }
         }
 

@@ -25,7 +25,8 @@ use crate::cli::connect::from::FromArgs;
 use crate::cli::connect::ranges::check_scope;
 use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::complete;
-use crate::cli::ui::output::{self, FormatArgs};
+use crate::cli::ui::output::{self, Format, FormatArgs};
+use crate::cli::ui::preview::Difference;
 use crate::cli::{Exit, Failure};
 use bellwether_backup::{History, KeyFilter, Keys};
 
@@ -34,8 +35,9 @@ Examples:
   bellwether revert config/color            undo the last change, also a deletion
   bellwether history config/color           find the revision with the value
   bellwether revert config/color 7          write the value of revision 7 again
+  bellwether revert config/color --only 106 undo only that change, unless there is a later one
   bellwether revert --prefix config/ --only 106
-                                            undo only that change, and keep later ones
+                                            the same for all keys below config/
   bellwether revert --prefix config/ --at '10 minutes ago'
                                             undo all changes below config/ since then
   bellwether revert --prefix config/ --from backup.db
@@ -44,7 +46,7 @@ Examples:
 If the key did not exist at that revision, it is deleted. If somebody changes the key at the same time, nothing \
 is written, and the exit code is 4. A key with a time to live keeps it, and a deleted one gets the time that is left.
 
-With --prefix, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
+With --prefix or --only, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
 somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
 transaction (from a backup, 100 or 512 KiB), and the preview says if there are more.";
@@ -71,7 +73,7 @@ pub(crate) struct Revert {
     prefix: bool,
 
     /// Undo only these revisions, such as 106, 106..108 or 106,108. Keys that were changed again stay as they are
-    #[arg(long, value_name = "REVISIONS", requires = "prefix", conflicts_with_all = ["at", "revision", "since", "from"])]
+    #[arg(long, value_name = "REVISIONS", conflicts_with_all = ["at", "revision", "since", "from"])]
     only: Option<Revisions>,
 
     /// Allow the prefix '', which is the whole store, or /
@@ -127,13 +129,21 @@ fn newest() -> ReadOptions {
 
 impl Revert {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        if self.prefix {
-            return self.revert_prefix();
+        if self.prefix || self.only.is_some() {
+            return self.revert_in_parts();
         }
         let client = self.endpoints.client()?;
         let backup = self.read_backup(KeyFilter::key(&self.key))?;
-        let done = endpoints::run(Call::Write, self.revert(&client, backup))?;
-        self.format.done(&done, json!({"key": self.key, "message": done}))
+        let (done, planned) = endpoints::run(Call::Write, self.revert(&client, backup))?;
+        let mut json = json!({"key": self.key});
+        if let Some(planned) = planned {
+            if self.format.format() == Format::Table {
+                output::line(&planned)?;
+            }
+            json = json!(planned);
+        }
+        json["message"] = json!(done);
+        self.format.done(&done, json)
     }
 
     fn at(&self) -> Option<At> {
@@ -144,21 +154,33 @@ impl Revert {
         Ok(self.from.open(self.at(), History::Short)?.map(|backup| backup.keys(wanted)).transpose()?)
     }
 
-    fn revert_prefix(&self) -> Result<(), Failure> {
+    fn revert_in_parts(&self) -> Result<(), Failure> {
         if self.at().is_none() && self.from.from.is_none() && self.only.is_none() {
             return Err(Failure::usage("--prefix needs a time or a revision")
                 .hint("add --only REVISION, --at '10 minutes ago', or --from BACKUP"));
         }
-        check_scope(&self.key, self.all)?;
+        let wanted = if self.prefix {
+            check_scope(&self.key, self.all)?;
+            KeyFilter::prefix(&self.key)
+        } else if self.key.is_empty() {
+            return Err(Failure::usage("the key is empty").hint("for all keys, add --prefix and --all"));
+        } else {
+            KeyFilter::key(&self.key)
+        };
 
         let client = self.endpoints.client()?;
-        let backup = self.read_backup(KeyFilter::prefix(&self.key))?;
-        let reverting =
-            |goal| PrefixRevert { goal, is_dry: self.dry_run, is_confirmed: self.yes, format: self.format };
+        let backup = self.read_backup(wanted)?;
+        let reverting = |goal| PrefixRevert {
+            client: client.clone(),
+            goal,
+            is_dry: self.dry_run,
+            is_confirmed: self.yes,
+            format: self.format,
+        };
         endpoints::block_on(async {
             let mut signals = Signals::ending()?;
             if let Some(revisions) = &self.only {
-                let undo = Undo::new(&client, &self.key, revisions);
+                let undo = Undo::new(&client, wanted, revisions);
                 return reverting(Goal::Undo(revisions.clone())).run(undo, &mut signals).await;
             }
             if let Some(old) = backup {
@@ -168,7 +190,7 @@ impl Revert {
                     );
                 }
                 return reverting(Goal::State(old.revision))
-                    .run(BackupRevert::new(client, &self.key, old, self.since), &mut signals)
+                    .run(BackupRevert::new(client.clone(), &self.key, old, self.since), &mut signals)
                     .await;
             }
             let finding =
@@ -202,8 +224,12 @@ impl Revert {
         Ok(EarlierState { value: old.map(|old| old.value), leased, when, revision })
     }
 
-    /// Returns a sentence about what was done.
-    async fn revert(&self, client: &Client, backup: Option<Keys>) -> Result<String, Failure> {
+    /// Returns a sentence about what was done, and the change that a dry run has not made.
+    async fn revert(
+        &self,
+        client: &Client,
+        backup: Option<Keys>,
+    ) -> Result<(String, Option<Difference>), Failure> {
         let key = &self.key;
         let present = client.get(key, &newest()).await?;
         let EarlierState { value: old, leased, when, revision } = match backup {
@@ -218,7 +244,10 @@ impl Revert {
             ..WriteOptions::default()
         };
         let shown = output::cell(key);
-        match (old, present) {
+        let [from, to] =
+            [present.as_ref().map(|it| &it.value), old.as_ref()].map(|it| it.map(Value::as_bytes));
+        let planned = (self.dry_run && from != to).then(|| Difference::new(key, from, to));
+        let done = match (old, present) {
             (None, None) if self.from.from.is_some() && !key.ends_with('/') => Err(Failure::key_not_found(key)
                 .hint("--at selects an earlier state of the backup, as `bellwether history KEY --from BACKUP` lists them")),
             (None, None) => Err(Failure::not_a_key(key)),
@@ -235,7 +264,8 @@ impl Revert {
                 self.write(client, old, leased.as_ref(), present.as_ref(), options).await?;
                 Ok(format!("{shown} has its value of revision {revision} again"))
             }
-        }
+        };
+        Ok((done?, planned))
     }
 
     /// Writes the old value. The key keeps its present lease, or else gets its old one if that still lives.

@@ -278,11 +278,9 @@ async fn an_import_makes_no_ephemeral_key_permanent_by_accident() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_dry_run_of_one_key_writes_nothing() {
     let node = filled().await;
-    assert_eq!(
-        out(&node, "revert app/color --dry-run"),
-        "app/color would get its value of revision 2 again\n"
-    );
-    assert!(out(&node, "revert other --dry-run").starts_with("other would be deleted"));
+    let changed = out(&node, "revert app/color --dry-run");
+    assert!(changed.ends_with("\napp/color would get its value of revision 2 again\n"), "{changed}");
+    assert!(out(&node, "revert other --dry-run").contains("\nother would be deleted"));
     assert_eq!(node.status(0).await.expect("a status")["revision"], 9);
 }
 

@@ -149,9 +149,9 @@ async fn a_prefix_comes_back_byte_for_byte_at_one_revision() {
     let since = revision(&user.node).await;
 
     let preview = "\
-+ p/\\u001b[2J\\u000aline  \\u001b[31m
++ p/\\u001b[2J\\u000aline  \\u001b[31m (plain text)
 + p/binary  (2 bytes, not text)
-+ p/empty  \n\
++ p/empty   (plain text)
 - p/new  1
 ~ p/spaced  1.00 ->  1.00 \n\
 + p/\u{fffd}  1
@@ -332,8 +332,7 @@ async fn a_preview_shows_where_values_differ() {
     let lease = user.node.put(0, "/key/p/plain?ttl=600s", "1").await.expect(200).json()["lease"].clone();
 
     let lease = lease.as_str().expect("a lease");
-    let expected =
-        format!("~ p/long  …5678901234567892 -> …5678901234567891\n~ p/plain  1 (lease {lease}) -> 1\n");
+    let expected = format!("~ p/long\n    - {same}2\n    + {same}1\n~ p/plain  1 (lease {lease}) -> 1\n");
     let ran = user.run_ok("bellwether revert --prefix p/ --at 3 --dry-run").await;
     assert!(ran.out.starts_with(&expected), "{ran:?}");
 }

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use bellwether_base::diff::{ChangedFields, first_difference};
-use bellwether_base::text::{EXCERPT_CHARS, differ_early, truncated};
+use bellwether_base::text::{EXCERPT_CHARS, differ_early, differ_late, truncated};
 use bellwether_client::{KeyVersion, Value};
 
 use super::format_time;
@@ -48,7 +48,7 @@ pub(super) fn changed_part(version: &KeyVersion, previous: Option<&Value>) -> Op
 
     let [from, to] = first_difference(old, new);
     // A new layout may differ early, and hide what else has changed.
-    let is_late = !differ_early(old, new) || to.starts_with('…');
+    let is_late = !differ_early(old, new) || differ_late(old, new) || to.starts_with('…');
     let is_hidden = old != new && old.len().max(new.len()) > EXCERPT_CHARS && is_late;
     is_hidden.then(|| output::cell(&format!("{from} → {to}")).into_owned())
 }

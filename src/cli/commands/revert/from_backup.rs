@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bellwether_base::text::{excerpt, excerpts};
-use bellwether_client::internal::{Admin, Deletions, RevertAction, jittered};
+use bellwether_client::internal::{Admin, ComparedValue, Deletions, Difference, RevertAction, jittered};
 use bellwether_client::{Client, Error, KeyRange, KeyValue, LeaseId, Pages, ReadOptions, Value};
 use bellwether_node::session::{self, RevertFacts};
 use serde_json::{Value as Json, json};
 
 use super::lease;
-use super::prefix::{Difference, PartError, Parts};
+use super::prefix::{PartError, Parts};
 use crate::cli::connect::ranges::is_queue_entry;
 use bellwether_backup::Keys;
 
@@ -322,12 +321,9 @@ impl Change {
     }
 
     fn difference(&self) -> Difference {
-        let [present, old] = [&self.present, &self.old].map(|it| it.as_ref().map(|it| it.value.as_bytes()));
-        let [from, to] = match (present, old) {
-            (Some(present), Some(old)) if present != old => excerpts(present, old).map(Some),
-            _ => [present, old].map(|value| value.map(excerpt)),
-        };
-        let lease = self.old.as_ref().and_then(|old| old.lease);
-        Difference { key: self.entry().key.clone(), action: self.action, from, to, lease }
+        let sides = [&self.present, &self.old].map(Option::as_ref);
+        let [from, to] = sides.map(|side| side.map(|it| ComparedValue::Whole(it.value.clone())));
+        let [from_lease, lease] = sides.map(|side| side.and_then(|it| it.lease));
+        Difference { key: self.entry().key.clone(), action: self.action, from, to, from_lease, lease }
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use bellwether_client::internal::{Revert, RevertAction};
+use bellwether_client::internal::{Difference, Revert, RevertAction};
 use bellwether_client::{Client, Error, Key};
 
-use super::prefix::{Difference, PartError, Parts};
-use crate::cli::Failure;
+use super::prefix::{PartError, Parts};
 use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::output;
+use crate::cli::{Exit, Failure};
+use bellwether_backup::KeyFilter;
 
 /// The most keys that a revert writes in one transaction.
 const PART_KEYS: usize = 1000;
@@ -27,17 +28,26 @@ pub(crate) struct Undo {
     /// For several ranges, the preview of one that covers them all. The node judges each request alone, so only this
     /// one tells whether it has the memory for their sum.
     span: Option<(RangeInclusive<u64>, Revert)>,
+    /// For one key, the failure if the revisions have not changed it. The user has probably forgotten `--prefix`.
+    unchanged_key: Option<Failure>,
 }
 
 impl Undo {
-    pub(crate) fn new(client: &Client, prefix: &str, revisions: &Revisions) -> Self {
-        let preview = |range: RangeInclusive<u64>| (range.clone(), client.preview_undo(prefix, range));
+    pub(crate) fn new(client: &Client, wanted: KeyFilter<'_>, revisions: &Revisions) -> Self {
+        let preview = |range: RangeInclusive<u64>| {
+            let undo = client.preview_undo(wanted.key, range.clone());
+            (range, if wanted.is_prefix { undo } else { undo.of_one_key() })
+        };
+        let unchanged_key = (!wanted.is_prefix).then(|| {
+            let why = format!("{} did not change the key {:?}", revisions.describe(), wanted.key);
+            Failure::new(Exit::NotFound, why).hint("for all keys that begin with it, add --prefix")
+        });
         let span = match revisions.ranges() {
             [first, .., last] => Some(preview(*first.start()..=*last.end())),
             _ => None,
         };
         let ranges = revisions.ranges().iter().cloned().map(preview).collect();
-        Self { ranges, ended: 0, changed_again: Some(BTreeSet::new()), keys: 0, span }
+        Self { ranges, ended: 0, changed_again: Some(BTreeSet::new()), keys: 0, span, unchanged_key }
     }
 }
 
@@ -88,9 +98,13 @@ impl Parts for Undo {
                 changed_again.extend(conflicts.map(|it| &it.key).chain(reverted).cloned());
             }
             self.keys += part.len();
-            return Ok(Some(part.into_iter().map(Difference::from).collect()));
+            return Ok(Some(part));
         }
 
+        let is_unchanged = self.keys == 0 && self.already_reverted() == 0 && self.places() == 0;
+        if let Some(failure) = self.unchanged_key.take().filter(|_| is_unchanged) {
+            return Err(failure.into());
+        }
         if let Some((range, span)) = self.span.as_mut().filter(|_| self.keys > PART_KEYS) {
             span.next().await.map_err(|error| explain(error, range))?;
         }
@@ -111,6 +125,13 @@ impl Parts for Undo {
 
     fn confirm(self) -> Self {
         let ranges = self.ranges.into_iter().map(|(range, revert)| (range, revert.confirm()));
-        Self { ranges: ranges.collect(), ended: 0, changed_again: None, keys: 0, span: None }
+        Self {
+            ranges: ranges.collect(),
+            ended: 0,
+            changed_again: None,
+            keys: 0,
+            span: None,
+            unchanged_key: None,
+        }
     }
 }

@@ -1,13 +1,14 @@
-//! `bellwether revert --prefix`: shows the difference, asks for confirmation, and writes it part by part. The [`Parts`]
-//! decide what happens to each key, and this file reports it to the user.
+//! `bellwether revert --prefix` and `--only`: shows the difference, asks for confirmation, and writes it part by part.
+//! The [`Parts`] decide what happens to each key, and this file reports it to the user.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, IsTerminal};
 
 use bellwether_base::problem::Problem;
-use bellwether_client::internal::{Revert, RevertAction};
-use bellwether_client::{Error, Key, LeaseId};
+use bellwether_client::internal::{ComparedValue, Difference, Revert, RevertAction};
+use bellwether_client::{Client, Error, Key, Value};
+use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
 use crate::cli::child::Signals;
@@ -15,13 +16,16 @@ use crate::cli::connect::endpoints::{self, Call};
 use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, FormatArgs};
-use crate::cli::ui::preview::{self, Action, Preview};
+use crate::cli::ui::preview::{self, Preview};
 use crate::cli::{Exit, Failure};
 
-/// The lines of a preview, unless it is a dry run. More would push the question off the screen.
-const PREVIEW_LINES: u64 = 20;
+/// The keys of a preview, unless it is a dry run. More would push the question off the screen.
+const PREVIEW_KEYS: u64 = 20;
+/// The keys whose values are read at once, if a node has not sent them.
+const CONCURRENT_READS: usize = 8;
 
 pub(crate) struct PrefixRevert {
+    pub client: Client,
     pub goal: Goal,
     pub is_dry: bool,
     pub is_confirmed: bool,
@@ -69,23 +73,6 @@ impl Goal {
         let message =
             format!("{} changed meanwhile, and not reverted", output::keys(tally.conflicts.len() as u64));
         Err(Failure::new(Exit::PreconditionFailed, message).hint(hint))
-    }
-}
-
-/// A key that differs from its earlier state, with the fields of [`bellwether_client::internal::Difference`].
-pub(crate) struct Difference {
-    pub key: Key,
-    pub action: RevertAction,
-    pub from: Option<String>,
-    pub to: Option<String>,
-    pub lease: Option<LeaseId>,
-}
-
-impl From<bellwether_client::internal::Difference> for Difference {
-    fn from(
-        bellwether_client::internal::Difference { key, action, from, to, lease, .. }: bellwether_client::internal::Difference,
-    ) -> Self {
-        Self { key, action, from, to, lease }
     }
 }
 
@@ -138,7 +125,7 @@ impl Parts for Revert {
     const AFTER_COMPACTION: &str = "the old values of the others are only in backups now; see --from";
 
     async fn next(&mut self) -> Result<Option<Vec<Difference>>, PartError> {
-        Ok(Revert::next(self).await?.map(|part| part.into_iter().map(Difference::from).collect()))
+        Ok(Revert::next(self).await?)
     }
 
     fn since(&self) -> Option<u64> {
@@ -237,10 +224,15 @@ impl PrefixRevert {
 
     async fn preview(&self, revert: &mut impl Parts, listed: &mut Preview) -> Result<Tally, Failure> {
         let mut tally = Tally::default();
-        let most = if self.is_dry { u64::MAX } else { PREVIEW_LINES };
+        let most = if self.is_dry { u64::MAX } else { PREVIEW_KEYS };
         while let Some(part) = revert.next().await.map_err(|stopped| stopped.failure)? {
             let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
-            for line in part.iter().filter_map(line).take(room) {
+            let is_written =
+                |it: &&Difference| !matches!(it.action, RevertAction::LeaseGone | RevertAction::Conflict);
+            let lines = stream::iter(part.iter().filter(is_written).take(room));
+            let mut lines =
+                lines.map(|difference| shown(&self.client, difference)).buffered(CONCURRENT_READS);
+            while let Some(line) = lines.try_next().await? {
                 // The list would end the command as soon as nobody reads, as if it had done its work.
                 if self.is_dry { listed.add(&line)? } else { self.announce(line)? }
             }
@@ -299,18 +291,15 @@ async fn write<P: Parts>(
     }
 }
 
-/// The line of a key that is written.
-fn line(difference: &Difference) -> Option<preview::Difference> {
-    let action = match difference.action {
-        RevertAction::Restore => Action::Add,
-        RevertAction::Change => Action::Change,
-        RevertAction::Delete => Action::Delete,
-        RevertAction::LeaseGone | RevertAction::Conflict => return None,
+async fn shown(client: &Client, difference: &Difference) -> Result<preview::Difference, Error> {
+    let Difference { key, from, to, from_lease, lease, .. } = difference;
+    let read = async |value: &Option<ComparedValue>| match value {
+        Some(value) => value.read(client, key).await.map(Some),
+        None => Ok(None),
     };
-    let shown = |value: &Option<String>| value.as_deref().map(|value| output::cell(value).into_owned());
-    let (from, to) = (shown(&difference.from), shown(&difference.to));
-    let lease = difference.lease.map(|lease| lease.to_string());
-    Some(preview::Difference { action, key: difference.key.to_string(), from, to, lease })
+    let values = [read(from).await?, read(to).await?];
+    let [from, to] = values.each_ref().map(|value| value.as_ref().map(Value::as_bytes));
+    Ok(preview::Difference::new(key, from, to).with_leases(*from_lease, *lease))
 }
 
 impl Tally {

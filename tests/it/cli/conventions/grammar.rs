@@ -77,7 +77,7 @@ async fn a_dry_run_lists_the_keys_and_changes_nothing() {
         (
             &format!("import --etcd {} k/ --delete", other.node.url(0)),
             0,
-            "~ k/a  1 -> one\n- k/b\n+ k/c  3\n1 added, 1 changed, 1 removed, 0 unchanged\n",
+            "~ k/a  1 -> one (plain text)\n- k/b\n+ k/c  3\n1 added, 1 changed, 1 removed, 0 unchanged\n",
         ),
     ] {
         let ran = user.run(&format!("bellwether {command} --dry-run")).await;

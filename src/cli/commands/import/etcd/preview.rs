@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use bellwether_base::text::{cell, excerpt, excerpts};
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
 use bellwether_etcd_api::mvccpb::KeyValue;
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use super::cluster::Cluster;
 use super::{FIRST_ROWS, Mirror, rows_after};
 use crate::cli::Failure;
 use crate::cli::ui::output::Format;
-use crate::cli::ui::preview::{Action, Difference, Preview};
+use crate::cli::ui::preview::{Difference, Preview};
 
 impl Mirror {
     pub(crate) async fn preview(self, format: Format) -> Result<(), Failure> {
@@ -21,34 +20,19 @@ impl Mirror {
         while let Some(key) =
             [source.first_key().await?, target.first_key().await?].into_iter().flatten().min()
         {
-            let (action, from, to) = match (target.take(&key), source.take(&key)) {
-                (Some(old), Some(new)) if old == new => {
-                    tally.unchanged += 1;
-                    continue;
+            let name = String::from_utf8_lossy(&key);
+            match (target.take(&key), source.take(&key)) {
+                (old, new) if old == new => tally.unchanged += 1,
+                (old, Some(new)) => {
+                    *(if old.is_some() { &mut tally.changed } else { &mut tally.added }) += 1;
+                    preview.add(&Difference::new(&name, old.as_deref(), Some(&new)))?;
                 }
-                (Some(old), Some(new)) => {
-                    tally.changed += 1;
-                    let [from, to] = excerpts(&old, &new);
-                    (Action::Change, Some(from), Some(to))
-                }
-                (None, Some(new)) => {
-                    tally.added += 1;
-                    (Action::Add, None, Some(excerpt(&new)))
-                }
-                (_, None) if self.deletes => {
+                (Some(old), None) if self.deletes => {
                     tally.removed += 1;
-                    (Action::Delete, None, None)
+                    preview.add_deletion(&name, &old)?;
                 }
-                (_, None) => continue,
-            };
-            let [from, to] = [from, to].map(|value| value.map(|value| cell(&value).into_owned()));
-            preview.add(&Difference {
-                action,
-                key: String::from_utf8_lossy(&key).into_owned(),
-                from,
-                to,
-                lease: None,
-            })?;
+                (_, None) => {}
+            }
         }
         preview.end(tally)
     }
