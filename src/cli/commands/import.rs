@@ -1,14 +1,15 @@
 //! `bellwether import`: writes the keys of a file, or of a running etcd.
 
+mod batches;
 mod etcd;
 mod existing;
 mod quotes;
+mod release;
 mod source;
 mod undo;
 mod writes;
 
 use std::cell::{Cell, RefCell};
-use std::iter;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use bellwether_client::{Client, KeyRange, ReadOptions, WriteOptions};
 use futures::{FutureExt, StreamExt};
 use indicatif::ProgressBar;
 
+use self::batches::{batches, size_in_txn};
 use self::etcd::Mirror;
 use self::source::{Names, Source};
 use self::undo::UndoRecord;
@@ -28,7 +30,6 @@ use crate::cli::ui::output::{self, FormatArgs, shell};
 use crate::cli::ui::preview::Preview;
 use crate::cli::{Exit, Failure};
 use bellwether_base::limits::MAX_TXN_OPS;
-use bellwether_base::limits::MAX_VALUE_BYTES;
 use bellwether_formats::{Entry, FileFormat, Kinds, Objects};
 
 /// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
@@ -51,6 +52,9 @@ value. In a .env file, DB_PORT stands for db/port if that key exists. \
 A mistake in the file is found before anything is written. Keys that have their value already are not written, so \
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4. At its end, an import prints the command that undoes it.
+
+All changes get one revision, unless they are more than 10,000, or have more than 4 MiB with the values that they \
+replace. A larger import writes 128 keys at a time.
 
 A value that you have not edited since an export keeps its bytes, and a key with plain text gets plain text again. \
 Other strings become JSON strings. With --raw, every string in the file becomes plain text. The dates of TOML become strings.
@@ -250,6 +254,7 @@ impl Import {
             kinds: Kinds { format: source.inexact_format(), is_raw: self.raw },
             variables: &source.variables,
             quotes: RefCell::default(),
+            release: RefCell::default(),
             includes_leased: self.permanent,
             undo,
             is_stopping,
@@ -259,7 +264,8 @@ impl Import {
         let put = |batch: Result<_, Failure>| async { writes.put(batch?).await };
         // A dry run prints its lines in the order of the keys.
         let at_once = if self.dry_run { 1 } else { MAX_CONCURRENT_BATCHES };
-        let wanted = batches(source.entries()?).take_while(|_| !is_stopping.get());
+        let size = |entry: &Entry| size_in_txn(&entry.key, Some(&entry.value));
+        let wanted = batches(source.entries()?, size).take_while(|_| !is_stopping.get());
         let mut outcomes = futures::stream::iter(wanted).map(put).buffered(at_once);
         while let Some(outcome) = outcomes.next().await {
             if outcome.is_err() {
@@ -275,6 +281,7 @@ impl Import {
         if self.delete {
             tally.add(self.delete_others(&writes, names).await?);
         }
+        tally.add(writes.finish().await?);
 
         writes.bar.finish_and_clear();
         match writes.preview {
@@ -309,7 +316,7 @@ impl Import {
                 if batch.is_empty() {
                     break;
                 }
-                tally.add(writes.apply(batch).await?);
+                tally.add(writes.delete(batch).await?);
             }
         }
         Ok(Tally { spared, ..tally })
@@ -324,53 +331,9 @@ impl Import {
     }
 }
 
-/// Splits the entries into batches that fit into one transaction each.
-fn batches(
-    entries: impl Iterator<Item = Result<Entry, Failure>>,
-) -> impl Iterator<Item = Result<Vec<Entry>, Failure>> {
-    let mut entries = entries.peekable();
-    iter::from_fn(move || {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while batch.len() < MAX_TXN_OPS {
-            let fits = |next: &Result<Entry, Failure>| {
-                bytes += next.as_ref().map_or(0, size);
-                batch.is_empty() || bytes <= MAX_VALUE_BYTES
-            };
-            match entries.next_if(fits) {
-                Some(Ok(entry)) => batch.push(entry),
-                Some(Err(failure)) => return Some(Err(failure)),
-                None => break,
-            }
-        }
-        (!batch.is_empty()).then_some(Ok(batch))
-    })
-}
-
-/// The bytes that a key takes in a transaction, which names it in a condition and in an operation.
-fn size(entry: &Entry) -> usize {
-    /// The names of the fields, and a revision.
-    const FIELDS: usize = 150;
-    2 * entry.key.len() + entry.value.to_json().0.len() + FIELDS
-}
-
 #[cfg(test)]
 mod tests {
-    use bellwether_client::Value;
-
     use super::*;
-
-    #[test]
-    fn batches_have_as_many_keys_as_fit() {
-        let entry = |bytes: usize| Entry::new("a".into(), Value::string(&"x".repeat(bytes)), 1);
-        let sizes = |entries: Vec<Entry>| -> Vec<usize> {
-            batches(entries.into_iter().map(Ok)).map(|batch| batch.expect("entries").len()).collect()
-        };
-        assert_eq!(sizes(vec![entry(1); MAX_TXN_OPS + 1]), [MAX_TXN_OPS, 1]);
-        let large = entry(MAX_VALUE_BYTES / 2);
-        assert_eq!(sizes(vec![large.clone(), entry(1), large.clone(), large, entry(1)]), [2, 1, 2]);
-        assert_eq!(sizes(vec![entry(MAX_VALUE_BYTES), entry(MAX_VALUE_BYTES)]), [1, 1]);
-        assert!(sizes(Vec::new()).is_empty());
-    }
 
     #[test]
     fn a_prefix_ends_with_a_separator() {

@@ -1,5 +1,5 @@
-//! Counts the changes that a list had no room for. An import of 300 keys takes three revisions, and a list that ends
-//! inside the newest one would hide the other two from a user who wants to undo it.
+//! Counts the changes that a list had no room for. A large import takes many revisions, and a list that ends
+//! inside the newest one would hide the others from a user who wants to undo it.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::cli::ui::output;
 
 /// The revisions that are read for the summary: an import of 128,000 keys.
 pub(super) const REVISIONS: usize = 1000;
-/// A revision with this many changes may be one of several. An import sends 128 keys at a time, less the unchanged ones.
+/// A revision with this many changes may be one of several. A large import sends up to 128 keys at a time.
 const BULK_CHANGES: u64 = 10;
 /// Recorded times are exact only to a second.
 const MAX_PAUSE: Duration = Duration::from_secs(2);

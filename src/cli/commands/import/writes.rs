@@ -1,9 +1,10 @@
 //! Compares keys with those of the cluster, and writes the difference.
 //!
-//! Each batch of keys is read first. One transaction then writes the keys that differ, if nobody has changed them
-//! since. Otherwise nothing is written, and the batch is read again: a key with another revision is a conflict and
-//! stays as it is, and the others are retried. The batch is also read again if no response arrives, and keys that have
-//! the desired value by then count as written.
+//! Each batch of keys is read first. The keys that differ wait in a [`Release`], or are written at once if the import is
+//! too large for that. A transaction writes its keys if nobody has changed them since they were read. Otherwise nothing
+//! is written, and they are read again: a key with another revision is a conflict and stays as it is, and the others are
+//! retried. They are also read again if no response arrives, and keys that have the desired value by then count as
+//! written.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,11 +18,14 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::batches::{batches, size_in_txn};
 use super::quotes::AddedQuotes;
+use super::release::Release;
 use super::undo::UndoRecord;
-use crate::cli::Failure;
 use crate::cli::ui::output;
 use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::{Exit, Failure};
+use bellwether_base::limits::MAX_TXN_OPS;
 use bellwether_formats::{Entry, Kinds};
 
 /// How often a batch is retried after a transient error. Each attempt waits for a new leader by itself.
@@ -60,12 +64,17 @@ impl Change {
         }
     }
 
-    fn difference(&self) -> Difference {
+    /// The bytes that count for the limit of a release.
+    pub(super) fn bytes(&self) -> usize {
+        let values = self.before.iter().map(|before| &before.value).chain(&self.after);
+        self.key.len() + values.map(|value| value.as_bytes().len()).sum::<usize>()
+    }
+
+    fn show(&self, preview: &mut Preview) -> Result<(), Failure> {
+        let before = self.before.as_ref().map(|before| &before.value);
         match &self.after {
-            Some(after) => {
-                Difference::put(&self.key, self.before.as_ref().map(|before| &before.value), after)
-            }
-            None => Difference::deletion(&self.key),
+            Some(after) => preview.add(&Difference::put(&self.key, before, after)),
+            None => preview.add_deletion(&self.key, before.expect("a deleted key exists").as_bytes()),
         }
     }
 }
@@ -162,6 +171,7 @@ pub(crate) struct Writes<'a> {
     pub kinds: Kinds,
     pub variables: &'a BTreeMap<String, String>,
     pub quotes: RefCell<AddedQuotes>,
+    pub release: RefCell<Release>,
     pub includes_leased: bool,
     pub undo: &'a UndoRecord,
     /// Once this is set, no further transaction is sent.
@@ -225,8 +235,44 @@ impl Writes<'_> {
         }
     }
 
-    /// Applies changes, or only shows them in a dry run.
-    pub(crate) async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
+    /// Deletes keys that were listed without their values.
+    pub(crate) async fn delete(&self, mut changes: Vec<Change>) -> Result<Tally, Failure> {
+        let needs_values = match &self.preview {
+            Some(preview) => preview.borrow().has_deleted_values(),
+            None => self.release.borrow().fits(),
+        };
+        if needs_values {
+            let now = self.read(changes.iter().map(|change| change.key.as_str())).await?;
+            for (change, now) in changes.iter_mut().zip(now) {
+                // The listed revision stays the condition, because the key was chosen by its state at that one.
+                if let Some((before, now)) = change.before.as_mut().zip(now) {
+                    before.value = now.value;
+                }
+            }
+        }
+        self.apply(changes).await
+    }
+
+    /// Writes the changes that were held back, in one revision.
+    pub(crate) async fn finish(&self) -> Result<Tally, Failure> {
+        let (mut tally, mut changes) = (Tally::default(), self.release.borrow_mut().take());
+        match self.write(&mut changes, &mut tally).await {
+            // A node of 0.10 has lower limits, and so may a proxy. Either has changed nothing.
+            Err(refusal) if refusal.exit() == Exit::Usage && in_batches(changes.iter()).nth(1).is_some() => {
+                self.bar.suspend(|| {
+                    output::note(format_args!(
+                        "note: the import takes several revisions, because one was refused: {refusal}"
+                    ))
+                });
+                self.write_batches(changes, &mut tally).await?;
+            }
+            written => written?,
+        }
+        Ok(tally)
+    }
+
+    /// Applies changes, holds them back, or only shows them in a dry run.
+    async fn apply(&self, changes: Vec<Change>) -> Result<Tally, Failure> {
         let (mut tally, mut rest) = (Tally::default(), Vec::new());
         let conflicts = try_join_all(changes.iter().map(|change| self.conflict_since(change))).await?;
         for (change, conflict) in changes.into_iter().zip(conflicts) {
@@ -240,9 +286,10 @@ impl Writes<'_> {
         }
         if let Some(preview) = &self.preview {
             rest.iter().for_each(|change| tally.count(change));
-            rest.iter().try_for_each(|change| preview.borrow_mut().add(&change.difference()))?;
+            rest.iter().try_for_each(|change| change.show(&mut preview.borrow_mut()))?;
         } else {
-            self.write(rest, &mut tally).await?;
+            let due = self.release.borrow_mut().add(rest);
+            self.write_batches(due, &mut tally).await?;
         }
         Ok(tally)
     }
@@ -268,7 +315,15 @@ impl Writes<'_> {
         if self.is_stopping.get() { Err(Failure::error("the import was stopped")) } else { Ok(()) }
     }
 
-    async fn write(&self, mut changes: Vec<Change>, tally: &mut Tally) -> Result<(), Failure> {
+    async fn write_batches(&self, changes: Vec<Change>, tally: &mut Tally) -> Result<(), Failure> {
+        for batch in in_batches(changes.into_iter()) {
+            self.write(&mut batch?, tally).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes one transaction. If a node refuses it, `changes` has those that are still to be written.
+    async fn write(&self, changes: &mut Vec<Change>, tally: &mut Tally) -> Result<(), Failure> {
         let mut retries = RETRIES;
         while !changes.is_empty() {
             let add = |txn: Txn, change: &Change| txn.when(change.condition()).then(change.operation());
@@ -284,14 +339,14 @@ impl Writes<'_> {
 
             match outcome {
                 Ok(reply) if reply.succeeded => {
-                    changes.iter().for_each(|change| tally.count(change));
+                    changes.drain(..).for_each(|change| tally.count(&change));
                     return Ok(());
                 }
                 Ok(_) => {}
                 Err(error) if error.is_temporary() && retries > 0 => retries -= 1,
                 Err(error) => return Err(error.into()),
             }
-            changes = self.without_conflicts(changes, tally).await?;
+            *changes = self.without_conflicts(std::mem::take(changes), tally).await?;
         }
         Ok(())
     }
@@ -317,11 +372,14 @@ impl Writes<'_> {
         Ok(rest)
     }
 
-    /// Reads keys linearizably, at one revision.
+    /// Reads keys linearizably.
     async fn read<'k>(&self, keys: impl Iterator<Item = &'k str>) -> Result<Vec<Option<KeyValue>>, Failure> {
-        let txn = keys.fold(Txn::new(), |txn, key| txn.then(Op::get(key)));
-        let reply = self.client.txn(&txn, &self.options).await?;
-        let found = reply.results.into_iter().map(|result| match result {
+        let mut results = Vec::new();
+        for keys in Vec::from_iter(keys).chunks(MAX_TXN_OPS) {
+            let txn = keys.iter().fold(Txn::new(), |txn, key| txn.then(Op::get(key)));
+            results.extend(self.client.txn(&txn, &self.options).await?.results);
+        }
+        let found = results.into_iter().map(|result| match result {
             OpReply::Got(found) => Ok(found),
             other => Err(Failure::error(format!("a node answered a read with {other:?}"))),
         });
@@ -333,6 +391,12 @@ impl Writes<'_> {
         let key = output::cell(&change.key);
         self.bar.suspend(|| output::note(format_args!("conflict: {key} {what}, and stays as it is")));
     }
+}
+
+fn in_batches<C: std::borrow::Borrow<Change>>(
+    changes: impl Iterator<Item = C>,
+) -> impl Iterator<Item = Result<Vec<C>, Failure>> {
+    batches(changes.map(Ok), |change: &C| size_in_txn(&change.borrow().key, change.borrow().after.as_ref()))
 }
 
 /// `revision` is that of the key, if it exists.

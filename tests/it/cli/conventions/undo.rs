@@ -123,12 +123,10 @@ async fn a_third_user_finds_who_did_what_and_undoes_only_the_import() {
     };
 
     let imported = run("alice", "bellwether import bad.json --into config/").await;
-    assert_eq!(undo_command(&imported.stderr), "bellwether revert --prefix config/ --only 3..5");
+    assert_eq!(undo_command(&imported.stderr), "bellwether revert --prefix config/ --only 3");
     run("$'bob\\e[2J'", "for key in k00002 new other; do bellwether put config/$key 99; done").await;
 
-    let ScriptOutput { out: listed, stderr, .. } =
-        run("carol", "bellwether history --prefix config/ --limit 4").await;
-    assert!(stderr.contains("  3..5: 300 keys by alice\n  2: 1 key"), "{stderr}");
+    let listed = run("carol", "bellwether history --prefix config/ --limit 4").await.out;
     let users: Vec<_> = listed.lines().filter_map(|line| line.split(' ').next_back()).collect();
     assert_eq!(users, ["USER", r"bob\u001b[2J", r"bob\u001b[2J", r"bob\u001b[2J", "alice"]);
     let one_key = run("carol", "bellwether history config/k00001 --output json").await.out;
@@ -157,7 +155,7 @@ async fn a_third_user_finds_who_did_what_and_undoes_only_the_import() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_undo_of_an_import_spares_what_others_wrote_meanwhile() {
     let user = User::new().await;
-    user.write("bad.json", file_of(10_000));
+    user.write("bad.json", file_of(10_001));
 
     for (folder, others_folder) in [("shared/", "shared/"), ("quiet/", "elsewhere/")] {
         let script = format!("bellwether import bad.json --into {folder}");
@@ -265,11 +263,11 @@ async fn an_undo_that_cannot_be_right_is_refused_with_advice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_summary_of_an_import_includes_the_revisions_that_fit_into_the_list() {
     let user = User::new().await;
-    user.write("bad.json", file_of(260));
+    user.write("bad.json", file_of(10_010));
     user.run_ok("bellwether import bad.json --into c/").await;
-    // One of these limits is above the size of the newest revision, in whichever order the three have arrived.
+    // One of these limits is above the size of the newest revision, in whichever order the last ones have arrived.
     for limit in [20, 140] {
         let listed = user.run_ok(&format!("bellwether history --prefix c/ --limit {limit}")).await;
-        assert!(listed.stderr.contains("  2..4: 260 keys"), "{}", listed.stderr);
+        assert!(listed.stderr.contains("  2..80: 10010 keys"), "{}", listed.stderr);
     }
 }
