@@ -35,6 +35,8 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// The first signal that asked this process to end.
     end: Option<Signal>,
+    /// The same without SIGHUP, after which a daemon goes on.
+    final_end: Option<Signal>,
 }
 
 impl Signals {
@@ -87,8 +89,26 @@ impl Signals {
         }
         if matches!(signal, Signal::INT | Signal::TERM | Signal::HUP | Signal::QUIT) {
             self.end.get_or_insert(signal);
+            self.final_end = self.final_end.or((signal != Signal::HUP).then_some(signal));
         }
         signal
+    }
+
+    /// Completes `work`, and only records the signals that come meanwhile.
+    pub(super) async fn record_during(&mut self, work: impl Future<Output = ()>) {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                _ = self.next() => {}
+                () = &mut work => return,
+            }
+        }
+    }
+
+    /// The exit code for the first signal other than SIGHUP that has asked this process to end.
+    pub(super) fn final_exit_code(&self) -> Option<u8> {
+        self.final_end.map(|signal| exit_code(signal.as_raw()))
     }
 
     /// Waits until this process is asked to end, and returns the signal.

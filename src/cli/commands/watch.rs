@@ -10,15 +10,13 @@ use bellwether_client::internal::{jittered, should_retry};
 use bellwether_client::{Change, Client, Error, KeyRange, ReadOptions};
 
 use crate::cli::Failure;
-use crate::cli::child::{self, Job, Signals};
+use crate::cli::child::{self, Job, MAX_VARIABLE_BYTES, Signals};
 use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, Outage, STALE_AFTER, StartArgs};
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::ui::{complete, pointers};
 
-/// The longest value in an environment variable. Linux allows 128 KiB.
-const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 /// The pause after an error, because a node refuses a login at once.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -97,7 +97,7 @@ impl Outage {
         self.note_with(error, "the watch goes on when a node answers");
     }
 
-    fn note_with(&mut self, error: &Error, outlook: &str) {
+    pub(crate) fn note_with(&mut self, error: &Error, outlook: &str) {
         if self.0.is_none_or(|noted| noted.elapsed() >= REPORT_INTERVAL) {
             output::note(format_args!("{error}; {outlook}"));
             self.0 = Some(Instant::now());

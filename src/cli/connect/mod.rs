@@ -11,5 +11,6 @@ pub(crate) mod follow;
 pub(crate) mod from;
 mod parent;
 pub(crate) mod ranges;
+pub(crate) mod reads;
 pub(crate) mod revisions;
 pub(crate) mod source;

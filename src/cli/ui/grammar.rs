@@ -94,7 +94,7 @@ mod tests {
     use crate::cli::Cli;
 
     /// These connect, but their standard output is a file's content or a dialogue, or belongs to the user's command.
-    const WITHOUT_RESULT: [&str; 3] = ["template", "register", "resolve"];
+    const WITHOUT_RESULT: [&str; 4] = ["template", "run", "register", "resolve"];
     /// Each flag of `txn` names its key, and those of `bench` describe a load.
     const WITH_OWN_FLAGS: [&str; 2] = ["txn", "bench"];
     /// Spellings that still work, but have a preferred one.
@@ -225,7 +225,7 @@ mod tests {
     fn a_command_that_only_reads_keys_can_read_locally() {
         for (path, command) in clients().iter().filter(|(path, _)| path != "bench") {
             let only_reads = (has(command, "--from") && path != "revert")
-                || ["watch", "template", "lock"].contains(&&**path);
+                || ["watch", "template", "run", "lock"].contains(&&**path);
             assert_eq!(has(command, "--local"), only_reads, "{path}");
         }
     }

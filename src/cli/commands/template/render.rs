@@ -1,16 +1,15 @@
 //! Renders a template with the values of keys.
 //!
-//! The template library calls `get` and `list` while it renders, and they must return a value at once. So it renders
-//! on a thread of its own, which waits while the key is read.
+//! The template library calls `get`, `list` and `tree` while it renders, and they must return a value at once. So it
+//! renders on a thread of its own, which waits while the key is read.
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use bellwether_base::env::disk::directory_of;
-use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions, Value};
+use bellwether_client::{Client, Error, KeyValue, Value};
 use bellwether_formats as formats;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Rest, Serde, ValueKind};
@@ -18,6 +17,8 @@ use minijinja::{AutoEscape, Environment, ErrorKind, Output, State, UndefinedBeha
 use tokio::sync::{mpsc, oneshot};
 
 use super::numbers::{self, Spellings};
+use super::tree;
+use crate::cli::connect::reads::{Call, Keys, folder_prefix, permanent_keys};
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
@@ -51,65 +52,17 @@ impl From<RenderError> for Failure {
     }
 }
 
-/// The call of a function of a template.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Call {
-    Get(String),
-    List(String),
-}
-
-impl Call {
-    pub(crate) fn start(&self) -> &str {
-        let (Call::Get(start) | Call::List(start)) = self;
-        start
-    }
-
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        match self {
-            Call::Get(own) => key == own.as_bytes(),
-            Call::List(prefix) => key.starts_with(prefix.as_bytes()),
-        }
-    }
-
-    pub(crate) fn range(&self) -> KeyRange {
-        match self {
-            Call::Get(key) => KeyRange::key(key),
-            Call::List(prefix) => KeyRange::prefix(prefix),
-        }
-    }
-}
-
-/// The keys that a template uses.
-#[derive(Default)]
-pub(crate) struct Keys {
-    pub found: BTreeMap<Call, Vec<KeyValue>>,
-    /// The revision of all keys. `None` before the first one is read.
-    pub revision: Option<u64>,
-}
-
-impl Keys {
-    /// Names a key whose bytes the rendered text may have replaced.
-    pub(crate) fn note_binary(&self, text: &str) {
-        let is_binary =
-            |it: &&KeyValue| it.key.as_str().is_none() || str::from_utf8(it.value.as_bytes()).is_err();
-        if text.contains(char::REPLACEMENT_CHARACTER)
-            && let Some(entry) = self.found.values().flatten().find(is_binary)
-        {
-            output::note(format_args!(
-                "note: a template replaces bytes that are not UTF-8, such as those in {:?}",
-                entry.key.to_string()
-            ));
-        }
-    }
-
-    async fn read(&mut self, client: &Client, call: Call) -> Result<Vec<KeyValue>, Error> {
-        if !self.found.contains_key(&call) {
-            let options = ReadOptions { revision: self.revision, ..ReadOptions::default() };
-            let listing = client.list(&call.range(), &options).await?;
-            self.revision = Some(listing.revision);
-            self.found.insert(call.clone(), listing.entries);
-        }
-        Ok(self.found[&call].clone())
+/// Names a key whose bytes the rendered text may have replaced.
+pub(crate) fn note_binary(keys: &Keys, text: &str) {
+    let is_binary =
+        |it: &&KeyValue| it.key.as_str().is_none() || str::from_utf8(it.value.as_bytes()).is_err();
+    if text.contains(char::REPLACEMENT_CHARACTER)
+        && let Some(entry) = keys.found.values().flatten().find(is_binary)
+    {
+        output::note(format_args!(
+            "note: a template replaces bytes that are not UTF-8, such as those in {:?}",
+            entry.key.to_string()
+        ));
     }
 }
 
@@ -129,12 +82,20 @@ impl Functions {
     }
 
     fn get(&self, key: String, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
-        let missing = format!("the key {key:?} does not exist, and get has no second argument");
-        match (self.find(Call::Get(key))?.first(), default.into_iter().next()) {
-            (Some(entry), _) => Ok(shown(&entry.value, &self.spellings)),
-            (None, Some(default)) => Ok(default),
-            (None, None) => Err(minijinja::Error::new(ErrorKind::UndefinedError, missing)),
-        }
+        let missing = format!("the key {key:?} does not exist, and get");
+        let value = self.find(Call::Get(key))?.first().map(|entry| shown(&entry.value, &self.spellings));
+        or_default(value, default, &missing)
+    }
+
+    fn tree(&self, folder: &str, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
+        let folder = folder_prefix(folder);
+        let keys = Vec::from_iter(permanent_keys(self.find(Call::List(folder.clone()))?, &folder));
+        let document = tree::of(&keys, &|value| shown(value, &self.spellings)).map_err(|why| {
+            let why = format!("the folder {folder:?} cannot be one document: {why}");
+            minijinja::Error::new(ErrorKind::InvalidOperation, why)
+        })?;
+        let missing = format!("the folder {folder:?} has no keys without a lease, and tree");
+        or_default((!keys.is_empty()).then_some(document), default, &missing)
     }
 
     fn list(&self, prefix: String) -> Result<TemplateValue, minijinja::Error> {
@@ -150,6 +111,22 @@ impl Functions {
         });
         Ok(entries.collect())
     }
+}
+
+fn variable(name: &str, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
+    let value = std::env::var_os(name).map(|value| value.to_string_lossy().into_owned().into());
+    or_default(value, default, &format!("the variable {name:?} is not set, and env"))
+}
+
+/// `missing` says what does not exist, and ends with the name of the function.
+fn or_default(
+    value: Option<TemplateValue>,
+    default: Vec<TemplateValue>,
+    missing: &str,
+) -> Result<TemplateValue, minijinja::Error> {
+    let error =
+        || minijinja::Error::new(ErrorKind::UndefinedError, format!("{missing} has no second argument"));
+    value.or(default.into_iter().next()).ok_or_else(error)
 }
 
 impl Renderer {
@@ -248,9 +225,13 @@ fn environment(functions: &Functions) -> Environment<'static> {
     let syntax =
         SyntaxConfig::builder().trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true).build();
     environment.set_syntax(syntax.expect("the usual delimiters"));
-    let (get, list) = (functions.clone(), functions.clone());
+    let (get, list, tree) = (functions.clone(), functions.clone(), functions.clone());
     environment.add_function("get", move |key: String, default: Rest<TemplateValue>| get.get(key, default.0));
     environment.add_function("list", move |prefix: String| list.list(prefix));
+    environment.add_function("tree", move |folder: String, default: Rest<TemplateValue>| {
+        tree.tree(&folder, default.0)
+    });
+    environment.add_function("env", |name: String, default: Rest<TemplateValue>| variable(&name, default.0));
     environment
 }
 

@@ -1,7 +1,7 @@
-//! Waits for a change of the keys that a template has read, on a few connections.
+//! Waits for a change of the keys that a command has read, on a few connections.
 //!
 //! Each watch takes a connection, so neighbouring keys share one, which also covers the keys between them. If the user
-//! may not read those, the template's own keys are polled instead.
+//! may not read those, the command's own keys are polled instead.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -15,14 +15,14 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use futures::stream::{self, LocalBoxStream};
 
-use super::render::{Call, Keys};
+use super::{Call, Keys};
 use crate::cli::connect::follow::{DebounceArgs, STALE_AFTER};
 use crate::cli::connect::ranges::unless_denied;
 
 const MAX_WATCHES: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits until one of the keys changes after the template has read them, and then for the debounce period.
+/// Waits until one of the keys changes after it was read, and then for the debounce period.
 pub(crate) async fn next_change(client: &Client, keys: &Keys, debounce: &DebounceArgs) -> Result<(), Error> {
     let mut calls: Vec<&Call> = keys.found.keys().collect();
     calls.sort_by_key(|call| (call.start(), matches!(call, Call::Get(_))));
