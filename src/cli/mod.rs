@@ -26,9 +26,9 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 pub use self::commands::docs;
 use self::commands::{
-    alarm, bench, certs, compact, del, doctor, du, elect, etcd, export, get, healthcheck, history, import,
-    incr, lab, leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve, revert,
-    serve, snapshot, status, template, top, txn, up, upgrade, users, watch,
+    alarm, apply, bench, certs, compact, del, doctor, du, elect, etcd, export, get, healthcheck, history,
+    import, incr, lab, leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve,
+    revert, run, serve, snapshot, status, template, top, txn, up, upgrade, users, watch,
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
@@ -98,8 +98,12 @@ enum Command {
     Export(export::Export),
     /// Import keys from a JSON, YAML, TOML, .env or .properties file, a dump, or etcd
     Import(import::Import),
+    /// Make a folder equal to some files, in one revision
+    Apply(apply::Apply),
     /// Render a file from a template and keys, optionally after each change
     Template(template::Template),
+    /// Run a command with the keys of folders as its environment
+    Run(run::Run),
     /// Hold a lock while a command runs, or list the locks
     Lock(lock::Lock),
     /// Run a command only while this machine is the leader, or show the leader
@@ -212,7 +216,9 @@ impl Cli {
             Command::Watch(watch) => watch.run(),
             Command::Export(export) => export.run(),
             Command::Import(import) => import.run(),
+            Command::Apply(apply) => apply.run(),
             Command::Template(template) => template.run(),
+            Command::Run(run) => run.run(),
             Command::Lock(lock) => lock.run(),
             Command::Elect(elect) => elect.run(),
             Command::Register(register) => register.run(),

@@ -6,7 +6,8 @@ pub const MAX_KEY_BYTES: usize = 4096;
 /// The largest value in bytes. A log entry with such a value must fit into one peer message (4 MiB), with
 /// room for other writes.
 pub const MAX_VALUE_BYTES: usize = 1 << 20;
-/// Limit of the comparisons in a transaction, and of the operations in a branch.
+/// Limit of a transaction's operations that may be long: reads, deletions of prefixes and comparisons of values. It is
+/// also etcd's limit for all operations.
 pub const MAX_TXN_OPS: usize = 128;
 /// Rows in a reply at most.
 pub const MAX_ROWS: u64 = 10_000;

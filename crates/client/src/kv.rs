@@ -183,7 +183,7 @@ impl Client {
     }
 
     /// A read always names its consistency, because a node may have another default.
-    fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
+    pub(crate) fn read_of(&self, target: Target, options: &ReadOptions) -> Read {
         let (consistency, queue) = match options.linearizable && !self.reads_locally() {
             true => ("linearizable", CallQueue::Ordinary),
             false => ("local", CallQueue::LocalReads),

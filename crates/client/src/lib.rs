@@ -44,6 +44,7 @@ mod target;
 pub mod tls;
 mod token;
 mod transport;
+mod tree;
 mod txn;
 mod upgrade;
 mod value;
@@ -68,6 +69,7 @@ pub use revert::Moment;
 pub use rows::{Change, KeyValue};
 pub use shared_view::SharedView;
 pub use tls::Tls;
+pub use tree::{ApplyOptions, Release, ReleasedKey, Tree};
 pub use txn::{Compare, Is, Op, OpReply, Txn, TxnReply};
 pub use value::{InvalidJson, Value};
 pub use view::{Observer, Snapshot, View};
@@ -86,7 +88,7 @@ pub mod internal {
     pub use crate::password::{should_retry, should_retry_login};
     pub use crate::prefix_history::{KeyChange, PrefixHistory, RevisionSummary};
     pub use crate::reply::{LeaderReason, MemberStatus, NodeStatus};
-    pub use crate::revert::{Difference, Revert, RevertAction};
+    pub use crate::revert::{ComparedValue, Difference, Revert, RevertAction};
     pub use crate::upgrade::LogFormat;
     pub use crate::wire_text::{is_leaderless, is_refusal, reason_of};
 }

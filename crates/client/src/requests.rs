@@ -254,6 +254,12 @@ impl Client {
         match reply::classify(&response, true) {
             ReplyKind::Done => Attempt::Decided(Ok(Some(response))),
             ReplyKind::NotFound => Attempt::Decided(Ok(None)),
+            // Without a key, an earlier attempt may be what has made the condition false.
+            ReplyKind::Final(error @ Error::PreconditionFailed { .. })
+                if !request.headers.iter().any(|(name, _)| *name == "idempotency-key") =>
+            {
+                Attempt::Failed(error)
+            }
             ReplyKind::Final(error @ (Error::PreconditionFailed { .. } | Error::Conflict { .. })) => {
                 Attempt::Decided(Err(error))
             }

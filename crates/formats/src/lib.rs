@@ -21,6 +21,7 @@ mod env;
 mod fuzz;
 pub mod json;
 mod kinds;
+mod layers;
 mod losses;
 mod nested;
 pub mod properties;
@@ -37,12 +38,14 @@ use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
-pub use self::env::name_of as variable_name;
+pub use self::env::{Names as VariableNames, name_of as variable_name};
 pub use self::kinds::{Kinds, is_json_string, is_plain_text};
+pub use self::layers::Layers;
 pub use self::losses::Losses;
 use self::nested::Lines;
 pub use self::writer::Writer;
 pub use self::yaml_documents::notes as notes_on_yaml;
+use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::problem::Problem;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -86,15 +89,21 @@ impl FileFormat {
     /// JSON.
     pub fn of(file: &Path) -> Self {
         let name = file.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        match name.rsplit('.').next() {
-            _ if name.starts_with(".env") => Self::Env,
-            Some("env") => Self::Env,
-            Some("jsonl" | "ndjson") => Self::Jsonl,
-            Some("yaml" | "yml") => Self::Yaml,
-            Some("properties") => Self::Properties,
-            Some("toml") => Self::Toml,
-            _ => Self::Json,
-        }
+        let ending = if name.starts_with(".env") { Some("env") } else { name.rsplit('.').next() };
+        ending.and_then(Self::of_ending).unwrap_or(Self::Json)
+    }
+
+    /// The format of the files whose names end with a dot and this text.
+    pub fn of_ending(ending: &str) -> Option<Self> {
+        Some(match ending.to_lowercase().as_str() {
+            "json" => Self::Json,
+            "env" => Self::Env,
+            "jsonl" | "ndjson" => Self::Jsonl,
+            "yaml" | "yml" => Self::Yaml,
+            "properties" => Self::Properties,
+            "toml" => Self::Toml,
+            _ => return None,
+        })
     }
 }
 
@@ -112,6 +121,27 @@ pub struct Entry {
 impl Entry {
     pub fn new(key: String, value: Value, line: usize) -> Self {
         Self { key, value, line: Some(line), is_leased: false }
+    }
+
+    /// Refuses a key or a value that no node would take. The key gets a prefix of this length.
+    pub fn check_size(&self, prefix_bytes: usize) -> Result<(), String> {
+        let (key, value) = (prefix_bytes + self.key.len(), self.value.as_bytes().len());
+        if !(1..=MAX_KEY_BYTES).contains(&key) {
+            return Err(format!("a key has 1 to {MAX_KEY_BYTES} bytes, and this one {key}"));
+        }
+        if value > MAX_VALUE_BYTES {
+            return Err(format!("the value has {value} bytes; the maximum is {MAX_VALUE_BYTES}"));
+        }
+        Ok(())
+    }
+
+    /// A message about this entry, with its line and its key.
+    pub fn describe(&self, why: &str) -> String {
+        /// An error does not repeat longer keys.
+        const SHOWN: usize = 100;
+        let line = self.line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        let key: String = self.key.chars().take(SHOWN).collect();
+        format!("{line}{key:?}: {why}")
     }
 }
 

@@ -10,7 +10,9 @@ use crate::request::body::BODY_TIMEOUT;
 use crate::routes::HTTP;
 use crate::routes::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use bellwether_api::limits::Limits;
-use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_TXN_OPS, MAX_VALUE_BYTES};
+use bellwether_api::limits::{
+    MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_RELEASE_BYTES, MAX_RELEASE_KEYS, MAX_TXN_OPS, MAX_VALUE_BYTES,
+};
 use bellwether_api::long_reads;
 use bellwether_base::metrics::RequestLabels;
 use bellwether_node::Caller;
@@ -131,7 +133,8 @@ fn every_limit() {
     says(&["`timeout=`", &format!("{} s", MAX_TIMEOUT_MS / 1000)]);
     says(&["`wait", &format!("{} minutes", MAX_WAIT_MS / 60_000)]);
     says(&["A name has", &locks::MAX_NAME_BYTES.to_string()]);
-    says(&["conditions and", &MAX_TXN_OPS.to_string()]);
+    says(&["conditions and", &MAX_RELEASE_KEYS.to_string(), &MAX_TXN_OPS.to_string()]);
+    says(&["A folder may have", &grouped(MAX_RELEASE_KEYS), &format!("{} MiB", MAX_RELEASE_BYTES >> 20)]);
     says(&["A body must arrive", &seconds(BODY_TIMEOUT)]);
     says(&["| first byte", &seconds(limits.first_byte_timeout)]);
     says(&["| request head, from", &seconds(limits.header_read_timeout)]);

@@ -14,7 +14,7 @@ use crate::request::{Forwarding, Idempotency, Request};
 use crate::routes::params::{FORWARD, Param, ParamType};
 use crate::routes::schema::{self, JSON, Schema};
 use crate::routes::{HTTP, LAB_PREFIX, Route, RouteSpec};
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_TXN_OPS};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_KEYS};
 use bellwether_api::policy::{AccessLevel, Limit};
 
 const PROBLEM: &str = "application/problem+json";
@@ -210,7 +210,7 @@ pub(crate) fn txn_body() -> Value {
 }
 
 fn txn_list(about: &str, forms: &[Value]) -> Value {
-    json!({"description": about, "type": "array", "maxItems": MAX_TXN_OPS, "items": {"anyOf": forms}})
+    json!({"description": about, "type": "array", "maxItems": MAX_RELEASE_KEYS, "items": {"anyOf": forms}})
 }
 
 fn responses(spec: &RouteSpec, schema: &Schema) -> Value {

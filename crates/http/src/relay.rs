@@ -10,6 +10,7 @@ use http_body_util::BodyExt;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::request::{Shared, body};
 use bellwether_api::RequestBody;
+use bellwether_api::limits::MAX_RELEASE_BODY_BYTES;
 use bellwether_node::{RelayError, RelayedBody, Session};
 
 const MEMBER: HeaderName = HeaderName::from_static("x-bellwether-member");
@@ -37,7 +38,8 @@ pub(crate) async fn forward<B: RequestBody>(
 ) -> ApiResult {
     let permit = shared.long_calls.enter()?;
     let (head, sent) = request.into_parts();
-    let (sent, _reservation) = body::read(&head.headers, sent, &shared.bodies).await?;
+    let (sent, _reservation) =
+        body::read(&head.headers, sent, &shared.bodies, MAX_RELEASE_BODY_BYTES).await?;
 
     let response = session.relay(name, http::Request::from_parts(head, sent)).await;
     let response = response.map_err(|error| ApiError::not_relayed(name, error))?;

@@ -6,6 +6,7 @@
 //! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
 //! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
 
+pub(crate) mod check;
 pub(crate) mod hold;
 mod signals;
 mod terminal;
@@ -32,8 +33,12 @@ use self::terminal::Terminal;
 use crate::cli::Failure;
 use crate::cli::ui::output;
 
+/// The longest value in an environment variable. Linux allows 128 KiB.
+pub(crate) const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
+/// The same before a restart, in which a server finishes its requests. Docker waits as long.
+const RESTART_GRACE: Duration = Duration::from_secs(10);
 /// Even after its lease has expired, a command gets a moment to handle SIGTERM.
 const MIN_GRACE: Duration = Duration::from_millis(200);
 /// How often to check whether all processes of a stopped command have exited.
@@ -51,7 +56,7 @@ pub(crate) fn inherit(variables: Vec<(&'static str, Option<OsString>)>) {
 pub(crate) struct Job<'a> {
     pub command: &'a [OsString],
     /// A variable without a value is removed, because it would be inherited from an outer command.
-    pub env: Vec<(&'static str, Option<OsString>)>,
+    pub env: Vec<(&'a str, Option<OsString>)>,
     /// Standard input. With `None`, the command inherits that of this process.
     pub input: Option<Vec<u8>>,
     /// Ends the processes that the command leaves in the background, even if it has succeeded.
@@ -59,17 +64,17 @@ pub(crate) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    pub(crate) fn new(command: &'a [OsString], env: Vec<(&'static str, Option<OsString>)>) -> Self {
+    pub(crate) fn new(command: &'a [OsString], env: Vec<(&'a str, Option<OsString>)>) -> Self {
         Self { command, env, input: None, ends_leftovers: false }
     }
 }
 
 /// The way in which a command ended.
-pub(crate) enum End {
+pub(crate) enum End<Reason = Error> {
     /// The command exited by itself, with this exit code.
     Exited(u8),
     /// The command was stopped, for this reason.
-    Stopped(Error),
+    Stopped(Reason),
 }
 
 /// Runs a command to completion. When `stop` returns, the command gets SIGTERM, and its remaining processes get SIGKILL
@@ -81,6 +86,38 @@ pub(crate) async fn run(
     grace: Duration,
     time_left: impl FnOnce() -> Duration,
 ) -> Result<End, Failure> {
+    supervise(job, signals, stop, Stop::Required, grace, time_left).await
+}
+
+/// Runs a command until it exits, or stops it when `outdated` returns, so that the caller can start it again. If this
+/// process is asked to end, the command is never reported as stopped.
+pub(crate) async fn run_until_outdated<T>(
+    job: Job<'_>,
+    signals: &mut Signals,
+    outdated: impl Future<Output = T>,
+) -> Result<End<T>, Failure> {
+    let end = supervise(job, signals, outdated, Stop::ForRestart, RESTART_GRACE, || RESTART_GRACE).await?;
+    Ok(match (end, signals.final_exit_code()) {
+        (End::Stopped(_), Some(code)) => End::Exited(code),
+        (end, _) => end,
+    })
+}
+
+#[derive(PartialEq, Eq)]
+enum Stop {
+    Required,
+    /// A command that a signal has asked to end is left alone, however long it takes.
+    ForRestart,
+}
+
+async fn supervise<T>(
+    job: Job<'_>,
+    signals: &mut Signals,
+    stop: impl Future<Output = T>,
+    kind: Stop,
+    grace: Duration,
+    time_left: impl FnOnce() -> Duration,
+) -> Result<End<T>, Failure> {
     let terminal = Terminal::open();
     if terminal.is_some() {
         signals.add(&[Signal::TSTP, Signal::CHILD])?;
@@ -93,7 +130,7 @@ pub(crate) async fn run(
             biased;
             status = running.child.wait() => break Ok(status),
             signal = signals.next() => running.handle_signal(signal),
-            reason = &mut stop => break Err(reason),
+            reason = &mut stop, if kind == Stop::Required || !running.is_asked_to_end => break Err(reason),
             // A lock that expired during the pause is noticed first, so the command does not resume without it.
             () = sleep(POLL_INTERVAL), if running.is_paused => running.resume(),
         }
@@ -102,7 +139,7 @@ pub(crate) async fn run(
     let end = match end {
         Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
         Err(reason) => {
-            running.terminate_all(grace.min(time_left().max(MIN_GRACE))).await;
+            signals.record_during(running.terminate_all(grace.min(time_left().max(MIN_GRACE)))).await;
             if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
                 terminal.restore_modes();
             }

@@ -1,6 +1,7 @@
 //! One module for each command. None imports another, so whatever two of them need lives beside this directory.
 
 pub(crate) mod alarm;
+pub(crate) mod apply;
 pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod compact;
@@ -30,6 +31,7 @@ pub(crate) mod recover;
 pub(crate) mod register;
 pub(crate) mod resolve;
 pub(crate) mod revert;
+pub(crate) mod run;
 pub(crate) mod serve;
 pub(crate) mod snapshot;
 pub(crate) mod status;

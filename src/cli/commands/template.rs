@@ -1,10 +1,9 @@
 //! `bellwether template`: makes a file from a template and keys, and again when the keys change.
 
-mod changes;
-mod check;
 mod numbers;
 mod pending;
 mod render;
+mod tree;
 
 use std::ffi::OsString;
 use std::fs;
@@ -15,12 +14,12 @@ use bellwether_client::internal::{jittered, should_retry};
 use bellwether_client::{Client, Error};
 use tokio::time::sleep;
 
-use self::changes::next_change;
 use self::pending::PendingMarker;
-use self::render::{Keys, RenderError, Renderer};
-use crate::cli::child::{self, Job, Signals};
+use self::render::{RenderError, Renderer};
+use crate::cli::child::{self, Job, Signals, check};
 use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, StartArgs};
+use crate::cli::connect::reads::{Keys, next_change};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
@@ -42,6 +41,8 @@ Templates are written for MiniJinja, which has the syntax of Jinja and most of i
 
 get(KEY) is the value of a key. A missing key is an error, unless a second argument gives a default. \
 list(PREFIX) has all keys with a prefix: `key`, `name` (the key without the prefix) and `value`. \
+tree(FOLDER) is a folder as one object, nested as by `export`, without the keys that have a lease. \
+env(NAME) is a variable of the environment. Both take a default as get does, for an empty folder or an unset variable. \
 All values are those of one revision. A loop over an object gets its fields sorted by name. \
 A value such as 1.10 keeps its digits, so it is text except in arithmetic, comparisons, sort, min and max; `| float` \
 converts it. Inside an object or a list, 1.10 is the number 1.1. \
@@ -125,7 +126,7 @@ impl Template {
             match text {
                 Ok(text) => {
                     if !is_published || last.as_ref() != Some(&text) {
-                        keys.note_binary(&text);
+                        render::note_binary(&keys, &text);
                         is_published = self.publish(&text, signals).await?;
                     }
                     last = Some(text);

@@ -4,6 +4,8 @@ use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use crate::cli::ui::output::{self, shell};
+
 /// The revision of the first write to an empty store.
 const FIRST_WRITE: u64 = 2;
 
@@ -68,6 +70,19 @@ impl Display for Revisions {
         });
         f.write_str(&ranges.collect::<Vec<_>>().join(","))
     }
+}
+
+/// Prints the command that undoes these revisions of a prefix.
+pub(crate) fn note_undo(revisions: &Revisions, prefix: &str) {
+    let keys = match prefix {
+        "" | "/" => format!("--prefix {} --all --only {revisions}", shell::word(prefix)),
+        _ if prefix.starts_with('-') => format!("--prefix --only {revisions} -- {}", shell::word(prefix)),
+        _ => format!("--prefix {} --only {revisions}", shell::word(prefix)),
+    };
+    output::note(format_args!(
+        "note: this run wrote {}. To undo it, run `bellwether revert {keys}`",
+        revisions.describe()
+    ));
 }
 
 #[cfg(test)]

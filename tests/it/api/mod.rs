@@ -10,5 +10,6 @@ mod locks;
 mod long_lived_clients;
 mod openapi;
 mod relay;
+mod tree;
 mod txn;
 mod watch;

@@ -74,7 +74,7 @@ fn a_dry_run_refuses_the_transactions_that_a_node_refuses() {
         (r#"],"than":["#, "is invalid: unknown field `than`"),
         (r#"{"deletePrefix":""}"#, "deletePrefix is empty"),
         (r#"{"put":"a","value":1},{"delete":"a"}"#, "only once"),
-        (&" ".repeat(2 << 20), "the maximum is"),
+        (&" ".repeat(9 << 20), "the maximum is"),
     ] {
         std::fs::write(&file, format!(r#"{{"else":[{operation}]}}"#)).expect("written");
         let output = crate::support::bellwether(&["txn", "--dry-run", &file, &unused]);

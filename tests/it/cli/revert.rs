@@ -237,23 +237,25 @@ async fn a_key_comes_back_with_its_lease_or_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revert_that_stopped_halfway_is_finished_by_the_next() {
     let user = User::new().await;
-    fill(&user.node, 2500).await;
+    fill(&user.node, 11_500).await;
     let at = revision(&user.node).await;
     user.run_ok("bellwether export --file before.jsonl; bellwether del --prefix many/").await;
     let same = format!("--at {at} --since {}", at + 1);
     let dry = user.run_ok(&format!("bellwether revert --prefix many/ --at {at} --dry-run")).await;
     assert!(dry.stderr.contains("takes 3.") && dry.stderr.contains(&same), "{}", dry.stderr);
-    assert_eq!(dry.out.lines().count(), 2501);
+    assert_eq!(dry.out.lines().count(), 11_501);
 
     let first = format!("/v1/revert?prefix=many/&revision={at}&since={}", at + 1);
     user.node
         .ask(0, Request::new(http::Method::POST, first))
         .await
         .expect_json(200, json!({"since": at + 1}));
-    assert_eq!(user.run_ok("bellwether ls many/ --count").await.out, "1000\n");
+    assert_eq!(user.run_ok("bellwether ls many/ --count").await.out, "10000\n");
 
     let ran = user.run_ok(&format!("bellwether revert --prefix many/ {same}")).await;
-    assert!(ran.out.contains("and 2480 more") && ran.out.ends_with("2500 restored, 0 changed, 0 deleted\n"));
+    assert!(
+        ran.out.contains("and 11480 more") && ran.out.ends_with("11500 restored, 0 changed, 0 deleted\n")
+    );
     assert_eq!(revision(&user.node).await, at + 4, "the first part is not written twice");
     user.run_ok("bellwether export --output jsonl | cmp - before.jsonl").await;
 }
@@ -290,7 +292,7 @@ async fn a_revert_leaves_locks_as_they_are() {
 async fn a_revert_and_a_list_go_on_at_keys_that_fit_no_url() {
     let user = User::new().await;
     let etcd = Etcd::at(&user.node, 0);
-    let long = (0..20).map(|n| format!("p/{}{n:02}", "k".repeat(70_000)).into_bytes());
+    let long = (0..20).map(|n| format!("p/{}{n:02}", "k".repeat(250_000)).into_bytes());
     let keys: Vec<Vec<u8>> = long.chain([b"p/\xfe".to_vec(), b"p/\xff".to_vec()]).collect();
     for key in &keys {
         etcd.kv()
@@ -366,7 +368,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let (client, options) =
         (client(&cluster), WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() });
     let value = Value::bytes(vec![0xff; 1 << 20]);
-    for key in ["p/a", "p/b"] {
+    for key in ["p/1", "p/2", "p/3", "p/b"] {
         client.put(key, value.clone(), &options).await.expect("written");
     }
     let at = revision(&cluster).await;
@@ -375,7 +377,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let mut preview = client.preview_revert("p/", at, None);
     preview.next().await.expect("a part");
     let mut revert = preview.confirm();
-    assert_eq!(revert.next().await.expect("written").map(|part| part.len()), Some(1));
+    assert_eq!(revert.next().await.expect("written").map(|part| part.len()), Some(3));
     cluster.kill9(cluster.wait_leader().await);
     let part = revert.next().await.expect("written").expect("a second part");
     assert_eq!((part[0].key.as_str(), part[0].action), (Some("p/b"), RevertAction::Restore));
@@ -412,7 +414,7 @@ async fn a_revert_needs_the_permissions_for_the_whole_prefix() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
     let user = User::new().await;
-    fill(&user.node, 1000).await;
+    fill(&user.node, 10_000).await;
     // The last key needs its lease, and this user may not write the other key of that lease.
     let prepare = "set -e; printf secret > password; L=$(bellwether lease grant --ttl 1h)
         bellwether put other 1 --lease $L; bellwether put many/z 1 --lease $L; bellwether del --prefix many/
@@ -425,9 +427,9 @@ async fn a_refusal_halfway_says_what_is_done_and_how_to_finish() {
     let revert = "bellwether revert --prefix many/ --password-file password";
     let stopped = user.run(&format!("{revert} --at {at} --user ann")).await;
     let flags = stopped.stderr.rsplit("again with ").next().expect("a text").trim().to_owned();
-    is_refused(stopped, 7, "hint: 1000 of 1001 keys are reverted; to finish");
+    is_refused(stopped, 7, "hint: 10000 of 10001 keys are reverted; to finish");
     let finished = user.run_ok(&format!("{revert} {flags} --user root")).await;
-    assert!(finished.out.ends_with("1001 restored, 0 changed, 0 deleted\n"), "{finished:?}");
+    assert!(finished.out.ends_with("10001 restored, 0 changed, 0 deleted\n"), "{finished:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -69,7 +69,7 @@ def apply(
 ) -> Steps[Release]:
     """Makes a folder equal to a nested document, in one revision or not at all. Keys with a lease stay as they are.
 
-    With `since`, `ConditionFailedError` is raised if the folder differs from its state at that revision, unless it
+    With `since`, `ConditionFailedError` is raised if the folder was changed after that revision, unless it
     equals the document. `dry_run` only returns the changes, and the revision for `since`. `raw` stores strings as plain
     text. `all` confirms that you mean the folder `""` or `"/"`.
 

@@ -9,7 +9,10 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 
 use super::error_body::{ErrorBody, Problem, Text};
 use crate::{percent, reply};
-use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+use bellwether_api::limits::{
+    MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_RELEASE_BYTES, MAX_RELEASE_KEYS,
+    MAX_VALUE_BYTES,
+};
 use bellwether_api::{ByDesign, Misdirected};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::{Revision, Role};
@@ -133,9 +136,31 @@ impl ApiError {
 
     pub fn too_large() -> Self {
         let hint = format!(
-            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body"
+            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body, or {MAX_RELEASE_BODY_BYTES} for a transaction or a folder"
         );
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
+    }
+
+    pub(crate) fn release_too_large() -> Self {
+        let hint = format!(
+            "a folder has at most {MAX_RELEASE_KEYS} keys and {MAX_RELEASE_BYTES} bytes, and so have the changes of a release, with their old values. Use smaller folders, or `bellwether export` and `bellwether import`"
+        );
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
+    }
+
+    pub(crate) fn conflict(why: String) -> Self {
+        Self::new(StatusCode::CONFLICT, "conflict", why)
+    }
+
+    pub(crate) fn no_document(why: String) -> Self {
+        Self::conflict(why)
+            .with_hint("so the folder is no document; a PUT replaces it, and GET /v1/keys lists it")
+    }
+
+    /// `key` is one that has changed.
+    pub(crate) fn folder_changed(key: &str) -> Self {
+        Self::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", "The folder has changed")
+            .with_hint(format!("{key} was changed after that revision, so nothing was written"))
     }
 
     /// A value is stored without its content encoding, so the reply to a read could not name it.
@@ -404,7 +429,7 @@ impl From<Error> for ApiError {
             Error::FutureRevision { current, .. } => {
                 let mut api = Self::new(StatusCode::BAD_REQUEST, "future-revision", "Future revision");
                 api.0.body.current_revision = Some(Some(current));
-                api.with_hint(format!("{text}; use min_revision to wait for it"))
+                api.with_hint(format!("{text}; a read can use min_revision to wait for it"))
             }
             Error::Refused(Refusal::Alarm(kind)) => match kind {
                 AlarmKind::NoSpace => Self::new(StatusCode::INSUFFICIENT_STORAGE, "alarm", "Alarm"),

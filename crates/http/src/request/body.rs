@@ -10,7 +10,6 @@ use http_body_util::BodyExt;
 use crate::reply::error::ApiError;
 use crate::reply::memory::{Budget, Reservation};
 use bellwether_api::RequestBody;
-use bellwether_api::limits::MAX_BODY_BYTES;
 
 /// The time for a whole body. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
 /// concurrent requests that other clients could use.
@@ -21,8 +20,9 @@ pub(crate) async fn read(
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,
+    max_bytes: usize,
 ) -> Result<(Bytes, Reservation), ApiError> {
-    read_within(BODY_TIMEOUT, headers, body, bodies).await
+    read_within(BODY_TIMEOUT, headers, body, bodies, max_bytes).await
 }
 
 /// Whether a `Content-Encoding` leaves the body as it is. Many clients name their charset there by mistake.
@@ -49,20 +49,25 @@ async fn read_within(
     headers: &HeaderMap,
     body: impl RequestBody,
     bodies: &Budget,
+    max_bytes: usize,
 ) -> Result<(Bytes, Reservation), ApiError> {
     if !headers.get_all(header::CONTENT_ENCODING).iter().all(is_plain) {
         return Err(ApiError::compressed());
     }
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
-    if declared.and_then(|value| value.parse::<usize>().ok()).is_some_and(|bytes| bytes > MAX_BODY_BYTES) {
+    if declared.and_then(|value| value.parse::<usize>().ok()).is_some_and(|bytes| bytes > max_bytes) {
         // Refused before the client sends the body. With `Expect: 100-continue`, the client never sends it.
         return Err(ApiError::too_large());
     }
-    let collecting = tokio::time::timeout(timeout, collect(body, bodies));
+    let collecting = tokio::time::timeout(timeout, collect(body, bodies, max_bytes));
     collecting.await.unwrap_or_else(|_| Err(ApiError::slow_body()))
 }
 
-async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, Reservation), ApiError> {
+async fn collect(
+    mut body: impl RequestBody,
+    bodies: &Budget,
+    max_bytes: usize,
+) -> Result<(Bytes, Reservation), ApiError> {
     let mut reservation = bodies.empty_reservation();
     let (mut whole, mut parts) = (Bytes::new(), BytesMut::new());
     while let Some(frame) = body.frame().await {
@@ -70,7 +75,7 @@ async fn collect(mut body: impl RequestBody, bodies: &Budget) -> Result<(Bytes, 
             .map_err(|error| ApiError::invalid(format!("the request body ended early: {}", error.into())))?;
         let Ok(data) = frame.into_data() else { continue };
         let bytes = whole.len() + parts.len() + data.len();
-        if bytes > MAX_BODY_BYTES {
+        if bytes > max_bytes {
             return Err(ApiError::too_large());
         }
         reservation.grow_to(bytes)?;
@@ -93,6 +98,15 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
+    use bellwether_api::limits::MAX_BODY_BYTES;
+
+    async fn read(
+        headers: &HeaderMap,
+        body: Body,
+        bodies: &Budget,
+    ) -> Result<(Bytes, Reservation), ApiError> {
+        super::read(headers, body, bodies, MAX_BODY_BYTES).await
+    }
     use bellwether_node::config::Memory;
 
     fn room() -> Budget {
@@ -129,7 +143,7 @@ mod tests {
         let large = Body::from(vec![b'1'; MAX_BODY_BYTES + 1]);
         assert_eq!(refusal(read(&none, large, &room()).await), StatusCode::PAYLOAD_TOO_LARGE);
         let silent = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
-        let late = read_within(Duration::from_millis(1), &none, silent, &room()).await;
+        let late = read_within(Duration::from_millis(1), &none, silent, &room(), MAX_BODY_BYTES).await;
         assert_eq!(refusal(late), StatusCode::REQUEST_TIMEOUT);
     }
 

@@ -31,6 +31,7 @@ use crate::{percent, reply};
 use bellwether_api::RequestBody;
 use bellwether_api::admission::LongCalls;
 use bellwether_api::limits::MAX_KEY_BYTES;
+use bellwether_api::limits::{MAX_BODY_BYTES, MAX_RELEASE_BODY_BYTES};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::types::Consistency;
 use bellwether_node::session::FAIR_TIMEOUT;
@@ -145,7 +146,15 @@ impl<'a> Request<'a> {
 
     /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
     pub(crate) async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Reservation), ApiError> {
-        body::read(self.headers, body, &self.shared.bodies).await
+        body::read(self.headers, body, &self.shared.bodies, MAX_BODY_BYTES).await
+    }
+
+    /// As [`Request::body`], for a request that can hold a whole release.
+    pub(crate) async fn release_body(
+        &self,
+        body: impl RequestBody,
+    ) -> Result<(Bytes, Reservation), ApiError> {
+        body::read(self.headers, body, &self.shared.bodies, MAX_RELEASE_BODY_BYTES).await
     }
 
     pub(crate) fn long_reads(&self) -> &'a LongReadQueue {

@@ -94,6 +94,8 @@ pub const CONSISTENCY: Param = param(
 );
 pub(crate) const CURSOR: Param =
     param("cursor", ParamType::Text, "continue where the previous response ended");
+pub(crate) const DRY_RUN: Param =
+    param("dry_run", ParamType::Flag, "only return the changes, which needs no permission to write");
 pub const END: Param = param("end", ParamType::Text, "the first key after the range");
 pub(crate) const CONTENT_HASH: Param =
     param("v", ParamType::Text, "the hash of the file, with which browsers may cache it");
@@ -123,11 +125,12 @@ pub(crate) const MIN_REVISION: Param =
     param("min_revision", REVISIONS, "wait until the node has reached this revision");
 pub(crate) const ONLY: Param = param(
     "only",
-    ParamType::Flag,
-    "undo only the changes after `revision` up to `since`: keys that were changed later are conflicts, also in a preview",
+    ParamType::Text,
+    "the revision to undo, or `true` for those after `revision` up to `since`. Keys that now have another value are conflicts, also in a preview",
 );
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
+pub(crate) const RAW: Param = param("raw", ParamType::Flag, "store strings as plain text, without quotes");
 pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
 pub(crate) const REDIRECT: Param =

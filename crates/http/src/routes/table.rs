@@ -19,7 +19,7 @@ use super::params::*;
 use super::schema::{EVENTS, Failure, Schema, TEXT, any_object, json, rows, text, untyped};
 use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash, upgrade};
 use crate::handlers::keys::{
-    changes, compact, history, increment, many, one, revert, revision, txn, usage, watch,
+    changes, compact, history, increment, many, one, revert, revision, tree, txn, usage, watch,
 };
 use crate::handlers::observe::scrape::Scrape;
 use crate::handlers::observe::{checks, doctor, events, health, series, status, top};
@@ -72,6 +72,11 @@ const NO_INTEGER: Failure = (StatusCode::CONFLICT, "The value is not an integer,
 const HELD: Failure = (StatusCode::CONFLICT, "Another client is still the holder after `wait`");
 const LOST: Failure = (StatusCode::CONFLICT, "You are no longer the holder: stop the protected work");
 const CHANGE_REFUSED: Failure = (StatusCode::CONFLICT, "The membership change is refused: see `hint`");
+const NO_DOCUMENT: Failure = (StatusCode::CONFLICT, "A key is not text, or is also the parent of another");
+const NOT_RELEASED: Failure =
+    (StatusCode::CONFLICT, "The document names a key with a lease, or the folder keeps changing");
+const FOLDER_CHANGED: Failure = (StatusCode::PRECONDITION_FAILED, "The folder has changed after `since`");
+const FOLDER_TOO_LARGE: Failure = (StatusCode::PAYLOAD_TOO_LARGE, "The folder or its changes are too large");
 const TOO_OLD: Failure = (StatusCode::GONE, "The time is before the beginning of the history");
 
 /// A request of the lab. It has no limit, so that an overloaded node can be healed.
@@ -240,6 +245,21 @@ routes! { |request, body, scrape|
         json::<txn::Reply<'_>>().takes(txn_body()).fails(&[NO_LEASE]).example("", r#"{"then":[{"put":"a","value":1}]}"#),
         Box::pin(txn::post(request, body)).await;
 
+    Tree: GET "/v1/tree/{key}" [REVISION, CONSISTENCY, MIN_REVISION, TIMEOUT],
+        read("a folder as one nested document, without the keys that have a lease"),
+        READ,
+        untyped().fails(&[NO_DOCUMENT, FOLDER_TOO_LARGE]),
+        Box::pin(tree::get(request)).await;
+
+    Release: PUT "/v1/tree/{key}"
+        [DRY_RUN, SINCE.meaning("refuse if the folder was changed after this revision"), RAW, ALL, ACK,
+         FORWARD, REDIRECT, TIMEOUT],
+        write("makes a folder equal to a document, in one revision"),
+        HARMLESS,
+        json::<tree::ReleaseReply<'_>>().takes(any_object()).fails(&[NOT_RELEASED, FOLDER_CHANGED, FOLDER_TOO_LARGE])
+            .example("", r#"{"db":{"port":5432}}"#),
+        Box::pin(tree::put(request, body)).await;
+
     Revision: GET "/v1/revision" [AT, CONSISTENCY.meaning("`linearizable` unless you ask for another"), TIMEOUT],
         read("the revision that the store had at a time"),
         READ,
@@ -249,7 +269,7 @@ routes! { |request, body, scrape|
     PreviewRevert: GET "/v1/revert" [PREFIX, OLD_REVISION, COMPARED_REVISION, CURSOR, TIMEOUT, KEY, ONLY],
         read("how the keys with a prefix differ from their state at a revision"),
         READ,
-        json::<revert::RevertReply>().requires(&[REVISION]).example("?prefix=a&revision=1", ""),
+        json::<revert::RevertReply<'_>>().example("?prefix=a&revision=1", ""),
         Box::pin(revert::get(request)).await;
 
     Revert: POST "/v1/revert"
@@ -257,7 +277,7 @@ routes! { |request, body, scrape|
          REDIRECT, TIMEOUT, KEY, ONLY],
         write("restores the keys with a prefix to their state at a revision"),
         HARMLESS,
-        json::<revert::RevertReply>().requires(&[REVISION, SINCE]).example("?prefix=a&revision=1&since=1", ""),
+        json::<revert::RevertReply<'_>>().example("?prefix=a&revision=1&since=1", ""),
         Box::pin(revert::post(request)).await;
 
     GrantLease: POST "/v1/leases" [TTL, FORWARD, TIMEOUT],

@@ -4,6 +4,7 @@
 //! and [`ops`] has the types of their arguments and replies:
 //!
 //! - `kv`, `watches`, `leases`: keys, watches and leases;
+//! - `release`: reading and replacing a folder as a whole;
 //! - `timeline`, `revert`: finding the revision at a point in time, and reverting keys to it;
 //! - `locks`: locks and elections;
 //! - `status`, `facts`: the state of the node, and its measurements;
@@ -35,6 +36,7 @@ pub mod observe;
 pub mod ops;
 mod protected;
 mod relay;
+mod release;
 mod requests;
 mod revert;
 mod status;
@@ -60,6 +62,7 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry, key_in_queue};
 pub use self::login::{Credentials, Logins, password_hash};
+pub use self::release::{Folder, FolderRefusal, KeyChange, Release, ReleaseQuery, Wanted};
 pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
 pub use self::status::{RoleStatus, Status};
 pub use self::timeline::Timeline;

@@ -10,7 +10,8 @@
 //! repeated after an unknown outcome.
 //!
 //! An *undo* is a revert whose `since` is the last of the revisions to undo, so their keys may have changed long ago. It
-//! looks for such keys in the history beforehand, and its preview is therefore what the write will do.
+//! looks for such keys in the history beforehand, and its preview is therefore what the write will do. As in git, a key
+//! that is back at what those revisions left is no conflict, so undos can follow each other.
 //!
 //! The queue entries of locks and elections are excluded from a difference. They record which clients are active
 //! now, and neither a holder nor a client that has left would know that a revert had changed them.
@@ -22,6 +23,7 @@ use bytes::Bytes;
 
 use crate::maintenance::compaction::memory::forecast::Forecast;
 use bellwether_base::error::{Error, Refusal, Result};
+use bellwether_base::limits::{MAX_RELEASE_BYTES, MAX_RELEASE_KEYS};
 use bellwether_base::size::size;
 use bellwether_base::types::Revision;
 use bellwether_store::{Access, is_implicit_lease, queue_of};
@@ -32,8 +34,8 @@ use super::ops::{
 };
 use super::{ReadOptions, Session, WriteOptions, Written};
 
-/// The differences in a part, and the bytes of their keys and values: as much as a full batch of other writes,
-/// so that a revert delays them no more than they delay each other.
+/// The differences in a part after the first, and the bytes of their keys and values: as much as a full batch of other writes,
+/// so that a revert delays them no more than they delay each other. The first part holds a whole release.
 const PART_KEYS: usize = 1000;
 const PART_BYTES: usize = 1 << 20;
 /// A part also ends after comparing this many keys or bytes, because more would take longer than a second.
@@ -167,7 +169,7 @@ impl Session {
                 written += 1;
             }
             let Some(next) = part.next else { return Ok(()) };
-            query.range = query.range.starting_at(&next);
+            (query.range, query.is_first) = (query.range.starting_at(&next), false);
         }
     }
 
@@ -177,7 +179,9 @@ impl Session {
         pace: &impl Pace,
         timeout: Duration,
     ) -> Result<(RevertPart, u64)> {
-        let RevertQuery { range, target, since, .. } = query;
+        let RevertQuery { range, target, since, is_first } = query;
+        let (max_keys, max_bytes) =
+            if is_first { (MAX_RELEASE_KEYS, MAX_RELEASE_BYTES) } else { (PART_KEYS, PART_BYTES) };
         let all = |at| RangeQuery { range: range.clone(), at, ..RangeQuery::default() };
         let newer = self.range(all(since), ReadOptions::newest(false, timeout)).await?;
         let since = since.unwrap_or(newer.revision());
@@ -200,13 +204,13 @@ impl Session {
                 old.lease = self.newer_ttl(old, since)?.unwrap_or(old.lease);
             }
             let size = |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.value.len());
-            // The transaction has each key twice, in the condition and in the write.
-            let written_bytes = 2 * key.len() + size(&at_target);
+            // As a release counts them. The part holds both values.
+            let written_bytes = key.len() + size(&at_target) + size(&at_since);
             let is_place = at_target.iter().chain(&at_since).any(|kv| queue_of(&key, kv.lease).is_some());
             let differs = !is_same(at_target.as_ref(), at_since.as_ref());
 
             let is_full =
-                part.differences.len() == PART_KEYS || (bytes > 0 && bytes + written_bytes > PART_BYTES);
+                part.differences.len() == max_keys || (bytes > 0 && bytes + written_bytes > max_bytes);
             if (differs && is_full) || compared_keys == COMPARED_KEYS || compared_bytes >= COMPARED_BYTES {
                 return Ok((RevertPart { next: Some(key), ..part }, places));
             }
@@ -246,8 +250,8 @@ impl Session {
         }
     }
 
-    /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are in their
-    /// target state. Keys in that state leave the part, and are returned.
+    /// Makes a part that of an undo: keys that have changed after `since` are conflicts, unless they are back in
+    /// their state at `since`, or in their target state. Keys in the latter leave the part, and are returned.
     pub async fn mark_later_changes(&self, part: &mut RevertPart, pace: &impl Pace) -> Result<Vec<Bytes>> {
         let mut already_reverted = Vec::new();
         for mut difference in std::mem::take(&mut part.differences) {
@@ -258,7 +262,11 @@ impl Session {
                     already_reverted.push(difference.key);
                     continue;
                 }
-                difference.action = RevertAction::Conflict;
+                match is_same(later.kv.as_ref(), difference.at_since.as_ref()) {
+                    // The write has the condition that the key is still at this version.
+                    true => difference.at_since = later.kv,
+                    false => difference.action = RevertAction::Conflict,
+                }
             }
             part.differences.push(difference);
         }
@@ -266,7 +274,7 @@ impl Session {
     }
 
     /// The key's last change, if that came after this revision.
-    fn change_after(&self, revision: Revision, key: &[u8]) -> Result<Option<KeyVersion>> {
+    pub(super) fn change_after(&self, revision: Revision, key: &[u8]) -> Result<Option<KeyVersion>> {
         let newest = PageLimit { rows: 1, bytes: 0 };
         let history = self.read_authorized("revert", Access::ReadKey(key), |node| {
             node.store.key_history(key, None, newest)
@@ -275,7 +283,7 @@ impl Session {
     }
 
     /// Compaction forgets deletions, so it must not have passed `since` during a search for later changes.
-    fn require_history_after(&self, since: Revision) -> Result<()> {
+    pub(super) fn require_history_after(&self, since: Revision) -> Result<()> {
         match self.store().revisions() {
             (_, oldest) if oldest > since => Err(Error::Compacted { asked: since, oldest }),
             _ => Ok(()),
@@ -296,7 +304,7 @@ impl Session {
                 if is_undo { self.mark_later_changes(&mut part, pace).await? } else { Vec::new() };
             // A caller who may write only some of the keys is refused before the first part, not halfway.
             self.read_authorized("revert", Access::Write(&query.range), |_| {
-                self.mark_deleted_again(&mut part)
+                if is_undo { Ok(()) } else { self.mark_deleted_again(&mut part) }
             })??;
             let success: Vec<TxnOp> = part.writes().map(|difference| difference.write()).collect();
             if success.is_empty() {

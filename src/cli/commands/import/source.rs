@@ -13,7 +13,6 @@ use std::path::Path;
 use super::existing::Existing;
 use crate::cli::Failure;
 use crate::cli::ui::output;
-use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text::{self, is_utf16};
 use bellwether_client::Client;
 use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
@@ -125,7 +124,7 @@ impl Source {
         for entry in self.entries()? {
             let entry = entry?;
             if !names.0.insert(hash(&entry.key)) {
-                return Err(self.refuse(&at_line(&entry, "the key appears twice")));
+                return Err(self.refuse(&entry.describe("the key appears twice")));
             }
         }
         Ok(names)
@@ -137,19 +136,7 @@ impl Source {
 
     fn check(&self, mut entry: Entry) -> Result<Entry, String> {
         entry.key.insert_str(0, &self.prefix);
-        let (key, value) = (entry.key.len(), entry.value.as_bytes().len());
-        if !(1..=MAX_KEY_BYTES).contains(&key) {
-            return Err(at_line(
-                &entry,
-                &format!("a key has 1 to {MAX_KEY_BYTES} bytes, and this one {key}"),
-            ));
-        }
-        if value > MAX_VALUE_BYTES {
-            return Err(at_line(
-                &entry,
-                &format!("the value has {value} bytes; the maximum is {MAX_VALUE_BYTES}"),
-            ));
-        }
+        entry.check_size(0).map_err(|why| entry.describe(&why))?;
         Ok(entry)
     }
 }
@@ -216,14 +203,6 @@ fn note_split_names(split: &[Entry], kept: &[Entry]) {
             output::excerpt(&object.key)
         ));
     }
-}
-
-fn at_line(entry: &Entry, why: &str) -> String {
-    /// An error does not repeat longer keys.
-    const SHOWN: usize = 100;
-    let line = entry.line.map(|line| format!("line {line}: ")).unwrap_or_default();
-    let key: String = entry.key.chars().take(SHOWN).collect();
-    format!("{line}{key:?}: {why}")
 }
 
 /// Opens a file that can be read twice.
@@ -307,7 +286,7 @@ mod tests {
     #[test]
     fn mistakes_are_found_before_anything_is_written() {
         let twice = "{\"key\":\"a\",\"value\":1}\n".repeat(2);
-        let long = format!("A=1\nB={}", "x".repeat(MAX_VALUE_BYTES));
+        let long = format!("A=1\nB={}", "x".repeat(bellwether_base::limits::MAX_VALUE_BYTES));
         for (text, name, parts) in [
             (twice.as_str(), "a.jsonl", ["line 2", "\"p/a\"", "twice"]),
             (&long, "a.env", ["line 2", "\"p/B\"", "maximum"]),

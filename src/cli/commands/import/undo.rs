@@ -11,7 +11,7 @@ use std::time::Duration;
 use bellwether_client::Client;
 use bellwether_client::internal::RevisionSummary;
 
-use crate::cli::connect::revisions::Revisions;
+use crate::cli::connect::revisions::{Revisions, note_undo};
 use crate::cli::ui::output::{self, shell};
 
 /// The import has ended by then, and a longer command is better than a long wait for it.
@@ -77,16 +77,7 @@ async fn note_command(written: &BTreeSet<u64>, client: &Client, prefix: &str) {
     let exact: Revisions = written.iter().map(|revision| *revision..=*revision).collect();
     let joined = tokio::time::timeout(LOOKUP_TIMEOUT, join(&exact, client, prefix)).await;
     let revisions = joined.ok().flatten().unwrap_or(exact);
-
-    let keys = match prefix {
-        "" | "/" => format!("--prefix {} --all --only {revisions}", shell::word(prefix)),
-        _ if prefix.starts_with('-') => format!("--prefix --only {revisions} -- {}", shell::word(prefix)),
-        _ => format!("--prefix {} --only {revisions}", shell::word(prefix)),
-    };
-    output::note(format_args!(
-        "note: this run wrote {}. To undo it, run `bellwether revert {keys}`",
-        revisions.describe()
-    ));
+    note_undo(&revisions, prefix);
 }
 
 /// Closes the gaps in which nobody else has changed the prefix. `None` if there are no gaps, or if that is not known.

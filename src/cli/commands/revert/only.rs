@@ -12,8 +12,8 @@ use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 use bellwether_backup::KeyFilter;
 
-/// The most keys that a revert writes in one transaction.
-const PART_KEYS: usize = 1000;
+/// So few keys cannot fill the memory of any node.
+const FEW_KEYS: usize = 1000;
 
 /// Undoes each range by itself, the oldest first. That would be wrong for a key that two of them have changed: undoing
 /// the second would bring back the value of the first. So the preview refuses such a list.
@@ -105,7 +105,7 @@ impl Parts for Undo {
         if let Some(failure) = self.unchanged_key.take().filter(|_| is_unchanged) {
             return Err(failure.into());
         }
-        if let Some((range, span)) = self.span.as_mut().filter(|_| self.keys > PART_KEYS) {
+        if let Some((range, span)) = self.span.as_mut().filter(|_| self.keys > FEW_KEYS) {
             span.next().await.map_err(|error| explain(error, range))?;
         }
         Ok(None)

@@ -54,7 +54,7 @@ fn named_conflicts(stderr: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_undo_restores_exactly_the_keys_that_nobody_has_changed_since() {
+async fn an_undo_restores_exactly_the_keys_that_are_as_it_left_them() {
     let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     println!("reproduce: TEST_SEED={seed}");
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -71,7 +71,7 @@ async fn an_undo_restores_exactly_the_keys_that_nobody_has_changed_since() {
         let (mut expected, mut restored, mut conflicts) = (now.clone(), Vec::new(), Vec::new());
         let keys: BTreeSet<&String> = steps[first..=last].iter().flat_map(|step| &step.keys).collect();
         for key in keys.into_iter().filter(|key| before.get(*key) != after.get(*key)) {
-            if steps[last + 1..].iter().all(|step| !step.keys.contains(key)) {
+            if now.get(key) == after.get(key) {
                 expected.remove(key);
                 expected.extend(before.get(key).map(|value| (key.clone(), *value)));
                 restored.push(key.as_str());

@@ -3,7 +3,7 @@
 //! 1. [`replication`]: when a write is safe, and what a follower shows.
 //! 2. [`elections`]: how a cluster replaces a leader.
 //! 3. [`partitions`]: why only a majority can go on.
-//! 4. [`forwarding`], [`leases`], [`locks`] and [`authors`]: what clients build on that.
+//! 4. [`forwarding`], [`leases`], [`locks`], [`releases`] and [`authors`]: what clients build on that.
 //!
 //! Section numbers refer to the Raft paper (Ongaro and Ousterhout, 2014), or where it says so, to Ongaro's thesis.
 
@@ -15,6 +15,7 @@ mod leases;
 mod locks;
 mod partitions;
 mod policies;
+mod releases;
 mod replication;
 
 mod prelude {

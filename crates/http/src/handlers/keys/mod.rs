@@ -9,6 +9,7 @@ pub(crate) mod one;
 mod prefix_history;
 pub(crate) mod revert;
 pub(crate) mod revision;
+pub(crate) mod tree;
 mod ttl;
 pub(crate) mod txn;
 pub(crate) mod usage;

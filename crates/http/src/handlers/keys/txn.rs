@@ -21,7 +21,7 @@ use crate::request::query::seconds_to_live;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
-use bellwether_api::limits::{MAX_BODY_BYTES, MAX_KEY_BYTES, MAX_TXN_OPS};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_RELEASE_KEYS, MAX_TXN_OPS};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
@@ -225,13 +225,37 @@ impl<'a> TxnBody<'a> {
             .map_err(|error| ApiError::invalid(error.to_string()))
     }
 
-    fn txn(&self) -> Result<Txn, ApiError> {
-        if self.r#if.len().max(self.then.len()).max(self.r#else.len()) > MAX_TXN_OPS {
-            let why = format!(
-                "a transaction has at most {MAX_TXN_OPS} conditions, and as many operations in each branch"
-            );
-            return Err(ApiError::invalid(why));
+    fn check_size(&self) -> Result<(), ApiError> {
+        let branches = [&self.then, &self.r#else];
+        if branches.map(Vec::len).into_iter().chain([self.r#if.len()]).any(|count| count > MAX_RELEASE_KEYS) {
+            return Err(ApiError::invalid(format!(
+                "a transaction has at most {MAX_RELEASE_KEYS} conditions, and as many operations in each branch"
+            )));
         }
+
+        // The request's size says nothing about the cost of these.
+        let values = self.r#if.iter().filter(|condition| condition.value.is_some()).count();
+        let long = |branch: &Vec<Operation<'_>>| {
+            branch.iter().filter(|it| it.put.is_none() && it.delete.is_none()).count()
+        };
+        let ttls =
+            |branch: &Vec<Operation<'_>>| branch.iter().flat_map(|it| &it.ttl).collect::<BTreeSet<_>>().len();
+        if branches
+            .map(long)
+            .into_iter()
+            .chain(branches.map(ttls))
+            .chain([values])
+            .any(|count| count > MAX_TXN_OPS)
+        {
+            return Err(ApiError::invalid(format!(
+                "a transaction has at most {MAX_TXN_OPS} conditions on values, and each branch as many reads and deletions of prefixes, and as many different ttl"
+            )));
+        }
+        Ok(())
+    }
+
+    fn txn(&self) -> Result<Txn, ApiError> {
+        self.check_size()?;
         let branch = |operations: &[Operation<'_>]| -> Result<Vec<TxnOp>, ApiError> {
             let operations = operations.iter().map(Operation::operation).collect::<Result<Vec<_>, _>>()?;
             changes_each_key_once(&operations)?;
@@ -255,8 +279,8 @@ impl<'a> TxnBody<'a> {
 
 /// The checks of a transaction that need no cluster, for a dry run.
 pub fn validate_txn(body: &str) -> Result<(), String> {
-    if body.len() > MAX_BODY_BYTES {
-        return Err(format!("it has {} bytes; the maximum is {MAX_BODY_BYTES}", body.len()));
+    if body.len() > MAX_RELEASE_BODY_BYTES {
+        return Err(format!("it has {} bytes; the maximum is {MAX_RELEASE_BODY_BYTES}", body.len()));
     }
     let body = Bytes::copy_from_slice(body.as_bytes());
     let checked = TxnBody::parse(&body).and_then(|asked| asked.txn().and(asked.ttls()));
@@ -265,9 +289,16 @@ pub fn validate_txn(body: &str) -> Result<(), String> {
 
 /// All changes of a transaction have the same revision, and a key has one value at each revision.
 fn changes_each_key_once(operations: &[TxnOp]) -> Result<(), ApiError> {
-    let deletes = |key: &Bytes| {
-        operations.iter().any(|other| matches!(other, TxnOp::Delete(delete) if delete.range.contains(key)))
-    };
+    let (mut keys, mut ranges) = (BTreeSet::new(), Vec::new());
+    for operation in operations {
+        match operation {
+            TxnOp::Delete(Delete { range: KeyRange::One(key), .. }) => drop(keys.insert(key)),
+            TxnOp::Delete(Delete { range, .. }) => ranges.push(range),
+            _ => {}
+        }
+    }
+
+    let deletes = |key: &Bytes| keys.contains(key) || ranges.iter().any(|range| range.contains(key));
     let mut written = BTreeSet::new();
     for operation in operations {
         if let TxnOp::Put(Put { key, .. }) = operation
@@ -450,7 +481,7 @@ async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<
 }
 
 pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
-    let (body, _reservation) = request.body(body).await?;
+    let (body, _reservation) = request.release_body(body).await?;
     let permit = request.long_reads().acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
     let asked = TxnBody::parse(&body)?;

@@ -1,4 +1,4 @@
-//! Lets the user's command examine a new version before it replaces the file.
+//! Lets the user's command examine a new version of a file or a folder, before that is installed.
 
 use std::ffi::OsString;
 use std::fs::{self, Metadata};

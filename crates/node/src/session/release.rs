@@ -1,0 +1,263 @@
+//! Reads a folder as a whole, and replaces it in one revision, which is called a *release*.
+//!
+//! A folder is the keys of a prefix that have no lease. The others, such as locks and registrations, belong to the
+//! programs that are running now, so a release neither sees nor changes them.
+//!
+//! A release is planned on one revision, and written by one transaction. That holds only if each key of the folder is
+//! unchanged, and no key has been created. So of two releases that race, one plans again on the result of the other.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use bellwether_base::error::Result;
+use bellwether_base::limits::{MAX_RELEASE_BYTES, MAX_RELEASE_KEYS};
+use bellwether_base::types::Revision;
+use bellwether_store::Access;
+
+use super::ops::{Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, Txn, TxnOp, With};
+use super::{ReadOptions, Session, WriteOptions};
+
+/// How often a release is planned if other writes get in between the plan and its transaction.
+const ATTEMPTS: usize = 8;
+
+pub struct Folder {
+    pub revision: Revision,
+    /// In the order of their names.
+    pub keys: Vec<KeyValue>,
+}
+
+pub struct ReleaseQuery {
+    pub range: KeyRange,
+    /// All keys that the folder shall have, with their values.
+    pub wanted: BTreeMap<Bytes, Wanted>,
+    /// Refuses the release if the folder was changed after this revision.
+    pub since: Option<Revision>,
+}
+
+pub struct Wanted {
+    pub value: Bytes,
+    /// The same value in another spelling, which a key may keep.
+    pub as_sent: Option<Bytes>,
+}
+
+pub struct Release {
+    /// The revision that has the changes. For a plan, or without changes, the revision that was read.
+    pub revision: Revision,
+    /// In the order of their keys.
+    pub changes: Vec<KeyChange>,
+}
+
+/// `None` means that the key does not exist.
+pub struct KeyChange {
+    pub key: Bytes,
+    pub before: Option<Bytes>,
+    pub after: Option<Bytes>,
+}
+
+/// Why a folder cannot be read or replaced as a whole. Nothing was changed.
+#[derive(Clone, Debug)]
+pub enum FolderRefusal {
+    TooLarge,
+    /// The release names this key, which has a lease.
+    Leased(Bytes),
+    /// This key was changed after `since`.
+    Changed(Bytes),
+    KeepsChanging,
+}
+
+type Refusable<T> = Result<Result<T, FolderRefusal>>;
+
+/// Whether keys of these sizes are within the limits of a release.
+fn fit(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
+    sizes.len() <= MAX_RELEASE_KEYS && sizes.sum::<usize>() <= MAX_RELEASE_BYTES
+}
+
+impl Session {
+    /// Reads a folder at a revision. `None` is the newest one.
+    pub async fn folder(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        pace: &impl Pace,
+        options: ReadOptions,
+    ) -> Refusable<Folder> {
+        self.read_folder(range, at, pace, options, |_| false).await
+    }
+
+    /// `is_wanted` says whether a key with a lease is in the way.
+    async fn read_folder(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        pace: &impl Pace,
+        options: ReadOptions,
+        is_wanted: impl Fn(&Bytes) -> bool,
+    ) -> Refusable<Folder> {
+        let mut read =
+            self.range(RangeQuery { range: range.clone(), at, ..RangeQuery::default() }, options).await?;
+        let (mut keys, mut bytes, mut leased) = (Vec::new(), 0, None);
+        loop {
+            let step = read.step(|kv| {
+                if kv.lease == 0 {
+                    bytes += kv.key.len() + kv.value.len();
+                    keys.push(kv);
+                } else if is_wanted(&kv.key) {
+                    leased = Some(kv.key);
+                }
+            });
+            let has_more = step.map_err(|error| error.at(at))?;
+
+            if let Some(key) = leased {
+                return Ok(Err(FolderRefusal::Leased(key)));
+            }
+            if keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
+                return Ok(Err(FolderRefusal::TooLarge));
+            }
+            if !has_more {
+                return Ok(Ok(Folder { revision: at.unwrap_or(read.revision()), keys }));
+            }
+            pace.next_step().await;
+        }
+    }
+
+    /// Returns what [`Session::release`] would change. This needs only the permission to read.
+    pub async fn plan_release(
+        &self,
+        query: &ReleaseQuery,
+        pace: &impl Pace,
+        options: ReadOptions,
+    ) -> Refusable<Release> {
+        Ok(self.plan(query, pace, options).await?.map(|(_, release)| release))
+    }
+
+    async fn plan(
+        &self,
+        ReleaseQuery { range, wanted, since }: &ReleaseQuery,
+        pace: &impl Pace,
+        options: ReadOptions,
+    ) -> Refusable<(Folder, Release)> {
+        debug_assert!(wanted.keys().all(|key| range.contains(key)), "a release stays in its folder");
+        if !fit(wanted.iter().map(|(key, wanted)| key.len() + wanted.value.len())) {
+            return Ok(Err(FolderRefusal::TooLarge));
+        }
+        let folder =
+            match self.read_folder(range, None, pace, options, |key| wanted.contains_key(key)).await? {
+                Ok(folder) => folder,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+
+        let changes = changes(&folder, wanted);
+        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
+        if !fit(changes.iter().map(|it| it.key.len() + size(&it.before) + size(&it.after))) {
+            return Ok(Err(FolderRefusal::TooLarge));
+        }
+
+        // A folder that is as wanted is a success in any case, because this may be a retry.
+        if let Some(since) = since.filter(|since| *since != folder.revision && !changes.is_empty()) {
+            // The first revision is empty.
+            let changed = match self.folder(range, Some(since.max(1)), pace, options).await? {
+                Ok(earlier) => first_difference(&earlier, &folder),
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            if let Some(key) = changed.or(self.first_deleted_after(since, &changes)?) {
+                return Ok(Err(FolderRefusal::Changed(key)));
+            }
+        }
+        let release = Release { revision: folder.revision, changes };
+        Ok(Ok((folder, release)))
+    }
+
+    /// A key that was added and removed again leaves no trace in the folder. That may have been an earlier attempt of this
+    /// release and its undo, which a retry must not overturn.
+    fn first_deleted_after(&self, since: Revision, changes: &[KeyChange]) -> Result<Option<Bytes>> {
+        for added in changes.iter().filter(|change| change.before.is_none()) {
+            if self.change_after(since, &added.key)?.is_some() {
+                return Ok(Some(added.key.clone()));
+            }
+        }
+        self.require_history_after(since.max(1)).map(|()| None)
+    }
+
+    /// Makes a folder equal to the wanted keys, in one revision or not at all.
+    pub async fn release(
+        &self,
+        query: &ReleaseQuery,
+        pace: &impl Pace,
+        options: WriteOptions,
+    ) -> Refusable<Release> {
+        let read = ReadOptions {
+            awaits_leader: options.awaits_leader,
+            ..ReadOptions::newest(false, options.timeout)
+        };
+        for _ in 0..ATTEMPTS {
+            let planned = self.plan(query, pace, read).await?;
+            // The transaction would need only the keys that happen to change.
+            self.read_authorized("release", Access::Write(&query.range), |_| ())?;
+            let (folder, release) = match planned {
+                Ok((folder, release)) if !release.changes.is_empty() => (folder, release),
+                done => return Ok(done.map(|(_, release)| release)),
+            };
+
+            let success = release.changes.iter().map(KeyChange::write).collect();
+            let txn = Txn { compares: folder.is_unchanged(&query.range), success, failure: Vec::new() };
+            let (done, _) = self.txn(txn, options).await?.applied()?;
+            if done.succeeded {
+                return Ok(Ok(Release { revision: done.revision, ..release }));
+            }
+        }
+        Ok(Err(FolderRefusal::KeepsChanging))
+    }
+}
+
+fn changes(folder: &Folder, wanted: &BTreeMap<Bytes, Wanted>) -> Vec<KeyChange> {
+    let present: BTreeMap<&Bytes, &Bytes> = folder.keys.iter().map(|kv| (&kv.key, &kv.value)).collect();
+    let puts = wanted.iter().filter_map(|(key, Wanted { value, as_sent })| {
+        let before = present.get(key).copied();
+        let stays = before.is_some_and(|before| before == value || Some(before) == as_sent.as_ref());
+        (!stays).then(|| KeyChange { key: key.clone(), before: before.cloned(), after: Some(value.clone()) })
+    });
+    let others = folder.keys.iter().filter(|kv| !wanted.contains_key(&kv.key));
+    let deletions =
+        others.map(|kv| KeyChange { key: kv.key.clone(), before: Some(kv.value.clone()), after: None });
+
+    let mut changes: Vec<KeyChange> = puts.chain(deletions).collect();
+    changes.sort_by(|one, other| one.key.cmp(&other.key));
+    changes
+}
+
+/// The first key that only one of the folders has, or that was written in between.
+fn first_difference(one: &Folder, other: &Folder) -> Option<Bytes> {
+    let is_same = |(one, other): &(&KeyValue, &KeyValue)| {
+        one.key == other.key && one.mod_revision == other.mod_revision
+    };
+    let same = one.keys.iter().zip(&other.keys).take_while(is_same).count();
+    [one, other].into_iter().filter_map(|folder| Some(folder.keys.get(same)?.key.clone())).min()
+}
+
+impl Folder {
+    /// A comparison of a range holds if a key is deleted, so each key needs its own.
+    fn is_unchanged(&self, range: &KeyRange) -> Vec<Compare> {
+        let has_no_new_key = Compare {
+            range: range.clone(),
+            comparison: Comparison::Less,
+            with: With::CreateRevision(self.revision.cast_signed() + 1),
+        };
+        let is_unchanged = |kv: &KeyValue| Compare {
+            range: KeyRange::One(kv.key.clone()),
+            comparison: Comparison::Equal,
+            with: With::ModRevision(kv.mod_revision.cast_signed()),
+        };
+        self.keys.iter().map(is_unchanged).chain([has_no_new_key]).collect()
+    }
+}
+
+impl KeyChange {
+    fn write(&self) -> TxnOp {
+        let key = self.key.clone();
+        match self.after.clone() {
+            Some(value) => TxnOp::Put(Put { key, value, ..Put::default() }),
+            None => TxnOp::Delete(Delete { range: KeyRange::One(key), prev_kv: false }),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Reads the files and directories of a release, and merges them into one document.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use bellwether_formats::{self as formats, FileFormat, Layers, Objects};
+
+use crate::cli::ui::output;
+use crate::cli::{Failure, cannot};
+
+const NO_DUMPS: &str = "`bellwether import` reads dumps and JSON Lines";
+
+struct Reader<'a> {
+    layers: Layers,
+    into: &'a str,
+    skipped: Vec<PathBuf>,
+    /// The directories that are being read, so that a link to one of them is noticed.
+    open: Vec<PathBuf>,
+}
+
+/// Each path is a layer. `format` is for the paths that are files, and `into` is the folder of the release.
+pub(super) fn merge(paths: &[PathBuf], format: Option<FileFormat>, into: &str) -> Result<String, Failure> {
+    let mut reader = Reader { layers: Layers::default(), into, skipped: Vec::new(), open: Vec::new() };
+    for path in paths {
+        match path.is_dir() && path != Path::new("-") {
+            true => reader.add_directory(path, "")?,
+            false => reader.add_file(path, format.unwrap_or_else(|| FileFormat::of(path)), "")?,
+        }
+        reader.layers.end_layer();
+    }
+
+    for path in &reader.skipped {
+        output::note(format_args!("note: skipped {}", output::cell(&path.display().to_string())));
+    }
+    reader.layers.document().ok_or_else(|| {
+        Failure::usage("the files have no keys, so the release would remove all")
+            .hint("`bellwether del --prefix` removes all keys with a prefix")
+    })
+}
+
+impl Reader<'_> {
+    fn add_directory(&mut self, dir: &Path, folder: &str) -> Result<(), Failure> {
+        let real = dir.canonicalize().map_err(cannot("read", dir))?;
+        if self.open.contains(&real) {
+            return Err(Failure::usage(format!(
+                "{} is a link to a directory that contains it",
+                dir.display()
+            )));
+        }
+        self.open.push(real);
+
+        let listed = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut paths: Vec<PathBuf> = listed.map_err(cannot("read", dir))?;
+        paths.sort();
+        for path in paths {
+            let name = path.file_name().and_then(|name| name.to_str());
+            let name =
+                name.ok_or_else(|| Failure::usage(format!("the name of {} is not UTF-8", path.display())))?;
+            let known =
+                name.rsplit_once('.').and_then(|(stem, ending)| Some((stem, FileFormat::of_ending(ending)?)));
+            match known {
+                Some(("", FileFormat::Env)) if !path.is_dir() => {
+                    self.add_file(&path, FileFormat::Env, folder)?
+                }
+                // Such as `.git`, or an editor's copy.
+                _ if name.starts_with('.') => self.skipped.push(path),
+                // A broken link may stand for a whole directory, whose keys the release would remove.
+                _ if fs::metadata(&path).map_err(cannot("read", &path))?.is_dir() => {
+                    self.add_directory(&path, &format!("{folder}{name}/"))?;
+                }
+                Some((stem, format)) => self.add_file(&path, format, &format!("{folder}{stem}/"))?,
+                None => self.skipped.push(path),
+            }
+        }
+        self.open.pop();
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &Path, format: FileFormat, folder: &str) -> Result<(), Failure> {
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+        let invalid = |why: String| Failure::usage(format!("{name}: {why}"));
+        if format == FileFormat::Jsonl {
+            return Err(invalid("JSON Lines are no document".to_owned()).hint(NO_DUMPS));
+        }
+
+        let bytes =
+            if is_stdin { read_stdin() } else { fs::read(path) }.map_err(cannot("read", name.as_ref()))?;
+        let text = formats::decode(&bytes).map_err(invalid)?;
+        if format == FileFormat::Json && formats::dumps::read(&text, drop).is_some() {
+            return Err(invalid("this is a dump of another store".to_owned()).hint(NO_DUMPS));
+        }
+        let entries = formats::read(format, &text, Objects::Split).map_err(|why| {
+            // Only `import` has the flag that the rest of this message names.
+            match why.split_once("; choose one") {
+                Some((why, _)) => invalid(why.to_owned()).hint("put each document in a file of its own"),
+                None => invalid(why),
+            }
+        })?;
+        for entry in &entries {
+            entry.check_size(self.into.len() + folder.len()).map_err(|why| invalid(entry.describe(&why)))?;
+        }
+        if format == FileFormat::Yaml {
+            formats::notes_on_yaml(&text, None)
+                .iter()
+                .for_each(|note| output::note(format_args!("note: {name}: {note}")));
+        }
+        self.layers.add(&name, format, folder, entries).map_err(Failure::usage)
+    }
+}
+
+fn read_stdin() -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes).map(|_| bytes)
+}

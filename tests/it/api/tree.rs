@@ -1,0 +1,140 @@
+//! `/v1/tree`: a folder as one document, and its replacement in one revision.
+
+use bellwether_client::{ApplyOptions, Error, ReadOptions, Value as Stored};
+use serde_json::{Map, Value, json};
+
+use crate::support::{Cluster, client, id};
+
+async fn release(node: &Cluster, target: &str, document: Value) -> Value {
+    node.put(0, &format!("/v1/tree/{target}"), &document.to_string()).await.expect(200).json()
+}
+
+async fn tree(node: &Cluster) -> Value {
+    node.get(0, "/v1/tree/app/").await.expect(200).json()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_put_makes_the_folder_equal_to_the_document() {
+    let node = Cluster::started(1, &[]).await;
+    for key in ["apple", "app/old", "app/db", "app/db/port", "app/same", "app/alive?ttl=1h"] {
+        node.put(0, &format!("/key/{key}"), "1").await.expect(200);
+    }
+    assert!(node.get(0, "/v1/tree/app/").await.expect(409).text().contains("app/db/port"));
+
+    let document = json!({"db": {"port": 2, "hosts": ["a"]}, "same": 1});
+    let plan = release(&node, "app?dry_run=true", document.clone()).await;
+    let done = release(&node, "app/", document.clone()).await;
+    assert_eq!((id(&done, "revision"), &done["changes"]), (id(&plan, "revision") + 1, &plan["changes"]));
+    let expected = json!([
+        {"key": "app/db", "before": {"value": 1}},
+        {"key": "app/db/hosts", "after": {"value": ["a"]}},
+        {"key": "app/db/port", "before": {"value": 1}, "after": {"value": 2}},
+        {"key": "app/old", "before": {"value": 1}},
+    ]);
+    assert_eq!(done["changes"], expected);
+
+    let read = node.get(0, "/v1/tree/app/").await.expect(200);
+    assert_eq!(
+        (read.json(), read.header("x-bellwether-revision")),
+        (document.clone(), Some(&*done["revision"].to_string()))
+    );
+    assert_eq!(
+        release(&node, "app/?since=1", document).await,
+        json!({"revision": done["revision"], "changes": []})
+    );
+    for key in ["apple", "app/alive"] {
+        node.get(0, &format!("/key/{key}")).await.expect(200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_release_changes_nothing() {
+    let node = Cluster::started(1, &[]).await;
+    let reviewed = id(&release(&node, "app/", json!({"a": 1, "b": 1})).await, "revision");
+    node.put(0, "/key/app/alive?ttl=1h", "1").await.expect(200);
+    release(&node, &format!("app/?since={reviewed}&dry_run=true"), json!({"a": 2})).await;
+    node.delete(0, "/key/app/b").await.expect(200);
+
+    let many: Map<String, Value> = (0..10_001).map(|number| (number.to_string(), 1.into())).collect();
+    for (target, document, status, says) in [
+        (format!("app/?since={reviewed}"), json!({"a": 2}), 412, "app/b"),
+        ("app/".to_owned(), json!({"alive": 2}), 409, "app/alive"),
+        ("app/".to_owned(), many.into(), 413, "10000 keys"),
+        ("app/".to_owned(), json!([1]), 400, "object"),
+        ("app/?all=true".to_owned(), json!({}), 400, "all=true"),
+        (String::new(), json!({}), 400, "all=true"),
+        ("/".to_owned(), json!({}), 400, "all=true"),
+    ] {
+        let refusal = node.put(0, &format!("/v1/tree/{target}"), &document.to_string()).await.expect(status);
+        assert!(refusal.text().contains(says), "{target}: {}", refusal.text());
+    }
+    assert_eq!(tree(&node).await, json!({"a": 1}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_does_not_overturn_an_undo() {
+    let node = Cluster::started(1, &[]).await;
+    release(&node, "app/", json!({"a": 1})).await;
+    for bad in [json!({"a": 2}), json!({"a": 1, "new": 1})] {
+        let target = format!("app/?since={}", release(&node, "app/", json!({"a": 1})).await["revision"]);
+        let revision = id(&release(&node, &target, bad.clone()).await, "revision");
+        node.post(0, &format!("/v1/revert?prefix=app/&only={revision}"), "").await.expect(200);
+        node.put(0, &format!("/v1/tree/{target}"), &bad.to_string()).await.expect(412);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_promised_release_and_its_undo_are_one_revision_each() {
+    let node = Cluster::started(1, &[]).await;
+    let document = |name: &str| -> Value {
+        (0..5_000)
+            .map(|number| (format!("{name}{number}"), Value::from(name.repeat(200))))
+            .collect::<Map<_, _>>()
+            .into()
+    };
+    let first = id(&release(&node, "app/", document("a")).await, "revision");
+    assert_eq!(id(&release(&node, "app/", document("b")).await, "revision"), first + 1);
+
+    let undone = node.post(0, &format!("/v1/revert?prefix=app/&only={}", first + 1), "").await.expect(200);
+    assert_eq!(undone.header("x-bellwether-revision"), Some(&*(first + 2).to_string()));
+    assert!(undone.json()["next"].is_null() && tree(&node).await == document("a"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undos_step_back_but_keep_a_hotfix() {
+    let node = Cluster::started(1, &[]).await;
+    let documents = [json!({"a": 1, "gone": 1}), json!({"a": 2, "new": 1}), json!({"a": 3, "gone": 3})];
+    let mut revisions = Vec::new();
+    for document in &documents {
+        revisions.push(id(&release(&node, "app/", document.clone()).await, "revision"));
+    }
+    let undo = async |at: usize| {
+        node.post(0, &format!("/v1/revert?prefix=app/&only={}", revisions[at]), "").await.expect(200).text()
+    };
+    for at in [2, 1] {
+        undo(at).await;
+        assert_eq!(tree(&node).await, documents[at - 1]);
+    }
+
+    node.put(0, "/key/app/a", "9").await.expect(200);
+    assert!(undo(0).await.contains("conflict"));
+    assert_eq!(tree(&node).await, json!({"a": 9}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rust_clients_that_race_release_whole_documents() {
+    let cluster = Cluster::started(3, &[]).await;
+    let (client, options) = (client(&cluster), ApplyOptions::default());
+    let document =
+        |number: u64| Stored::Json(json!({"a": number, format!("only-{number}"): true}).to_string());
+    let releases =
+        futures::future::try_join_all((0..4).map(|number| client.apply("app", document(number), &options)));
+
+    let releases = releases.await.expect("each gets its turn");
+    for (number, release) in (0..).zip(&releases) {
+        let at = ReadOptions { revision: Some(release.revision), ..ReadOptions::default() };
+        assert_eq!(client.tree("app/", &at).await.expect("a folder").document, document(number));
+    }
+    let late = client.apply("app/", document(9), &ApplyOptions { since: Some(1), ..options }).await;
+    assert!(matches!(late, Err(Error::PreconditionFailed { .. })), "{late:?}");
+}

@@ -1,0 +1,179 @@
+//! `apply` makes a folder equal to its files, and the command that it prints takes that back.
+
+use serde_json::{Map, Value, json};
+
+use super::conventions::user::User;
+use crate::support::{Request, Rng, seed};
+
+async fn tree(user: &User) -> Value {
+    user.node.get(0, "/v1/tree/app/").await.expect(200).json()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn directories_are_layers_of_folders() {
+    let user = User::new().await;
+    user.run_ok("mkdir -p base/web base/.git prod").await;
+    user.write("base/web/db.yaml", "host: a\nport: 1\ndebug: true\n");
+    user.write("base/queue.toml", "size = 5\n");
+    user.write("base/README.md", "text");
+    user.write("prod/web.env", "DB_HOST=b\nTOKEN=c\n");
+    user.write("prod/web.json", r#"{"db": {"debug": null}}"#);
+
+    let review = user.run("bellwether apply base/ prod --into app --dry-run --exit-code").await;
+    assert!(review.code == Some(4) && review.out.contains("--since 1"), "{review:?}");
+    assert!(review.stderr.contains("skipped base/README.md"), "{review:?}");
+    assert_eq!(tree(&user).await, json!({}));
+
+    let done = user.run_ok("bellwether apply base prod --into app/ --since 1").await;
+    assert!(
+        done.out.contains("+ app/web/db/host") && done.stderr.contains("--prefix app/ --only 2"),
+        "{done:?}"
+    );
+    assert_eq!(
+        tree(&user).await,
+        json!({"queue": {"size": 5}, "web": {"TOKEN": "c", "db": {"host": "b", "port": 1}}})
+    );
+    user.run_ok("bellwether apply base prod --into app/ --dry-run --exit-code").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistake_changes_nothing() {
+    let user = User::new().await;
+    user.write("good.yaml", "pool: 50\n");
+    user.write("fifty.yaml", "pool: fifty\n");
+    user.write("broken.yaml", "a: 1\nb: [\n");
+    user.write("none.yaml", "pool: null\n");
+    user.write("keys.jsonl", r#"{"key":"a","value":1}"#);
+    user.write("dump.json", r#"[{"key":"a","flags":0,"value":"MQ=="}]"#);
+    let check = r#"--check 'grep -q ": [0-9]" "$BELLWETHER_NEW_FILE" || exit 4'"#;
+    user.run_ok(&format!(
+        "mkdir links; ln -s missing links/web; bellwether apply good.yaml --into app/ {check}"
+    ))
+    .await;
+
+    for (arguments, code, says) in [
+        (format!("fifty.yaml --into app/ {check}"), 1, "rejected"),
+        ("fifty.yaml --into app/ --since 1".to_owned(), 4, "app/pool"),
+        ("good.yaml broken.yaml --into app/".to_owned(), 2, "broken.yaml: line"),
+        ("good.yaml none.yaml --into app/".to_owned(), 2, "no keys"),
+        ("good.yaml missing/ --into app/".to_owned(), 1, "missing/"),
+        ("fifty.yaml links --into app/".to_owned(), 1, "links/web"),
+        ("keys.jsonl --into app/".to_owned(), 2, "bellwether import"),
+        ("dump.json --into app/".to_owned(), 2, "bellwether import"),
+        ("good.yaml --into \"$UNSET/\"".to_owned(), 2, "--all"),
+    ] {
+        let ran = user.run(&format!("bellwether apply {arguments}")).await;
+        assert!(ran.code == Some(code) && ran.stderr.contains(says), "{arguments}: {ran:?}");
+    }
+    assert_eq!(tree(&user).await, json!({"pool": 50}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_terminal_confirms_exactly_what_it_has_seen() {
+    let user = User::new().await;
+    user.write("a.yaml", "a: 1\n");
+    for (answer, colleague_writes, code) in [("n\n", false, 1), ("y\n", true, 4), ("y\n", false, 0)] {
+        let mut terminal = user.terminal("bellwether apply a.yaml --into app/");
+        assert!(terminal.until("[y/N]").await.contains("app/a"));
+        if colleague_writes {
+            user.put("app/hotfix", "1").await;
+        }
+        terminal.press(answer).await;
+        assert_eq!(terminal.exit_code().await, Some(code));
+        assert_eq!(tree(&user).await == json!({"a": 1}), code == 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reviewer_needs_only_to_read_and_a_release_the_whole_folder() {
+    let user = User::new().await;
+    user.write("a.yaml", "a: 1\n");
+    user.run_ok(
+        "echo secret | bellwether user add ann && bellwether role add reviewer && bellwether user grant-role ann reviewer \
+         && bellwether role grant-permission reviewer read app/ --prefix \
+         && bellwether role grant-permission reviewer write app/a && echo secret | bellwether auth enable",
+    )
+    .await;
+    user.run_ok("bellwether apply a.yaml --into app/ --user ann:secret --dry-run").await;
+    assert_eq!(user.run("bellwether apply a.yaml --into app/ --user ann:secret").await.code, Some(7));
+}
+
+const NAMES: [&str; 4] = ["a", "a-b", "b", "ü ?"];
+
+/// Objects are never empty, because the model could not tell those from objects that have lost their last field.
+fn any_object(rng: &mut Rng, depth: u32) -> Value {
+    let field = |_| {
+        let value = match rng.below(if depth > 0 { 8 } else { 5 }) {
+            0 => Value::Null,
+            1 => json!(rng.below(3)),
+            2 => json!(rng.below(3).to_string()),
+            3 => json!("text"),
+            4 => json!([rng.below(2), {"x": null}]),
+            _ => any_object(rng, depth - 1),
+        };
+        (NAMES[rng.below(NAMES.len())].to_owned(), value)
+    };
+    (0..3).map(field).collect::<Map<_, _>>().into()
+}
+
+/// A merge patch, as in RFC 7386, except that an object goes with its last field.
+fn merge(base: &mut Map<String, Value>, layer: &Value) {
+    for (name, value) in layer.as_object().expect("an object") {
+        let earlier = base.remove(name);
+        if value.is_object() {
+            let mut inner = earlier.and_then(|earlier| earlier.as_object().cloned()).unwrap_or_default();
+            merge(&mut inner, value);
+            base.extend((!inner.is_empty()).then(|| (name.clone(), inner.into())));
+        } else if !value.is_null() {
+            base.insert(name.clone(), value.clone());
+        }
+    }
+}
+
+/// The names and the exact bytes of all keys.
+async fn stored(user: &User) -> Vec<(Value, Value)> {
+    let all =
+        user.node.post(0, "/v3/kv/range", r#"{"key":"AA==","range_end":"AA=="}"#).await.expect(200).json();
+    all["kvs"].as_array().into_iter().flatten().map(|kv| (kv["key"].clone(), kv["value"].clone())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_folder_becomes_equal_to_any_layers_and_comes_back() {
+    let (user, mut rng) = (User::new().await, Rng::new(seed()));
+    for _ in 0..20 {
+        // Hotfixes of any shape: plain text, bytes, white space, objects as values, and keys below other keys.
+        for _ in 0..4 {
+            let key = (0..=rng.below(3)).map(|_| NAMES[rng.below(NAMES.len())]).collect::<Vec<_>>().join("/");
+            let key = bellwether_client::internal::encode_key(&key).expect("a key");
+            let values: [&[u8]; 6] = [b"text", b"\xff\0", b"1\n", b"", b"{\"a\": 1}", b"\"1\""];
+            let put = Request::put(format!("/key/app/{key}"), values[rng.below(values.len())].to_vec());
+            user.node.ask(0, put.header("content-type", "application/octet-stream")).await.expect(200);
+        }
+        let before = stored(&user).await;
+
+        let layers: Vec<Value> = (0..=rng.below(3)).map(|_| any_object(&mut rng, 2)).collect();
+        let mut expected = layers[0].as_object().cloned().expect("an object");
+        layers[1..].iter().for_each(|layer| merge(&mut expected, layer));
+        let mut command = "bellwether apply --into app/ --output json".to_owned();
+        for (number, layer) in layers.iter().enumerate() {
+            let file = format!("{number}.{}", ["json", "yaml"][rng.below(2)]);
+            user.write(&file, format!("{layer:#}"));
+            command += &format!(" {file}");
+        }
+
+        let first = user.run(&command).await;
+        if expected.is_empty() {
+            assert_eq!((first.code, stored(&user).await), (Some(2), before), "{layers:?}");
+            continue;
+        }
+        assert_eq!((first.code, tree(&user).await), (Some(0), expected.into()), "{layers:?}: {first:?}");
+        let [first_report, again]: [Value; 2] = [&first.out, &user.run_ok(&command).await.out]
+            .map(|out| serde_json::from_str(out).expect("JSON"));
+        assert_eq!(again, json!({"revision": first_report["revision"], "changes": []}));
+
+        if let Some(undo) = first.stderr.split('`').nth(1) {
+            user.run_ok(undo).await;
+        }
+        assert_eq!(stored(&user).await, before, "{layers:?}");
+    }
+}
