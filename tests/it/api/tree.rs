@@ -3,10 +3,14 @@
 use bellwether_client::{ApplyOptions, Error, ReadOptions, Value as Stored};
 use serde_json::{Map, Value, json};
 
-use crate::support::{Cluster, client, id};
+use crate::support::{Cluster, client};
 
 async fn release(node: &Cluster, target: &str, document: Value) -> Value {
     node.put(0, &format!("/v1/tree/{target}"), &document.to_string()).await.expect(200).json()
+}
+
+fn revision(release: &Value) -> u64 {
+    release["revision"].as_u64().expect("a revision")
 }
 
 async fn tree(node: &Cluster) -> Value {
@@ -24,7 +28,7 @@ async fn a_put_makes_the_folder_equal_to_the_document() {
     let document = json!({"db": {"port": 2, "hosts": ["a"]}, "same": 1});
     let plan = release(&node, "app?dry_run=true", document.clone()).await;
     let done = release(&node, "app/", document.clone()).await;
-    assert_eq!((id(&done, "revision"), &done["changes"]), (id(&plan, "revision") + 1, &plan["changes"]));
+    assert_eq!((revision(&done), &done["changes"]), (revision(&plan) + 1, &plan["changes"]));
     let expected = json!([
         {"key": "app/db", "before": {"value": 1}},
         {"key": "app/db/hosts", "after": {"value": ["a"]}},
@@ -50,7 +54,7 @@ async fn a_put_makes_the_folder_equal_to_the_document() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_release_changes_nothing() {
     let node = Cluster::started(1, &[]).await;
-    let reviewed = id(&release(&node, "app/", json!({"a": 1, "b": 1})).await, "revision");
+    let reviewed = revision(&release(&node, "app/", json!({"a": 1, "b": 1})).await);
     node.put(0, "/key/app/alive?ttl=1h", "1").await.expect(200);
     release(&node, &format!("app/?since={reviewed}&dry_run=true"), json!({"a": 2})).await;
     node.delete(0, "/key/app/b").await.expect(200);
@@ -77,8 +81,8 @@ async fn a_retry_does_not_overturn_an_undo() {
     release(&node, "app/", json!({"a": 1})).await;
     for bad in [json!({"a": 2}), json!({"a": 1, "new": 1})] {
         let target = format!("app/?since={}", release(&node, "app/", json!({"a": 1})).await["revision"]);
-        let revision = id(&release(&node, &target, bad.clone()).await, "revision");
-        node.post(0, &format!("/v1/revert?prefix=app/&only={revision}"), "").await.expect(200);
+        let released = revision(&release(&node, &target, bad.clone()).await);
+        node.post(0, &format!("/v1/revert?prefix=app/&only={released}"), "").await.expect(200);
         node.put(0, &format!("/v1/tree/{target}"), &bad.to_string()).await.expect(412);
     }
 }
@@ -92,8 +96,8 @@ async fn the_largest_promised_release_and_its_undo_are_one_revision_each() {
             .collect::<Map<_, _>>()
             .into()
     };
-    let first = id(&release(&node, "app/", document("a")).await, "revision");
-    assert_eq!(id(&release(&node, "app/", document("b")).await, "revision"), first + 1);
+    let first = revision(&release(&node, "app/", document("a")).await);
+    assert_eq!(revision(&release(&node, "app/", document("b")).await), first + 1);
 
     let undone = node.post(0, &format!("/v1/revert?prefix=app/&only={}", first + 1), "").await.expect(200);
     assert_eq!(undone.header("x-bellwether-revision"), Some(&*(first + 2).to_string()));
@@ -106,7 +110,7 @@ async fn undos_step_back_but_keep_a_hotfix() {
     let documents = [json!({"a": 1, "gone": 1}), json!({"a": 2, "new": 1}), json!({"a": 3, "gone": 3})];
     let mut revisions = Vec::new();
     for document in &documents {
-        revisions.push(id(&release(&node, "app/", document.clone()).await, "revision"));
+        revisions.push(revision(&release(&node, "app/", document.clone()).await));
     }
     let undo = async |at: usize| {
         node.post(0, &format!("/v1/revert?prefix=app/&only={}", revisions[at]), "").await.expect(200).text()
