@@ -2,10 +2,10 @@
 // The address's #hash names the screen, which reads the rest of it itself: #keys/user%2Falice.
 
 import { anyMember, contactProblem, isLab, isReached, members, on, start } from "./shared/cluster.js";
-import { setAttribute, setText, visible } from "./shared/dom.js";
+import { el, setAttribute, setText, visible } from "./shared/dom.js";
 import { originStatus } from "./shared/feed.js";
 import { clusterName, health, VERDICTS, watchHealth } from "./shared/health.js";
-import { ask, hasProxyLogin, logIn, logOut, user } from "./shared/http.js";
+import { ask, hasProxyLogin, logIn } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
 import { shorten } from "./keys/names.js";
@@ -14,7 +14,9 @@ import { makeOperateScreen } from "./operate/operate.js";
 import { makeOverviewScreen } from "./overview/overview.js";
 import { makeRing } from "./cluster/ring.js";
 import { findRecording, isReplay, play } from "./replay/replay.js";
-import { learnRights } from "./shared/rights.js";
+import { keepLogin } from "./shared/renewal.js";
+import { watchRights } from "./shared/rights.js";
+import { isLocked, logOut, user } from "./shared/session.js";
 import { isPaused } from "./shared/tabs.js";
 import { leadershipVerdict } from "./cluster/verdict.js";
 
@@ -27,7 +29,15 @@ const DRAW_AT_LEAST_EVERY_MS = 500;
 const ring = makeRing();
 const shared = makeSharedPanels();
 // Their ids differ from the hashes: otherwise the browser would scroll to them.
-const sectionOf = (name) => document.getElementById(`screen-${name}`);
+const main = document.getElementById("main");
+const sections = [...main.querySelectorAll("section")];
+const sectionOf = (name) => sections.find(({ id }) => id === `screen-${name}`);
+const lockScreen = el(
+  "section",
+  {},
+  el("h1", {}, "Log in to see the cluster"),
+  el("p", {}, "This cluster requires authentication."),
+);
 const screens = {
   overview: makeOverviewScreen(sectionOf("overview")),
   cluster: makeClusterScreen(sectionOf("cluster"), ring, shared),
@@ -38,6 +48,7 @@ const screens = {
 const labLink = document.querySelector('nav a[href="#lab"]');
 
 function route() {
+  if (isLocked()) return;
   const [wanted] = location.hash.slice(1).split(/[/?]/);
   // "#main" is where the link for keyboards leads.
   if (wanted === "main" && shown) return;
@@ -52,6 +63,20 @@ function route() {
   shown = screens[name];
   shown.open?.();
   draw();
+}
+
+/** Takes the screens out of the document. They keep their state, such as an unsaved edit, for the same user. */
+function hideScreens() {
+  for (const section of sections) section.hidden = true;
+  main.replaceChildren(lockScreen);
+  shown = null;
+  draw();
+}
+
+function showScreens() {
+  if (!lockScreen.isConnected) return;
+  main.replaceChildren(...sections);
+  route();
 }
 
 let shown = null;
@@ -107,7 +132,7 @@ function showBanner() {
 
 function showUser() {
   const button = document.getElementById("who");
-  button.hidden = !user() && !hasProxyLogin() && originStatus() !== 401;
+  button.hidden = !user() && !hasProxyLogin() && !isLocked();
   setText(button, user() ? `${shorten([user()])[0]}: log out` : "Log in");
 }
 
@@ -126,12 +151,9 @@ async function lookForLab() {
   if (location.hash.startsWith("#lab")) route();
 }
 
-document.getElementById("who").addEventListener("click", () => {
-  if (!user()) return logIn(null, { mayUseProxy: false });
-  logOut();
-  // Reloading closes the streams, and discards the keys and values that this user has read.
-  location.reload();
-});
+document.getElementById("who").addEventListener("click", () => (user() ? logOut() : logIn(null)));
+addEventListener("bellwether-locked", hideScreens);
+addEventListener("bellwether-login", showScreens);
 addEventListener("hashchange", route);
 // A hidden tab gets no animation frames.
 document.addEventListener("visibilitychange", draw);
@@ -150,7 +172,8 @@ if (recording) {
 } else {
   start();
   watchHealth();
-  learnRights();
+  watchRights();
+  keepLogin();
 }
 route();
 // During an upgrade, the page may come from a version that lacks this element.

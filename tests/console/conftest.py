@@ -42,6 +42,17 @@ def plain(tmp_path_factory):
     cluster.stop()
 
 
+@pytest.fixture(scope="module")
+def team(tmp_path_factory):
+    """One node with authentication, as its user root. The users alice and bob may do everything, too."""
+    cluster = Cluster(tmp_path_factory.mktemp("team"), nodes=1)
+    for user in ("alice", "bob"):
+        cluster.add_user(user, "root")
+    cluster.run("auth", "enable", text="change-me")
+    yield cluster.as_user("root", "change-me")
+    cluster.stop()
+
+
 def find_chromium():
     names = [os.environ.get("CHROMIUM", "chromium"), "chromium-browser", "google-chrome"]
     return next(filter(None, map(shutil.which, names)), None)
@@ -97,7 +108,7 @@ def pytest_runtest_makereport(item):
             with contextlib.suppress(Error):
                 item.funcargs["page"].screenshot(path=path, full_page=True)
                 report.sections.append(("the page", str(path)))
-        if cluster := item.funcargs.get("lab") or item.funcargs.get("plain"):
+        if cluster := item.funcargs.get("lab") or item.funcargs.get("plain") or item.funcargs.get("team"):
             lines = cluster.log.read_text().splitlines()[-20:]
             report.sections.append(("what the nodes said last", "\n".join(lines)))
     return report

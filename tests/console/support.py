@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import copy
 import json
 import os
 import subprocess
@@ -22,14 +23,65 @@ ELECTION_TIMEOUT_MS = 3000
 
 
 def log_in(page, user, password):
-    dialog = page.get_by_role("dialog")
+    dialog = page.get_by_role("dialog", name="Log in")
     dialog.get_by_label("User").fill(user)
     dialog.get_by_label("Password").fill(password)
     dialog.get_by_role("button", name="Log in").click()
 
 
+def press_button(page, name):
+    page.get_by_role("button", name=name, exact=True).click()
+
+
+def answer(page, button, **fields):
+    """Fills the open dialog and presses its button."""
+    dialog = page.get_by_role("dialog")
+    for label, value in fields.items():
+        dialog.get_by_label(label, exact=True).fill(value)
+    press_button(dialog, button)
+
+
+def until(page, check):
+    """Like eventually(). Playwright delivers events and routes only during one of its calls."""
+    return eventually(lambda: page.evaluate("true") and check())
+
+
+class HeldRequests(list):
+    is_released = False
+
+    def take(self, route):
+        if self.is_released:
+            route.fallback()
+        else:
+            self.append(route)
+
+    def release(self, response=None):
+        """Lets the requests go on, or answers them with the `response` of a route's fetch()."""
+        self.is_released = True
+        for route in self:
+            if response:
+                route.fulfill(response=response)
+            else:
+                route.continue_()
+
+
+def hold(page, pattern):
+    """Stops these requests on their way to the node. Returns their routes."""
+    held = HeldRequests()
+    page.route(pattern, lambda route: held.take(route))
+    return held
+
+
+def lose_response(page, pattern):
+    """The next such request reaches the node, but its response does not reach the page."""
+    page.route(pattern, lambda route: (route.fetch(), route.abort()), times=1)
+
+
 class Cluster:
     """The nodes that `bellwether up` runs. Only it lets the page kill and start them."""
+
+    # As "user:password", for the requests and commands of the test.
+    login = None
 
     def __init__(self, place, *flags, nodes=NODES):
         self.nodes = nodes
@@ -50,10 +102,26 @@ class Cluster:
         self.process.terminate()
         self.process.wait()
 
+    close = stop
+
+    def as_user(self, name, password="rabbit"):
+        """The same cluster, for a client that logs in as this user. With None, it does not log in."""
+        client = copy.copy(self)
+        client.login = name and f"{name}:{password}"
+        return client
+
+    def add_user(self, name, *roles):
+        self.run("user", "add", name, text="rabbit")
+        for role in roles:
+            self.run("user", "grant-role", name, role)
+
     def ask(self, method, path, body=None, node=1):
-        """Returns the status and the JSON of the reply."""
-        data = None if body is None else json.dumps(body).encode()
-        headers = {"Content-Type": "application/json"}
+        """Returns the status and the JSON of the reply. A `body` of bytes is sent as it is."""
+        is_raw = isinstance(body, bytes)
+        data = body if is_raw or body is None else json.dumps(body).encode()
+        headers = {"Content-Type": "application/octet-stream" if is_raw else "application/json"}
+        if self.login:
+            headers["Authorization"] = f"Basic {base64.b64encode(self.login.encode()).decode()}"
         url = f"http://127.0.0.1:{self.port + node - 1}{path}"
         request = urllib.request.Request(url, data, headers, method=method)
         try:
@@ -90,8 +158,9 @@ class Cluster:
     def run(self, *words, text=""):
         """A command of the program, such as `role add designer`."""
         environment = {**os.environ, "BELLWETHER_ENDPOINT": f"http://127.0.0.1:{self.port}"}
+        login = ["--user", self.login] if self.login else []
         return subprocess.run(
-            [BELLWETHER, *words], input=text, env=environment, check=True, capture_output=True, text=True
+            [BELLWETHER, *words, *login], input=text, env=environment, check=True, capture_output=True, text=True
         ).stdout
 
     def node(self, action, name):

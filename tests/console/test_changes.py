@@ -37,15 +37,15 @@ def test_two_changes_among_500_keys_are_found_and_undone(page, cluster):
     cluster.run("del", "found/alive")
     expect(entries.first).to_contain_text("found/k77 deleted")
     expect(entries.nth(1)).to_contain_text(f'found/{HOSTILE} port 1 → "{HOSTILE}"')
-    page.get_by_label("with locks and registrations").check()
+    page.get_by_label("hide keys with a time to live or a lease").uncheck()
     expect(entries.filter(has_text="found/alive")).to_have_count(20)
-    page.get_by_label("with locks and registrations").uncheck()
+    page.get_by_label("hide keys with a time to live or a lease").check()
 
     entries.first.get_by_role("button", name="found/k77").click()
     expect(page.get_by_text("History of the deleted key")).to_be_in_viewport()
     expect(page.locator(".versions > li")).to_have_count(2)
     entries.nth(1).get_by_role("button", name="Revert to before this").click()
-    expect(page.get_by_role("dialog")).to_contain_text("includes any registrations")
+    expect(page.get_by_role("dialog")).to_contain_text("includes any keys with a time to live")
     page.get_by_role("dialog").get_by_role("button", name="Revert 2 keys").click()
     expect(entries.first).to_contain_text("found/k77 created: 77")
     assert cluster.get(f"found/{HOSTILE}") == {"port": 1, "same": 1}
@@ -130,7 +130,7 @@ def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
         plain.run("user", "grant-role", user, "root")
     plain.run("auth", "enable", text="change-me")
     try:
-        file = json.dumps({f"k{n:03}": n for n in range(300)})
+        file = json.dumps({f"k{n:03}": n for n in range(100)})
         plain.run("import", "-", "--into", "who/", "--user", f"{HOSTILE}:rabbit", text=file)
         for key in ("k000", "new", "other"):
             plain.run("put", f"who/{key}", "99", "--user", "editor:rabbit")
@@ -138,12 +138,12 @@ def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
         page.goto(f"{plain.url}/#keys?prefix=who/")
         log_in(page, "third", "rabbit")
         entries = page.locator(".changes > ol > li")
-        expect(entries.locator(".author")).to_have_text(["by editor"] * 3 + [f"by {HOSTILE}"] * 3)
-        entries.nth(3).get_by_role("button", name="Undo the whole batch").click()
+        expect(entries.locator(".author")).to_have_text(["by editor"] * 3 + [f"by {HOSTILE}"])
+        entries.nth(3).get_by_role("button", name="Undo only this").click()
         dialog = page.get_by_role("dialog")
-        expect(dialog).to_contain_text("0 to restore, 0 to change, 299 to delete; 1 left out")
+        expect(dialog).to_contain_text("0 to restore, 0 to change, 99 to delete; 1 left out")
         expect(dialog).to_contain_text("who/k000 stays")
-        dialog.get_by_role("button", name="Undo 299 keys").click()
+        dialog.get_by_role("button", name="Undo 99 keys").click()
         dialog.get_by_role("button", name="Close").click()
         expect(entries.first).to_contain_text("by third")
 
@@ -153,14 +153,3 @@ def test_a_third_user_sees_who_did_what_and_undoes_only_the_import(page, plain):
         assert plain.run("ls", "who/", "--linearizable", "--user", "editor:rabbit") == "who/k000  99\nwho/other  99\n"
     finally:
         plain.run("auth", "disable", "--user", "root:change-me")
-
-
-def test_a_batch_reaches_beyond_the_list_but_not_over_a_hidden_registration(page, cluster):
-    fill(cluster, "batch/early/", 128)
-    assert cluster.ask("PUT", "/key/batch/alive?ttl=1h&forward=true", 1)[0] == 200
-    fill(cluster, "batch/late/", 25 * 128)
-
-    entries_of(page, cluster, "batch/").first.get_by_role("button", name="Undo the whole batch").click()
-    page.get_by_role("dialog").get_by_role("button", name="Undo 3,200 keys").click()
-    expect(page.get_by_text("3,200 of 3,200 keys reverted.")).to_be_visible()
-    assert cluster.run("ls", "batch/", "--count", "--linearizable") == "129\n"

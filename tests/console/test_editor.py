@@ -2,8 +2,8 @@
 
 import pytest
 from playwright.sync_api import Page, expect
-from support import Cluster
-from test_keys import answer, open_key, put_many, row, store
+from support import Cluster, answer
+from test_keys import open_key, put_many, row, store
 from test_screens import PHONE
 
 # Returns the texts, among all with one character inserted or replaced, about which the two parsers disagree.

@@ -111,7 +111,7 @@ def test_many_leases_do_not_hide_the_backup_and_their_client_has_details(page, p
         expect(page.get_by_text("and 30 more")).to_be_attached()
         expect(page.get_by_role("button", name="Download a backup")).to_be_in_viewport()
         page.get_by_role("link", name="Overview").click()
-        page.get_by_role("region", name="Busiest clients").get_by_role("button", name="127.0.0.1").click()
+        page.get_by_role("region", name="Connections by address").get_by_role("button", name="127.0.0.1").click()
         expect(page.get_by_role("dialog")).to_contain_text("leases 80")
     finally:
         for lease in leases:

@@ -9,6 +9,7 @@ import urllib.parse
 
 import pytest
 from playwright.sync_api import expect
+from support import answer
 from testkit import eventually
 
 
@@ -59,22 +60,6 @@ def test_a_new_key_is_stored_and_read_from_another_member(page, cluster):
     row(page, "new/").click()
     row(page, "color").click()
     expect(page.get_by_label("Value")).to_have_value('"blue"')
-
-
-@pytest.mark.expects("status of 412")
-def test_a_write_does_not_undo_what_somebody_else_stored_meanwhile(page, cluster):
-    cluster.put("conflict", "first")
-    open_key(page, cluster, "conflict")
-    expect(page.get_by_label("Value")).to_have_value('"first"')
-    page.get_by_label("Value").fill('"mine"')
-    theirs = cluster.put("conflict", "theirs")
-    expect(page.get_by_text(f"The key has a newer revision: {theirs}.")).to_be_visible()
-    expect(page.get_by_label("Value")).to_have_value('"mine"')
-    store(page, '"mine"')
-    reply(page).to_contain_text("412")
-    assert cluster.get("conflict") == "theirs"
-    page.get_by_role("button", name="Load the current value").click()
-    expect(page.get_by_label("Value")).to_have_value('"theirs"')
 
 
 def test_the_history_shows_differences_and_leads_back(page, cluster):
@@ -132,7 +117,7 @@ def test_a_time_to_live_stays_until_somebody_changes_it(page, cluster):
     cluster.ask("PUT", "/key/session?ttl=600s&forward=true", "Alice")
     before = lease(cluster, "session")
     open_key(page, cluster, "session")
-    expect(page.get_by_text("unless a client renews its lease")).to_contain_text(re.compile("in 5.. seconds"))
+    expect(page.get_by_text("unless a client renews its lease")).to_contain_text("in 9 min")
     store(page, '"Bob"')
     eventually(lambda: cluster.get("session") == "Bob")
     assert lease(cluster, "session") == before
@@ -140,15 +125,11 @@ def test_a_time_to_live_stays_until_somebody_changes_it(page, cluster):
     choice.select_option("set it to")
     page.get_by_label("Seconds").fill("9000")
     store(page, '"Bob"')
-    expect(page.get_by_text("unless a client renews its lease")).to_contain_text(re.compile("in 8,... seconds"))
+    expect(page.get_by_text("unless a client renews its lease")).to_contain_text("in 2 h")
     choice.select_option("remove it")
     store(page, '"Bob"')
     eventually(lambda: lease(cluster, "session") is None)
     expect(choice).to_have_value("none")
-
-
-def answer(page, button):
-    page.get_by_role("dialog").get_by_role("button", name=button, exact=True).click()
 
 
 def test_a_folder_is_exported_deleted_and_imported(page, cluster, tmp_path):
@@ -331,7 +312,7 @@ def test_a_write_without_a_response_is_not_called_a_failure(page, cluster):
     open_key(page, cluster, "doubt")
     page.route("**/key/doubt?ack=*", lambda route: route.fulfill(status=504, json={"error": "T", "outcome": "unknown"}))
     store(page, "2")
-    expect(page.get_by_text("The key may or may not have been saved")).to_be_visible()
+    expect(page.get_by_text("The key may have been saved")).to_be_visible()
 
 
 def put_many(cluster, folder, count):

@@ -1,6 +1,7 @@
 """The manual's recipes for nginx, with the real program."""
 
 import base64
+import contextlib
 import os
 import pathlib
 import re
@@ -10,7 +11,8 @@ import subprocess
 import pytest
 from playwright.sync_api import expect
 from programs import require
-from support import LOGIN_REQUEST, Cluster, log_in
+from support import BELLWETHER, LOGIN_REQUEST, Cluster, answer, log_in, press_button
+from test_work import choose_file, numbered
 from testkit import eventually, free_ports
 
 
@@ -57,10 +59,86 @@ def proxy(etc, own, request):
         server = server.replace("proxy_buffering", f"{header} proxy_buffering")
     (etc / "conf.d/kv.conf").write_text(server)
     (etc / "users").write_text("office:{PLAIN}door\n")
-    with subprocess.Popen(["nginx", "-c", etc / "nginx.conf"]) as nginx:
-        eventually(lambda: socket.create_connection(("127.0.0.1", port)), ignoring=(OSError,)).close()
+    with serving(port, "nginx", "-c", etc / "nginx.conf"):
         yield f"127.0.0.1:{port}/kv"
-        nginx.terminate()
+
+
+@contextlib.contextmanager
+def serving(port, *command):
+    with subprocess.Popen(command) as process:
+        try:
+            eventually(lambda: socket.create_connection(("127.0.0.1", port)), ignoring=(OSError,)).close()
+            yield
+        finally:
+            process.terminate()
+
+
+@pytest.fixture
+def with_tls(page, etc, tmp_path):
+    """A node with TLS and users, behind a proxy with TLS and nginx's default limit of 1 MiB for a body.
+
+    Yields the proxy's URL, and a function that runs a command at the node as the user bob.
+    """
+    node, port = free_ports(2)
+    url, certificate, key = f"https://localhost:{port}", tmp_path / "node.crt", tmp_path / "node.key"
+    extensions = ["-addext", "subjectAltName=DNS:localhost", "-addext", "basicConstraints=CA:FALSE"]
+    issue = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=localhost", *extensions]
+    subprocess.run([*issue, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    page.context.new_cdp_session(page).send("Security.setIgnoreCertificateErrors", {"ignore": True})
+
+    server = recipe("reference/networking.md", "auth_basic", etc)
+    server = re.sub(".*(auth_basic|client_max_body_size).*", "", server).replace("http://", "https://")
+    listen = f"listen 127.0.0.1:{port} ssl; ssl_certificate {certificate}; ssl_certificate_key {key}"
+    (etc / "conf.d/kv.conf").write_text(server.replace("node-1:4000", f"127.0.0.1:{node}").replace("listen 80", listen))
+
+    def run(*words, text="", login=("--user", "bob:rabbit")):
+        command = [BELLWETHER, *words, "--endpoint", f"https://localhost:{node}", "--cacert", certificate, *login]
+        return subprocess.run(command, input=text, check=True, capture_output=True, text=True).stdout
+
+    flags = ["--port", str(node), "--advertise-url", f"https://localhost:{node}", "--data-dir", tmp_path / "data"]
+    flags += ["--cert-file", certificate, "--key-file", key, "--cors-origins", url]
+    with serving(node, BELLWETHER, "serve", *flags), serving(port, "nginx", "-c", etc / "nginx.conf"):
+        eventually(lambda: run("put", "shop/a", "1", login=()), ignoring=(subprocess.CalledProcessError,))
+        run("user", "add", "bob", text="rabbit", login=())
+        run("user", "grant-role", "bob", "root", login=())
+        run("auth", "enable", text="change-me", login=())
+        yield f"{url}/kv", run
+        page.goto("about:blank")
+
+
+@pytest.mark.expects(LOGIN_REQUEST, "favicon.ico", "status of 413", "status of 400", "status of 404")
+def test_no_work_is_lost_with_tls_behind_a_proxy(page, with_tls, tmp_path):
+    url, bob = with_tls
+    page.goto(f"{url}/#keys/shop/a")
+    log_in(page, "root", "change-me")
+    expect(page.get_by_label("Value")).to_have_value("1")
+    page.get_by_label("Value").fill("2")
+    bob("put", "shop/a", "3")
+    expect(page.locator(".conflict")).to_contain_text("changed by bob")
+    press_button(page, "Save anyway")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert bob("get", "shop/a") == "2\n"
+
+    choose_file(page, numbered(3, "x" * 500_000))
+    answer(page, "Import 3 keys")
+    refusal = "The file was not imported: the server answered with status 413. For a file that is too large, use"
+    expect(page.get_by_role("alert")).to_have_text(f"{refusal} `bellwether import`.")
+    answer(page, "Close")
+    choose_file(page, numbered(300))
+    answer(page, "Import 300 keys")
+    press_button(page, "Delete all…")
+    answer(page, "Delete 301 keys")
+    expect(page.get_by_text("301 keys deleted.")).to_be_visible()
+
+    page.get_by_role("link", name="Operate").click()
+    with page.expect_download() as download:
+        press_button(page, "Download a backup")
+    download.value.save_as(tmp_path / "backup.db")
+    subprocess.run([BELLWETHER, "snapshot", "status", tmp_path / "backup.db"], check=True, capture_output=True)
+
+    bob("user", "passwd", "root", text="changed")
+    answer(page, "Cancel")
+    expect(page.locator("main")).not_to_contain_text("bob")
 
 
 @pytest.mark.expects(LOGIN_REQUEST, "favicon.ico")

@@ -1,61 +1,13 @@
 """One address is enough for the console, and a login goes nowhere else."""
 
-import contextlib
-import itertools
 import re
-import socket
-import threading
 import urllib.parse
 
 import pytest
+from forwarder import Forwarder
 from playwright.sync_api import expect
 from support import LOGIN_REQUEST, log_in
 from testkit import eventually
-
-
-class Forwarder:
-    """One TCP port, like `ssh -L`. With several targets, it balances the connections among them."""
-
-    def __init__(self, *ports):
-        self.targets = itertools.cycle(ports)
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.host = f"localhost:{self.listener.getsockname()[1]}"
-        self.url = f"http://{self.host}"
-        self.connections = []
-        self.is_broken = False
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = self.listener.accept()
-                if self.is_broken:
-                    client.close()
-                    continue
-                server = socket.create_connection(("127.0.0.1", next(self.targets)))
-                self.connections += [client, server]
-                for ends in [(client, server), (server, client)]:
-                    threading.Thread(target=self.copy, args=ends, daemon=True).start()
-
-    @staticmethod
-    def copy(source, sink):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                sink.sendall(data)
-        with contextlib.suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
-
-    def break_down(self):
-        self.is_broken = True
-        for connection in self.connections:
-            with contextlib.suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
-
-    def close(self):
-        self.break_down()
-        self.listener.shutdown(socket.SHUT_RDWR)
-        for one in [self.listener, *self.connections]:
-            one.close()
 
 
 @pytest.fixture

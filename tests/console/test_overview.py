@@ -4,7 +4,7 @@ import re
 
 import pytest
 from playwright.sync_api import expect
-from support import Cluster
+from support import LOGIN_REQUEST, Cluster, log_in
 from testkit import eventually
 
 LAPTOP = {"width": 1366, "height": 768}
@@ -109,6 +109,25 @@ def test_a_slow_request_is_listed_with_its_key(page, cluster):
     cluster.put("<i>slow</i>", 1)
     page.goto(f"{cluster.url}/#overview")
     expect(page.get_by_role("region", name="Slow requests")).to_contain_text("<i>slow</i>")
+
+
+@pytest.mark.expects(LOGIN_REQUEST)
+def test_two_users_at_one_address_and_their_prefixes_have_rows_of_their_own(page, team):
+    page.goto(team.url)
+    log_in(page, "root", "change-me")
+    for _ in range(20):
+        team.as_user("alice").put("orders/a", 1)
+        team.as_user("bob").get("stock/a")
+
+    idle, busy = "0.0", re.compile("[1-9]")
+    for table, name, reads, writes in [
+        ("Busiest clients", "127.0.0.1 (alice)", idle, busy),
+        ("Busiest clients", "127.0.0.1 (bob)", busy, idle),
+        ("Busiest prefixes", "orders/", idle, busy),
+        ("Busiest prefixes", "stock/", busy, idle),
+    ]:
+        cells = page.get_by_role("region", name=table).get_by_role("row", name=name).get_by_role("cell")
+        expect(cells).to_have_text([reads, writes, re.compile(" ms$")])
 
 
 def test_nothing_is_polled_for_a_hidden_screen_or_tab(page, plain):

@@ -68,8 +68,9 @@ def test_a_large_folder_is_reverted_to_a_local_time(page, cluster):
     # The second time occurs twice in this zone.
     for refused, why in [("9 days ago", "the oldest available time is"), ("2025-11-02 01:30", "has no zone")]:
         preview(page, cluster, "large/", refused)
-        expect(page.locator(".note.bad", has_text=why)).to_be_visible()
-        page.get_by_role("button", name="Dismiss").click()
+        expect(page.get_by_role("alert")).to_contain_text(why)
+        expect(page.get_by_label("Time or revision")).to_have_value(refused)
+        page.keyboard.press("Escape")
     local = datetime.datetime.fromtimestamp(second, zoneinfo.ZoneInfo(ZONE))
     dialog = preview(page, cluster, "large/", f"{local:%F %T}")
     expect(dialog).to_contain_text("too much for one transaction, and takes 2")
@@ -96,9 +97,9 @@ def test_a_revert_that_stopped_goes_on_from_the_same_preview(page, cluster):
     page.route("**/v1/revert?*", lose_answer)
     dialog = preview(page, cluster, "again/", at)
     dialog.get_by_role("button", name="Revert 1 key").click()
-    expect(dialog).to_contain_text("More may have been reverted.")
+    expect(dialog).to_contain_text("The change may have been reverted")
     cluster.run("del", "again/taken")
-    dialog.get_by_role("button", name="Continue").click()
+    dialog.get_by_role("button", name="Revert 1 key").click()
     expect(dialog).to_contain_text("again/taken stays: it was changed meanwhile")
     assert cluster.get("again/taken") is None
     assert clusters == [cluster.states()["node-1"]["clusterId"]]

@@ -1,8 +1,9 @@
 // The list of keys with its controls: as folders, flat, or the matches of a search. pages.js and search.js read the rows.
 
 import { el, reconcile, setText, visible } from "../shared/dom.js";
+import { mayPass } from "../shared/http.js";
 import { makeWarning } from "../shared/read.js";
-import { mayReadAll } from "../shared/rights.js";
+import { mayReadAll, readablePrefixes } from "../shared/rights.js";
 import { makeFolderButtons } from "./folder.js";
 import { makeList } from "./list.js";
 import { folderOf, shorten } from "./names.js";
@@ -28,7 +29,8 @@ export function makeBrowser(desk, go) {
   /** Only the newest load may draw, or send more requests. */
   let latest = 0;
   let loading = null;
-  let hasFailed = false;
+  /** The error of the last load, or null. */
+  let failure = null;
   /** The origin of the rows that are drawn. */
   let known = { node: null, revision: 0, starts: null };
   /** What to do once the rows are drawn. Another load may overtake the one that the user has caused. */
@@ -61,6 +63,7 @@ export function makeBrowser(desk, go) {
   const searchField = makeField("search", "Search names");
   const flat = el("input", { type: "checkbox", onchange: () => go({ isFlat: flat.checked }) });
   const path = el("nav", { class: "crumbs", "aria-label": "Folder" });
+  const roots = el("nav", { class: "crumbs", "aria-label": "Folders that you may read", hidden: true });
   const list = makeList(
     (row, byKeyboard) => (row.folder ? enter(row.folder) : go({ key: row.key }, { edits: byKeyboard })),
     () => {
@@ -121,7 +124,7 @@ export function makeBrowser(desk, go) {
     const seen = known.node === node ? known.revision : Infinity;
     const wanted = { prefix, isFlat, search, consistency: desk.consistency() };
     const pages = search ? searchKeys(node, wanted) : readPage(node, wanted, starts.at(-1));
-    hasFailed = false;
+    failure = null;
     try {
       for await (const page of pages) {
         if (request !== latest) return;
@@ -132,7 +135,7 @@ export function makeBrowser(desk, go) {
       }
     } catch (error) {
       if (request !== latest) return;
-      hasFailed = true;
+      failure = error;
       // The rows of another place must not stay.
       if (known.starts !== starts || !mayReadAll(prefix)) drawPage({ rows: [], summary: "" });
       setText(state, `Cannot ${search ? "finish the search" : "list the keys"}: ${error.message}`);
@@ -141,12 +144,16 @@ export function makeBrowser(desk, go) {
     afterDraw = null;
   };
 
-  /** Follows the writes of other clients, except in a search, which would read all names again for each. */
+  /**
+   * Follows the writes of other clients, except in a search, which would read all names again for each. Resolves to
+   * false if it should be called again although the store has not changed.
+   */
   const refresh = async () => {
     if (!search) await loading;
-    if (search && !hasFailed && !warning.isShown()) return;
+    if (search && !failure && !warning.isShown()) return true;
     await load();
     await new Promise((resolve) => setTimeout(resolve, (known.requests ?? 0) * REST_PER_REQUEST_MS));
+    return !(failure && mayPass(failure));
   };
 
   const drawPage = (page, seen) => {
@@ -161,7 +168,17 @@ export function makeBrowser(desk, go) {
     warning.show(page.warning);
   };
 
+  /** A user who may not list the top has no other way to learn of these folders. */
+  const drawRoots = () => {
+    const prefixes = readablePrefixes();
+    roots.hidden = prefixes.length < (mayReadAll(prefix) ? 2 : 1);
+    const label = el("span", { class: "quiet" }, "You may read");
+    const makeButton = (root) => el("button", { type: "button", onclick: () => enter(root) }, visible(root));
+    reconcile(roots, [null, ...prefixes], (root) => JSON.stringify(root), (root) => (root === null ? label : makeButton(root)));
+  };
+
   const drawCrumbs = () => {
+    drawRoots();
     const parts = prefix.split("/").slice(0, -1);
     const crumbs = ["", ...parts.map((_, index) => `${parts.slice(0, index + 1).join("/")}/`)];
     path.hidden = crumbs.length === 1;
@@ -180,6 +197,7 @@ export function makeBrowser(desk, go) {
     "div",
     { class: "browser" },
     el("div", { class: "filter" }, prefixField, searchField, el("label", { class: "check" }, flat, "flat list")),
+    roots,
     path,
     warning.element,
     list.element,
@@ -187,7 +205,7 @@ export function makeBrowser(desk, go) {
     folderButtons.element,
   );
   list.element.hidden = true;
-  addEventListener("bellwether-rights", folderButtons.update);
+  addEventListener("bellwether-rights", () => (folderButtons.update(), drawCrumbs()));
 
   return {
     element,

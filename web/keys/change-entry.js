@@ -4,10 +4,9 @@
 import { actionButton } from "../shared/action.js";
 import { tell } from "../shared/dialog.js";
 import { el, number, plural, visible } from "../shared/dom.js";
-import { why } from "../shared/http.js";
+import { expectOk } from "../shared/http.js";
 import { read } from "../shared/read.js";
 import { mayWrite, mayWriteAll } from "../shared/rights.js";
-import { batchAround, countOf, readBatch } from "./batches.js";
 import { folderOf } from "./names.js";
 import { fitsInPath, keyInPath } from "./requests.js";
 import { revertTo, undoOnly } from "./revert.js";
@@ -16,24 +15,21 @@ import { oldAndNew, whenAndWho } from "./version-parts.js";
 /** The keys of a large revision that each click adds. */
 const AT_ONCE = 100;
 const LEASED_TOO =
-  "This includes any registrations and other keys with a lease, which the recent changes leave out. To keep the later changes, cancel, and choose Undo only this.";
+  "This includes any keys with a time to live or a lease, which the recent changes hide. To keep the later changes, cancel, and choose Undo only this.";
 
 /** Resolves to the response for a view of changes.js, or throws an error with its `status`. */
 export async function readChanges({ node, consistency, prefix, headers, revision }, parameters) {
   if (!fitsInPath(prefix)) throw new Error("a browser cannot put this prefix into a URL.");
   const always = { prefix: true, excerpts: true, consistency, min_revision: revision ?? 0 };
   const route = `/v1/history/${keyInPath(prefix)}`;
-  const reply = await read(node, route, { ...always, ...parameters }, { headers, quiet: true });
-  if (reply.ok) return reply;
-  throw Object.assign(new Error(why(reply)), { status: reply.status });
+  return expectOk(await read(node, route, { ...always, ...parameters }, { headers, quiet: true }));
 }
 
 /** `rows` are the first changes of one revision. */
 export function makeEntry(rows, view, { desk, open, changed }) {
   const { revision } = rows[0];
   const mayRevert = ({ key, prefix }) => (key ? mayWrite(key) : mayWriteAll(prefix));
-  const undo = (keys, revisions) => undoOnly(keys, revisions, desk, changed, view.headers);
-  const undoThis = (keys) => actionButton("Undo only this", () => undo(keys, { first: revision, last: revision }));
+  const undoThis = (keys) => actionButton("Undo only this", () => undoOnly(keys, revision, desk, changed, view.headers));
   const revert = (keys) => {
     const label = view.prefix ? "Revert to before this" : `Revert only ${visible(keys.key ?? keys.prefix)} to before this`;
     const warning = view.query.skip_leased && !keys.key ? LEASED_TOO : "";
@@ -53,22 +49,7 @@ export function makeEntry(rows, view, { desk, open, changed }) {
     el("div", { class: "version-head" }, whenAndWho(rows[0]), el("small", { class: "quiet" }, `revision ${revision}`), buttons),
     rows.at(-1).omitted ? fold(rows, lines, view, open) : lines,
   );
-
-  const undoBatch = actionButton("Undo the whole batch", async () => {
-    const readGroups = async (query) => (await readChanges(view, { group: true, ...query })).json;
-    try {
-      await undo({ prefix: view.prefix }, await readBatch(revision, view.entries, readGroups));
-    } catch (error) {
-      tell(`Cannot list the changes: ${error.message}`, false);
-    }
-  });
-  entry.update = () => {
-    buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
-    // The entries around this one come and go.
-    const { first, last } = batchAround(revision, view.entries);
-    if (first === last || first <= view.oldestRevision || !mayWriteAll(view.prefix)) undoBatch.remove();
-    else if (!undoBatch.parentNode) buttons[0]?.before(undoBatch);
-  };
+  entry.update = () => buttons.forEach((button) => (button.hidden = revision <= view.oldestRevision));
   return entry;
 }
 
@@ -116,14 +97,13 @@ function describe({ deleted, version, excerpt, differences }) {
 /** Sums up a large revision in one line, and reads its other keys on request. */
 function fold(rows, lines, view, open) {
   const { revision, omitted } = rows.at(-1);
-  const count = countOf(rows);
+  const count = rows.length + omitted.changes;
   const deletions = rows.filter((row) => row.deleted).length + omitted.deletions;
   const writes = count - deletions;
   const sum = [writes && `${plural(writes, "key")} written`, deletions && `${plural(deletions, "key")} deleted`];
 
   let { cursor } = rows.at(-1);
   const more = actionButton("Show more", async () => {
-    more.disabled = true;
     try {
       const { json } = await readChanges(view, { cursor, since: revision - 1, limit: AT_ONCE });
       lines.append(...makeLines(json.versions, open));
@@ -134,7 +114,6 @@ function fold(rows, lines, view, open) {
     } catch (error) {
       tell(`Cannot list the changes: ${error.message}`, false);
     }
-    more.disabled = false;
   });
 
   const details = el("details", {}, el("summary", {}, sum.filter(Boolean).join(", ")), lines, more);

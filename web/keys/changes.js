@@ -5,7 +5,6 @@ import { el, reconcile, setText, visible } from "../shared/dom.js";
 import { sameCluster } from "../shared/http.js";
 import { makeWarning } from "../shared/read.js";
 import { mayReadAll } from "../shared/rights.js";
-import { byRevision } from "./batches.js";
 import { makeEntry, readChanges } from "./change-entry.js";
 
 /** The revisions that are shown at first, and that each click adds. */
@@ -23,7 +22,8 @@ export function makeChanges(desk, { open, changed }) {
   let view = null;
 
   const title = el("h2", { tabindex: -1 });
-  const leased = el("input", { type: "checkbox", onchange: () => restart() });
+  const hidesLeased = el("input", { type: "checkbox", checked: true, onchange: () => restart() });
+  const filter = el("label", { class: "check" }, hidesLeased, "hide keys with a time to live or a lease");
   const newer = actionButton("Show newer changes", () => restart(), "primary");
   const warning = makeWarning();
   const list = el("ol");
@@ -36,7 +36,7 @@ export function makeChanges(desk, { open, changed }) {
     "section",
     { class: "panel changes", hidden: true },
     title,
-    el("div", { class: "title-row" }, el("label", { class: "check" }, leased, "with locks and registrations"), newer),
+    el("div", { class: "title-row" }, filter, newer),
     warning.element,
     list,
     end,
@@ -48,7 +48,7 @@ export function makeChanges(desk, { open, changed }) {
       node: desk.node(),
       consistency: desk.consistency(),
       prefix,
-      query: { group: true, skip_leased: !leased.checked },
+      query: { group: true, skip_leased: hidesLeased.checked },
       headers: {},
       /** The rows of each revision, and how many revisions the user wants to see. */
       entries: [],
@@ -165,6 +165,11 @@ export function makeChanges(desk, { open, changed }) {
   };
 }
 
+/** Groups the rows of the history into entries, which have the rows of one revision. */
+function byRevision(rows) {
+  return [...Map.groupBy(rows, ({ revision }) => revision).values()];
+}
+
 function describeEnd({ entries, revision, oldestRevision, older, query }) {
   if (revision === null) return "Loading…";
   if (oldestRevision > 0 && (!older || entries.at(-1)?.[0].revision <= oldestRevision)) {
@@ -172,5 +177,5 @@ function describeEnd({ entries, revision, oldestRevision, older, query }) {
   }
   if (older) return "";
   if (entries.length > 0) return "This is the beginning of the history.";
-  return query.skip_leased ? "No changes. Keys with a lease or a time to live are left out." : "No changes.";
+  return query.skip_leased ? "No changes. Keys with a time to live or a lease are hidden." : "No changes.";
 }

@@ -1,36 +1,36 @@
 // The open key: its value, a field to change it, and its history.
-// The editor follows the key while it is open, but never overwrites the text that the user is typing.
+//
+// The editor follows the key while it is open, but only the user replaces text that the user has typed. Each version
+// that a read finds goes through meet(): it replaces an unedited text, and otherwise becomes a conflict. A write has
+// the version on the screen as its condition.
 
+import { actionButton } from "../shared/action.js";
 import { askFirst, tell } from "../shared/dialog.js";
-import { bytes, el, number, saveFile, setText, visible } from "../shared/dom.js";
-import { makeHistory } from "./history.js";
-import { sameCluster, why } from "../shared/http.js";
+import { bytes, el, number, saveFile, setAttribute, setText, visible } from "../shared/dom.js";
+import { ask, failure, mayPass, why } from "../shared/http.js";
 import { hasResult, makeWarning, read } from "../shared/read.js";
-import { fitsInPath, keyPath } from "./requests.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
-import { findSyntaxError } from "./syntax.js";
-import { isJson, valueOf } from "./text.js";
+import { makeAttempts } from "./attempts.js";
+import { describeChange, makeConflict } from "./conflict.js";
+import { makeHistory } from "./history.js";
+import { fitsInPath, keyPath } from "./requests.js";
+import { withBytes, withStored } from "./stored.js";
 import { makeTimeToLive } from "./ttl.js";
+import { makeValueField } from "./value-field.js";
 
-/** Longer values are cut until the user asks for all: browsers are slow with long lines. */
-const CUT_AT = 20_000;
 /** The width at which keys.css puts the editor below the list. */
 const ONE_COLUMN = "(max-width: 900px)";
 
 /** `open(key)` shows another key. `changed()` is called after each write. `leave()` focuses the list. */
 export function makeEditor(desk, { open, changed, leave }) {
-  /** The key, its value and its entity tag. They are null for a key that does not exist yet. */
+  /** Null in the form of a new key. */
   let key = null;
+  /** The version on which the text is based, from withStored(). Null if there is none. */
   let stored = null;
-  let etag = null;
-  /** The headers that name the cluster to which the tag belongs. */
-  let cluster = {};
-  /** The text that the page has put into the field. */
-  let filled = "";
-  /** The desk's state at the last request. */
-  let looked = "";
   /** Whether the last read found no such key, which may still have a history. */
   let isMissing = false;
+  /** Opening another key replaces this, which discards the responses that are still on their way. */
+  let visit = makeVisit();
   /** The open folder, with which the name of a new key begins. */
   let folder = "";
   /** Whether the user has asked for the form of a new key. Otherwise a folder opens on its recent changes. */
@@ -39,315 +39,327 @@ export function makeEditor(desk, { open, changed, leave }) {
   const title = el("h2");
   const facts = el("p", { class: "quiet" });
   const warning = makeWarning();
-  const notice = el("p", { class: "notice", role: "status", hidden: true });
+  const notice = makeWarning();
   const name = el("input", { type: "text", spellcheck: "false", autocomplete: "off", placeholder: "user/alice" });
   const nameField = el("label", { class: "field" }, "Key", name);
-  const field = el("textarea", { rows: 10, spellcheck: "false", "aria-label": "Value", oninput: () => checkText() });
-  const quotes = el(
-    "button",
-    { type: "button", hidden: true, onclick: () => quote() },
-    "Not JSON: convert it to a JSON string",
-  );
-  const plain = el("input", { type: "checkbox", onchange: () => checkText() });
-  const plainField = el("label", { class: "check to-write" }, plain, "Plain text, not JSON");
-  const cut = el("p", { class: "notice", hidden: true });
-  const saved = el("span", { class: "saved", role: "status" });
-  const ttl = makeTimeToLive(desk.node);
   const save = el("button", { type: "submit", class: "primary to-write" }, "Save");
-  const remove = el("button", { type: "button", class: "danger to-write", onclick: () => drop() }, "Delete");
-  const download = el(
-    "button",
-    { type: "button", onclick: () => saveFile(key.split("/").at(-1) || "value", new Blob([stored.raw])) },
-    "Download",
-  );
-  const history = makeHistory(desk, (version) => putBack(version));
+  const field = makeValueField((isPartial) => (save.disabled = isPartial));
+  const conflict = makeConflict(() => field.content().text, { overwrite: store, load });
+  const ttl = makeTimeToLive(desk.node);
+  const remove = actionButton("Delete", drop, "danger to-write");
+  const download = actionButton("Download", () => saveFile(key.split("/").at(-1) || "value", new Blob([stored.raw])));
+  const saved = el("span", { class: "saved", role: "status" });
+  const history = makeHistory(desk, restore);
 
   const form = el(
     "form",
-    { onsubmit: (event) => (event.preventDefault(), store(field.value)), oninput: () => setText(saved, "") },
+    { onsubmit: (event) => (event.preventDefault(), store(stored)), oninput: onInput },
     title,
     facts,
     warning.element,
-    notice,
+    notice.element,
+    conflict.element,
     nameField,
-    field,
-    cut,
-    plainField,
-    quotes,
+    field.elements,
     el("div", { class: "to-write" }, ttl.element),
     el("div", { class: "buttons" }, save, remove, download, saved),
   );
   const element = el("div", { class: "editor", hidden: true, onkeydown: onKey }, form, history.element);
 
+  const isReader = () => !(key === null ? mayWriteSome() : mayWrite(key));
+  const isEdited = () => field.isEdited() || (key === null && name.value !== folder);
+  const focus = () => (key === null ? name : field).focus();
+  const reveal = () => matchMedia(ONE_COLUMN).matches && element.scrollIntoView();
+
+  /** Keeps the focus in the editor when the control that had it has disappeared. */
+  function keepFocus() {
+    if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
+  }
+
   function onKey(event) {
     if (event.isComposing) return;
     if (event.key === "Escape") leave();
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !field.readOnly) {
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !save.disabled && !isReader()) {
       event.preventDefault();
-      form.requestSubmit();
+      if (!event.repeat) form.requestSubmit();
     }
   }
 
-  const focus = () => (key === null ? name : field).focus();
-  const reveal = () => matchMedia(ONE_COLUMN).matches && element.scrollIntoView();
-  const revealHistory = () => {
-    history.element.open = true;
-    element.scrollIntoView();
-  };
-  /** Keeps the focus in the editor when the control that had it has disappeared. */
-  const keepFocus = () => {
-    if (document.activeElement === document.body || !document.activeElement.checkVisibility()) focus();
-  };
+  function onInput({ target }) {
+    if (!visit.isBusy) setText(saved, "");
+    // The conflict was about another name.
+    if (target === name) conflict.hide();
+    conflict.update();
+  }
 
-  const tellNotice = (text, action) => {
-    setText(saved, "");
-    notice.hidden = !text;
-    notice.replaceChildren(...[text, action].filter(Boolean));
-  };
-
-  const isReader = () => !(key === null ? mayWriteSome() : mayWrite(key));
-
-  const draw = () => {
-    const isNew = stored === null;
+  function draw() {
     element.hidden = key === null && (!wantsNewKey || isReader());
     element.classList.toggle("read-only", isReader());
-    ttl.show(stored?.lease ?? null);
-    setText(title, isNew && key === null ? "New key" : visible(key));
+    field.setReader(isReader());
+    ttl.show(conflict.newest(stored)?.lease ?? null);
+    setText(title, key === null ? "New key" : visible(key));
     nameField.hidden = key !== null;
-    remove.hidden = download.hidden = facts.hidden = isNew;
-    if (isNew) return history.show(key !== null && isMissing ? { key, isMissing } : null);
+    remove.hidden = download.hidden = facts.hidden = stored === null;
+    if (stored === null) return history.show(isMissing ? { key, isMissing } : null);
+
     const { kind, size, revision, version, createRevision } = stored;
     history.show({ key, revision, version });
     const times = version === 1 ? "written once" : `written ${number(version)} times since revision ${createRevision}`;
     const rights = isReader() ? ". You may only read this key" : "";
     setText(facts, `Revision ${revision}, ${times}, ${bytes(size)}${kind === "json" ? "" : `, ${kind}`}${rights}`);
-  };
+  }
 
-  const fill = (isWhole = false) => {
-    const shown = stored?.shown ?? "";
-    const isCut = !isWhole && shown.length > CUT_AT;
-    field.value = isCut ? shown.slice(0, CUT_AT) : shown;
-    // The field has turned all line ends into line feeds.
-    filled = field.value;
-    plain.checked = isText();
-    // Half a value must not be stored by accident.
-    save.disabled = isCut || stored?.kind === "binary";
-    cut.hidden = !save.disabled;
-    plainField.hidden = save.disabled;
-    field.readOnly = save.disabled || isReader();
-    cut.replaceChildren(
-      isCut
-        ? `Showing the first ${bytes(CUT_AT)} of ${bytes(stored.size)}. `
-        : "This value is not text. Download it to view it.",
-      isCut ? el("button", { type: "button", onclick: () => (fill(true), keepFocus()) }, "Show all") : "",
-    );
-    checkText();
-  };
-
-  const isText = () => stored?.kind === "text";
-  const isEdited = () => field.value !== filled || (stored !== null && plain.checked !== isText());
-  /** Quotes would turn a typo in an object, a list or a number into a string that its readers cannot use. */
-  const mayBeString = () => {
-    const wasOtherType = stored?.kind === "json" && typeof stored.value !== "string";
-    return !wasOtherType && field.value.trim() !== "" && !/^[ \t]*[{["]/m.test(field.value);
-  };
-  const checkText = () => {
-    quotes.hidden =
-      plain.checked || field.readOnly || field.value.length > CUT_AT || !mayBeString() || isJson(field.value);
-  };
-  const showSyntaxError = ({ offset, line, column, problem }) => {
-    const advice = mayBeString() ? " Choose Plain text, or add quotes." : "";
-    tellNotice(`The key was not saved: this is not JSON. Line ${line}, column ${column}: ${problem}.${advice}`);
-    // A field scrolls to its cursor only when it gains the focus.
-    field.blur();
-    field.setSelectionRange(offset, offset);
-    field.focus();
-  };
-  const quote = () => {
-    field.value = JSON.stringify(field.value);
-    checkText();
-    field.focus();
-  };
-
-  const take = (reply) => {
-    stored = { ...reply.json, ...valueOf(reply) };
-    etag = reply.headers.get("ETag") ?? `"${stored.revision}"`;
-    cluster = sameCluster(reply);
-  };
-
-  /** `request` fetches the open key. */
-  const load = async (request) => {
-    const asked = key;
-    looked = desk.state();
-    const reply = await request();
-    if (key !== asked) return;
-    element.inert = false;
-    [stored, etag] = [null, null];
-    tellNotice("");
-    isMissing = reply.status === 404;
-    if (reply.ok) take(reply);
-    else if (isMissing) tellNotice("This key does not exist. Save a value to create it.");
-    else tellNotice(`Cannot read the key: ${why(reply)}`);
-    warning.show(reply.warning);
+  /** Makes a version the base of the text. Unless `keepsText`, it also replaces the text. */
+  function take(version, keepsText = false) {
+    stored = version;
+    isMissing = key !== null && version === null;
+    if (keepsText) field.rebase(version);
+    else field.fill(version);
+    conflict.hide();
+    notice.show(isMissing ? "This key does not exist. Save a value to create it." : "");
     draw();
-    fill();
-  };
-  const readAgain = () => load(() => desk.request("GET", key));
-  // The member may be behind: it answers when it has this write. With ack=leader, the revision of the
-  // write is not known yet.
-  const readAfter = (written) => {
-    const parameters = { consistency: desk.consistency(), min_revision: written.json.revision ?? 0 };
-    return load(() => read(desk.node(), keyPath(key), parameters));
-  };
+  }
 
-  const show = async (wanted) => {
-    if (wanted !== null && wanted === key && stored) return;
+  /** Shows the version that a read has found, without losing an edit. `headline` explains a certain conflict. */
+  async function meet(theirs, headline = "") {
+    const own = visit;
+    if (theirs && key !== null && !headline) {
+      if (!field.isEdited()) return take(theirs);
+      // The user has typed on during a save, or the response to a save was lost.
+      if (theirs.revision === own.written || theirs.raw === field.value().raw) return take(theirs, true);
+    }
+    const text = headline || (await describeChange(desk, key ?? name.value, theirs));
+    if (own !== visit) return;
+    conflict.show(text, theirs);
+    draw();
+  }
+
+  async function readKey(parameters, options) {
+    const path = keyPath(key ?? name.value);
+    return withStored(desk, await read(desk.node(), path, { consistency: desk.consistency(), ...parameters }, options));
+  }
+
+  /** Runs a read or a write of the user. No second one starts meanwhile, and no refresh. */
+  async function whileBusy(task) {
+    const own = visit;
+    if (own.isBusy) return;
+    const setBusy = (isBusy) => {
+      own.isBusy = isBusy;
+      if (own !== visit) return;
+      name.readOnly = isBusy;
+      setAttribute(save, "aria-disabled", isBusy && "true");
+    };
+    setBusy(true);
+    await task(own).finally(() => setBusy(false));
+  }
+
+  function show(wanted) {
+    if (wanted !== null && wanted === key) return;
     key = wanted;
+    visit = makeVisit();
     wantsNewKey &&= key === null;
+    name.value = folder;
+    field.release();
     ttl.reset();
+    setText(saved, "");
     // Until the reply is there, the form and the history show another key.
     element.inert = key !== null;
-    if (key !== null) return readAgain();
-    name.value = folder;
-    [stored, etag] = [null, null];
-    tellNotice("");
-    warning.show("");
-    draw();
-    fill();
-  };
+    return whileBusy(async (own) => {
+      const reply = key === null ? null : await withStored(desk, await desk.request("GET", key));
+      if (own !== visit) return;
+      element.inert = false;
+      warning.show(reply?.warning);
+      take(reply?.stored ?? null);
+      if (!reply || hasResult(reply)) return;
+      isMissing = false;
+      notice.show(`Cannot read the key: ${why(reply)}`);
+      draw();
+    });
+  }
 
-  const startNewKey = () => {
-    wantsNewKey = true;
-    show(null);
-  };
+  /** Resolves to false if it should be called again although the store has not changed. */
+  async function refresh() {
+    if (key === null || !fitsInPath(key)) return true;
+    if (visit.isBusy) return false;
+    const [own, { written }, known] = [visit, visit, conflict.newest(stored)];
+    const headers = known ? { "If-None-Match": `"${known.revision}"`, ...known.cluster } : {};
+    let reply = await readKey({}, { headers, quiet: true });
+    const isReplaced = reply.status === 410;
+    if (isReplaced) reply = await readKey({}, { quiet: true });
+    // The response may be older than what the user has done meanwhile.
+    if (own !== visit || own.isBusy || own.written !== written || known !== conflict.newest(stored)) return false;
+    if (!hasResult(reply)) return !mayPass(reply);
 
-  const setFolder = (opened) => {
-    if (opened === folder) return;
-    // A name or a value that the user has typed stays.
-    if (name.value === folder) {
-      name.value = opened;
-      wantsNewKey &&= isEdited();
-      if (key === null) draw();
+    warning.show(reply.warning);
+    if (isReplaced) await meet(reply.stored, "The cluster was replaced.");
+    else if (reply.status === 404 && known) await meet(null);
+    else if (reply.status === 404 && !stored && !isMissing && !field.isEdited()) take(null);
+    // A member that is behind shows an older value.
+    else if (reply.stored?.revision > (known?.revision ?? 0)) {
+      await meet(reply.stored);
+      element.classList.remove("fresh");
+      requestAnimationFrame(() => element.classList.add("fresh"));
     }
-    folder = opened;
-  };
+    return true;
+  }
 
-  const write = async (raw, kind, condition) => {
-    const isNew = key === null;
-    const target = key ?? name.value;
-    const type = kind === "json" ? "application/json" : "application/octet-stream";
-    const headers = { "Content-Type": type, ...condition };
-    const reply = await desk.request("PUT", target, { query: ttl.query(), headers, body: raw });
-    if (key !== (isNew ? null : target)) {
-      // The user has opened another key meanwhile.
-      return reply.ok ? changed() : tell(failure(reply, target, "saved"), false);
-    }
-    if (reply.status === 412 && isNew) tellNotice("The key already exists. Nothing was saved.");
-    else if (reply.status === 412) tellNotice("The key has changed. Nothing was saved.", reload());
-    else if (!reply.ok) tellNotice(failure(reply, "The key", "saved"));
-    if (!reply.ok) return;
-    ttl.reset();
-    changed();
-    key = target;
-    wantsNewKey = false;
-    await readAfter(reply);
-    if (key !== target) return;
-    setText(saved, "Saved.");
-    keepFocus();
-    if (isNew) open(key);
-  };
+  /** The options of a write that holds only while the key has this version, which is null for a missing key. */
+  function guardedBy(version, headers = {}) {
+    if (!desk.isGuarded()) return { headers, send: ask };
+    const condition = version ? { "If-Match": `"${version.revision}"`, ...version.cluster } : { "If-None-Match": "*" };
+    return { headers: { ...headers, ...condition }, send: visit.send };
+  }
 
-  const condition = () => {
-    if (!desk.isGuarded()) return {};
-    return stored ? { "If-Match": etag, ...cluster } : { "If-None-Match": "*" };
-  };
-  const store = (text) => {
+  /** Saves the text over the version `base`. */
+  function store(base) {
     if (key === null && ["", folder].includes(name.value)) {
-      tellNotice("Enter a name for the key.");
+      notice.show("Enter a name for the key.");
       return name.focus();
     }
-    if (stored && !isEdited()) return putBack(stored);
-    const error = !plain.checked && findSyntaxError(text);
-    if (error) return showSyntaxError(error);
-    const hasWindowsLines = isText() && stored.raw.includes("\r\n") && !/(?<!\r)\n/.test(stored.raw);
-    return write(hasWindowsLines ? text.replaceAll("\n", "\r\n") : text, plain.checked ? "text" : "json", condition());
-  };
-  const putBack = ({ raw, kind }) => write(raw, kind, condition());
-  const reload = () => el("button", { type: "button", onclick: () => readAgain().then(keepFocus) }, "Load the current value");
+    const mistake = field.findMistake();
+    if (mistake) return notice.show(`The key was not saved: ${mistake}`);
+    return whileBusy((own) => write(own, field.value(), base));
+  }
 
-  const drop = async () => {
-    const sure = await askFirst({
-      title: `Delete ${visible(key)}?`,
-      text: "The key is deleted on all members. Its history stays readable until it is compacted.",
+  /** `value` was the key's value at `revision`. */
+  async function restore(value, revision) {
+    if (field.isEdited() && !(await confirmDiscard())) return;
+    await whileBusy(async (own) => {
+      const [base, discarded] = [conflict.newest(stored), field.content()];
+      const exact = await withBytes(desk, key, value, { revision });
+      if (own !== visit) return;
+      if (!exact.ok) return notice.show(`The version was not restored: ${why(exact)}`);
+      await write(own, exact.value, base, discarded);
+    });
+  }
+
+  /** After a success, the field's `content` is no edit any more. */
+  async function write(own, { kind, raw: body }, base, content = field.content()) {
+    const target = key ?? name.value;
+    notice.show("");
+    setText(saved, "Saving…");
+    // The member checks JSON, but it would drop the white space around it.
+    const isJson = kind === "json" && body === body.trim();
+    const type = { "Content-Type": isJson ? "application/json" : "application/octet-stream" };
+    const reply = await desk.request("PUT", target, { query: ttl.query(), body, ...guardedBy(base, type) });
+    if (reply.ok) changed();
+    // The user has opened another key meanwhile.
+    if (own !== visit) return reply.ok || tell(failure(reply, visible(target), "saved"), false);
+    if (!reply.ok) return showRefusal(own, reply);
+
+    const isNew = key === null;
+    key = target;
+    wantsNewKey = false;
+    // With ack=leader, the revision of the write is not known yet.
+    own.written = reply.json.revision ?? null;
+    field.release(content);
+    ttl.reset();
+    if (isNew) open(key);
+    // The member may be behind: it answers when it has this write.
+    const current = await readKey({ min_revision: own.written ?? 0 });
+    if (own !== visit) return;
+    if (hasResult(current)) await meet(current.stored);
+    else notice.show(`Cannot read the key again: ${why(current)}`);
+    if (own !== visit) return;
+    draw();
+    setText(saved, field.isEdited() ? "Saved, without what you have typed since." : "Saved.");
+    keepFocus();
+  }
+
+  async function showRefusal(own, reply) {
+    const isConflict = reply.status === 412;
+    const current = isConflict && (await readKey({ min_revision: reply.json?.currentRevision ?? 0 }));
+    if (own === visit && isConflict && hasResult(current)) await meet(current.stored);
+    if (own !== visit) return;
+    setText(saved, "");
+    // After a lost response, the conflict may be with the user's own earlier save.
+    const conflicted = "This save has changed nothing, because the key was written meanwhile.";
+    notice.show(isConflict ? conflicted : failure(reply, "The key", "saved"));
+    notice.element.scrollIntoView({ block: "nearest" });
+  }
+
+  async function load(theirs) {
+    const own = visit;
+    if (field.isEdited() && !(await confirmDiscard())) return;
+    if (own !== visit) return;
+    if (key === null && theirs) open((key = theirs.key));
+    // The dialog may have been open for a while.
+    take(conflict.newest(stored));
+    keepFocus();
+  }
+
+  async function drop() {
+    // A refresh goes on behind the dialog, so the condition must be fixed now.
+    const [own, target, shown] = [visit, key, conflict.newest(stored) ?? stored];
+    const options = guardedBy(shown);
+    const reply = await askFirst({
+      title: `Delete ${visible(target)}?`,
+      text: `This deletes the value of revision ${shown.revision}. The key's history stays readable until it is compacted.`,
       button: "Delete",
       danger: true,
+      submit: async () => {
+        const done = await desk.request("DELETE", target, options);
+        if (done.ok) return done;
+        if (done.status !== 412) throw new Error(failure(done, "The key", "deleted"));
+        const revision = done.json?.currentRevision;
+        throw new Error(`Nothing was deleted. ${await describeChange(desk, target, revision ? { revision } : null)}`);
+      },
     });
-    if (!sure) return;
-    const target = key;
-    const reply = await desk.request("DELETE", target, { headers: condition() });
-    if (reply.status === 412) tellNotice("The key has changed. It was not deleted.", reload());
-    else if (!reply.ok) tellNotice(failure(reply, "The key", "deleted"));
-    if (!reply.ok) return;
+    if (!reply) return;
     changed();
-    if (key !== target) return;
+    if (own !== visit) return;
+    own.written = reply.json.revision;
     leave();
-    await readAfter(reply);
+    if (field.isEdited()) await meet(null);
+    else take(null);
     reveal();
-  };
+  }
 
-  /** Looks again, unless the last read is known to be current. */
-  const refresh = async () => {
-    if (key === null || !fitsInPath(key) || (desk.state() === looked && !warning.isShown())) return;
-    looked = desk.state();
-    const asked = key;
-    const headers = etag ? { "If-None-Match": etag, ...cluster } : {};
-    const reply = await read(desk.node(), keyPath(key), { consistency: desk.consistency() }, { headers, quiet: true });
-    if (key !== asked) return;
-    if (hasResult(reply)) warning.show(reply.warning);
-    if (reply.status === 410) return tellNotice("The cluster was replaced.", reload());
-    if (reply.status === 404 && stored) return tellNotice("This key was deleted.", reload());
-    // A member that is behind shows an older value.
-    if (!reply.ok || reply.json.revision <= (stored?.revision ?? 0)) return;
-    if (isEdited()) return tellNotice(`The key has a newer revision: ${reply.json.revision}.`, reload());
-    take(reply);
-    draw();
-    fill();
-    tellNotice("");
-    element.classList.remove("fresh");
-    requestAnimationFrame(() => element.classList.add("fresh"));
-  };
-
-  addEventListener("bellwether-rights", () => {
-    draw();
-    field.readOnly = save.disabled || isReader();
-  });
-  addEventListener("beforeunload", (event) => isEdited() && event.preventDefault());
-
-  const confirmDiscard = () =>
-    askFirst({
+  function confirmDiscard() {
+    return askFirst({
       title: "Discard your changes?",
       text: `${key === null ? "The new key" : visible(key)} is not saved.`,
       button: "Discard",
       danger: true,
     });
+  }
+
+  // A member can be faster than the two clicks of a double click.
+  save.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
+  addEventListener("bellwether-rights", draw);
+  addEventListener("beforeunload", (event) => isEdited() && event.preventDefault());
+
   return {
     element,
     show,
-    startNewKey,
-    setFolder,
     refresh,
     mayBeOld: warning.isShown,
     focus,
     reveal,
-    revealHistory,
     isEdited,
     confirmDiscard,
+    startNewKey() {
+      wantsNewKey = true;
+      show(null);
+    },
+    setFolder(opened) {
+      if (opened === folder) return;
+      // A name or a value that the user has typed stays.
+      if (name.value === folder) {
+        name.value = opened;
+        wantsNewKey &&= field.isEdited();
+        if (key === null) draw();
+      }
+      folder = opened;
+    },
+    revealHistory() {
+      history.element.open = true;
+      element.scrollIntoView();
+    },
   };
 }
 
-/** A write without a definite refusal may still take effect. */
-function failure(reply, subject, done) {
-  const { status, json } = reply;
-  const isRefused = json?.outcome ? json.outcome === "not_applied" : status >= 400 && status < 500;
-  return `${subject} ${isRefused ? "was not" : "may or may not have been"} ${done}: ${why(reply)}`;
+/** `written` is the revision of the user's last write, and `send` makes the writes. */
+function makeVisit() {
+  return { isBusy: false, written: null, send: makeAttempts() };
 }

@@ -1,10 +1,12 @@
 // Buttons for all keys of a folder: save them as a file, store the keys of a file, revert them, delete them.
 // The file is that of `bellwether export --output jsonl`: a line for each key, with its value as it was stored.
 
-import { actionButton, perform } from "../shared/action.js";
-import { tell } from "../shared/dialog.js";
-import { el, plural, saveFile } from "../shared/dom.js";
-import { ask, nextPage, sameCluster, why } from "../shared/http.js";
+import { actionButton } from "../shared/action.js";
+import { leader } from "../shared/cluster.js";
+import { askFirst, reportErrors, tell } from "../shared/dialog.js";
+import { el, plural, saveFile, visible } from "../shared/dom.js";
+import { prefixRange } from "../shared/etcd.js";
+import { ask, call, expectOk, failure, nextPage, sameCluster, why } from "../shared/http.js";
 import { atLeast, read } from "../shared/read.js";
 import { importFile } from "./import.js";
 import { folderOf } from "./names.js";
@@ -14,6 +16,8 @@ import { rawItems, rawMember } from "./text.js";
 
 /** The most keys that one request may have. */
 const PAGE = 10_000;
+const WRITTEN_MEANWHILE =
+  "Nothing was deleted, because a key with this prefix was written after this dialog opened. Close it, and look at the recent changes. To delete keys that keep changing, use `bellwether del --prefix`.";
 
 /** `prefixOf()` returns the prefix that is shown, and `then()` shows the keys again. */
 export function makeFolderButtons(desk, prefixOf, then) {
@@ -23,13 +27,14 @@ export function makeFolderButtons(desk, prefixOf, then) {
     hidden: true,
     "aria-label": "File to import",
     onchange: async () => {
-      await importFile(file.files[0], folderOf(prefixOf()), desk);
+      const [chosen] = file.files;
       // Without this, the browser ignores a second choice of the same file.
       file.value = "";
+      await importFile(chosen, folderOf(prefixOf()), desk);
       then();
     },
   });
-  const remove = actionButton("Delete all…", () => deleteAll(prefixOf(), desk, then), "danger");
+  const remove = actionButton("Delete all…", () => reportErrors(() => deleteAll(prefixOf(), desk, then)), "danger");
   const load = actionButton("Import…", () => file.click());
   const save = actionButton("Export", () => exportAll(prefixOf(), desk));
   const revert = actionButton("Revert…", () => revertAll(prefixOf(), desk, then));
@@ -92,24 +97,31 @@ function lineOf(row, cut) {
 
 async function deleteAll(prefix, desk, then) {
   // The user decides by this count, so a member's own data must not stand in for it.
-  const query = new URLSearchParams({ prefix, limit: 1, keys_only: true, consistency: "linearizable" });
-  const reply = await ask(desk.node(), `/v1/keys?${query}`);
-  if (!reply.ok) return tell(`Cannot count the keys: ${why(reply)}`, false);
-  const count = plural(reply.json.count, "key");
-  await perform(
-    {
-      title: `Delete ${count}?`,
-      text: `This deletes all keys that begin with ${prefix}. Their history stays readable until it is compacted.`,
-      button: `Delete ${count}`,
-      danger: true,
-    },
-    () => ({
-      node: desk.node(),
-      path: `/v1/keys?${new URLSearchParams({ prefix, ...desk.writeOptions() })}`,
-      method: "DELETE",
-      headers: sameCluster(reply),
-    }),
-    ({ deleted }) => `${plural(deleted, "key")} deleted.`,
-    then,
-  );
+  const path = `/v1/keys?${new URLSearchParams({ prefix, limit: 1, keys_only: true, consistency: "linearizable" })}`;
+  const counted = expectOk(await ask(desk.node(), path), "Cannot count the keys");
+  const { count, revision } = counted.json;
+  if (count === 0) return tell("Nothing to delete.");
+
+  // Only etcd's transactions can compare a whole prefix. A key that was created meanwhile fails this, too.
+  const range = prefixRange(prefix);
+  const compare = [{ ...range, target: "MOD", result: "LESS", mod_revision: revision + 1 }];
+  const submit = async () => {
+    // etcd's calls do not check that the revision is one of this cluster.
+    expectOk(await ask(desk.node(), path, { headers: sameCluster(counted) }), "Cannot count the keys again");
+    // A learner may refuse etcd's writes.
+    const node = desk.node().voter === false ? leader() : desk.node();
+    const reply = await call(node, "/v3/kv/txn", { compare, success: [{ request_delete_range: range }] });
+    then();
+    if (!reply.ok) throw new Error(failure(reply, "The folder", "deleted"));
+    if (!reply.json.succeeded) throw new Error(WRITTEN_MEANWHILE);
+    const deleted = Number(reply.json.responses[0].response_delete_range.deleted ?? 0);
+    tell(deleted === count ? `${plural(count, "key")} deleted.` : "All keys are deleted. Some were already gone.");
+  };
+  await askFirst({
+    title: `Delete ${plural(count, "key")}?`,
+    text: `This deletes all keys that begin with ${visible(prefix)}. Their history stays readable until it is compacted.`,
+    button: `Delete ${plural(count, "key")}`,
+    danger: true,
+    submit,
+  });
 }

@@ -1,20 +1,17 @@
 // The versions of a key, newest first, each with its time, its author, its changes and a button to restore it.
 
+import { actionButton } from "../shared/action.js";
 import { el, number, setText } from "../shared/dom.js";
 import { ask, why } from "../shared/http.js";
 import { atLeast } from "../shared/read.js";
 import { keyInPath } from "./requests.js";
 import { mayWrite } from "../shared/rights.js";
-import { difference, rawItems, valueOf } from "./text.js";
-import { whenAndWho } from "./version-parts.js";
+import { rawItems, valueOf } from "./text.js";
+import { compare, whenAndWho } from "./version-parts.js";
 
 const AT_ONCE = 5;
-/** Unchanged lines that are shown before and after a change. */
-const CONTEXT = 2;
-/** Longer values take too long to compare. */
-const MAX_COMPARED = 200_000;
 
-/** `putBack(value)` saves an earlier value again. */
+/** `putBack(value, revision)` saves a value again, which the key had at that revision. */
 export function makeHistory(desk, putBack) {
   const summary = el("summary");
   const versions = el("ol", { class: "versions" });
@@ -44,11 +41,13 @@ export function makeHistory(desk, putBack) {
     const rows = rawItems(reply.text, "versions").map(readVersion);
     const page = rows.slice(0, AT_ONCE);
     const canReturn = ({ revision, value }) => value && revision !== newest.revision && mayWrite(newest.key);
-    versions.append(...page.map((row, index) => makeVersion(row, rows[index + 1], canReturn(row) ? putBack : null)));
+    // A version that has outlived a compaction can be read only from there on.
+    const restore = (row) => () => putBack(row.value, Math.max(row.revision, reply.json.oldestRevision));
+    versions.append(...page.map((row, index) => makeVersion(row, rows[index + 1], canReturn(row) ? restore(row) : null)));
     oldest = page.at(-1)?.revision ?? oldest;
     if (newest.isMissing) element.open = true;
     more.hidden = rows.length <= AT_ONCE;
-    if (!more.hidden) return;
+    if (!more.hidden) return setText(end, "");
     const isWhole = reply.json.oldestRevision === 0 || page.at(-1)?.version === 1;
     setText(end, isWhole ? "This is the first version." : "Earlier versions may be compacted.");
   };
@@ -79,7 +78,7 @@ function readVersion(text) {
   return { ...json, value: json.deleted ? null : valueOf({ text, json }) };
 }
 
-function makeVersion(row, before, putBack) {
+function makeVersion(row, before, restore) {
   const { revision, version, value } = row;
   return el(
     "li",
@@ -90,29 +89,8 @@ function makeVersion(row, before, putBack) {
       el("b", {}, value ? `Version ${version}` : "Deleted"),
       ` at revision ${revision}`,
       whenAndWho(row),
-      putBack && el("button", { type: "button", onclick: () => putBack(value) }, "Restore this version"),
+      restore && actionButton("Restore this version", restore),
     ),
     value && compare(before?.value, value),
-  );
-}
-
-function compare(before, after) {
-  const isBinary = after.kind === "binary" || before?.kind === "binary";
-  if (isBinary || after.shown.length + (before?.shown.length ?? 0) > MAX_COMPARED) {
-    return el("p", { class: "quiet" }, "Not shown: the value is too long, or not text.");
-  }
-  const lines = before ? difference(before.shown, after.shown) : after.shown.split("\n").map((line) => ["+", line]);
-  const isNear = (index) =>
-    lines.slice(Math.max(0, index - CONTEXT), index + CONTEXT + 1).some(([sign]) => sign !== " ");
-  const shown = lines.map((line, index) => (isNear(index) ? line : null));
-  const names = { "+": "added", "-": "removed", " ": "same" };
-  return el(
-    "pre",
-    { class: "diff" },
-    shown.map((line, index) => {
-      if (line) return el("span", { class: names[line[0]] }, `${line[0]} ${line[1]}\n`);
-      // One mark for each run of lines that stayed the same.
-      return shown[index - 1] || index === 0 ? el("span", { class: "same" }, "  …\n") : null;
-    }),
   );
 }

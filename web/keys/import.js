@@ -1,16 +1,20 @@
 // Stores the keys of a JSON or JSON Lines file, by the rules of `bellwether import`: keys that had a lease are skipped,
 // a key that has its value is not written, plain text stays plain, and a key that changes meanwhile is not overwritten.
+// An import is one transaction, so readers never see half of it, and one undo takes it back.
 
+import { clientCommand } from "../shared/command.js";
 import { askFirst, tell } from "../shared/dialog.js";
-import { el, number, plural, visible } from "../shared/dom.js";
-import { ask, why } from "../shared/http.js";
+import { bytes, el, number, plural, visible } from "../shared/dom.js";
+import { ask, expectOk, failure, sameCluster } from "../shared/http.js";
+import { makeAttempts } from "./attempts.js";
 import { fieldsOf, readFile, readRow } from "./import-file.js";
-import { rawItems } from "./text.js";
+import { rawItems, sizeOf } from "./text.js";
 import { oldAndNew } from "./version-parts.js";
 
-/** The most operations that one request may have, and bytes enough for the largest value. */
-const MAX_OPERATIONS = 128;
-const MAX_BATCH = 1_400_000;
+/** The limits of a transaction: its puts, the bytes of its body, and its reads. */
+const MAX_PUTS = 10_000;
+const MAX_BYTES = 4 * 1024 * 1024;
+const MAX_READS = 128;
 /** The changes in a preview, and the characters of each value. */
 const SHOWN = 200;
 const EXCERPT = 60;
@@ -18,17 +22,25 @@ const EXCERPT = 60;
 const CONTEXT = 15;
 /** Older exports have the queue entries of locks and elections, without their leases. */
 const QUEUE_ENTRY = /^(locks|elections)\/.*\/[0-9a-f]{12,16}$/;
+const JSON_TYPE = { "Content-Type": "application/json" };
+const CHANGED_MEANWHILE =
+  "Nothing was imported, because one of these keys was written after the preview. Close it, and import the file again to see the new differences.";
 
 export async function importFile(file, folder, desk) {
-  const txn = (body) =>
-    ask(desk.node(), `/v1/txn?${new URLSearchParams(desk.writeOptions())}`, {
-      method: "POST",
-      body,
-      headers: { "Content-Type": "application/json" },
-    });
+  /** The revisions of the preview mean nothing to another cluster. */
+  let cluster = {};
+  const txn = (body, send = ask) => {
+    const path = `/v1/txn?${new URLSearchParams(desk.writeOptions())}`;
+    return send(desk.node(), path, { method: "POST", body, headers: { ...JSON_TYPE, ...cluster } });
+  };
+  const readKeys = async (keys) => {
+    const reply = expectOk(await txn(JSON.stringify({ then: keys.map((key) => ({ get: key })) })));
+    cluster = sameCluster(reply);
+    return rawItems(reply.text, "results").map(readRow);
+  };
   let entries;
   try {
-    entries = await matchExisting(await readFile(file, folder), txn, desk);
+    entries = await matchExisting(await readFile(file, folder), readKeys, desk);
   } catch (error) {
     return tell(`Cannot import ${file.name}: ${error.message}`, false);
   }
@@ -48,6 +60,8 @@ export async function importFile(file, folder, desk) {
   ].filter(Boolean);
   const hasStrings = lasting.some((entry) => !isSame(stored(entry, true), stored(entry, false)));
   if (changes(false).length === 0) return tell(["Nothing to import.", ...notes].join(" "));
+  const size = sizeOf(transaction(changes(false), false));
+  if (changes(false).length > MAX_PUTS || size > MAX_BYTES) return refuse(file, folder, changes(false).length, size);
 
   const preview = el("pre", { class: "diff", tabindex: 0 }, lines(changes(false), false));
   const asText = el("input", {
@@ -55,25 +69,45 @@ export async function importFile(file, folder, desk) {
     onchange: () => preview.replaceChildren(...lines(changes(asText.checked), asText.checked)),
   });
   const planned = plural(changes(false).length, "key");
-  const sure = await askFirst({
+  const send = makeAttempts();
+  const submit = async () => {
+    const written = changes(asText.checked);
+    const reply = await txn(transaction(written, asText.checked), send);
+    // A proxy or an older member has a lower limit.
+    const advice = [400, 413].includes(reply.status) ? ". For a file that is too large, use `bellwether import`." : "";
+    if (!reply.ok) throw new Error(failure(reply, "The file", "imported") + advice);
+    if (!reply.json.succeeded) throw new Error(CHANGED_MEANWHILE);
+    tell(`${plural(written.length, "key")} imported.`);
+  };
+  await askFirst({
     title: `Import ${planned}${folder && ` into ${visible(folder)}`}?`,
     text: notes,
     detail: [preview, hasStrings && el("label", { class: "check" }, asText, "store strings as plain text")],
     button: `Import ${planned}`,
+    submit,
   });
-  if (sure) await write(changes(asText.checked), asText.checked, txn);
+}
+
+function refuse(file, folder, count, size) {
+  return askFirst({
+    title: `${visible(file.name)} is too large for the console`,
+    text: [
+      `Nothing was imported. The console writes one transaction, of up to ${number(MAX_PUTS)} keys and ${bytes(MAX_BYTES)}, but this file needs ${plural(count, "key")} and ${bytes(size)}.`,
+      "This command imports it in several transactions:",
+    ],
+    detail: clientCommand("import", `./${file.name}`, ...(folder ? ["--into", folder] : [])),
+  });
 }
 
 /** Gives each entry its present row. {"db":{"port":1}} stands for the key db/port, unless the key db has an object. */
-async function matchExisting(outermost, txn, desk) {
+async function matchExisting(outermost, readKeys, desk) {
   const entries = new Map();
   for (let level = outermost; level.length > 0; ) {
-    for (const batch of batches(level.filter((entry) => entry.key || !hasFields(entry)))) {
-      const reply = await txn(JSON.stringify({ then: batch.map(({ key }) => ({ get: key })) }));
-      if (!reply.ok) throw new Error(why(reply));
-      for (const [index, text] of rawItems(reply.text, "results").entries()) {
-        if (reply.json.results[index].exists) batch[index].before = readRow(text);
-      }
+    const named = level.filter((entry) => entry.key || !hasFields(entry));
+    for (let start = 0; start < named.length; start += MAX_READS) {
+      const part = named.slice(start, start + MAX_READS);
+      const rows = await readKeys(part.map(({ key }) => key));
+      rows.forEach((row, index) => row.exists && (part[index].before = row));
     }
 
     const parents = [];
@@ -94,33 +128,21 @@ function hasFields({ value, isExact }) {
 async function isOneKey({ key, before }, desk) {
   if (!before || !hasFields(before)) return false;
   const query = new URLSearchParams({ prefix: `${key}/`, limit: 1, keys_only: true, consistency: "linearizable" });
-  const reply = await ask(desk.node(), `/v1/keys?${query}`);
-  if (!reply.ok) throw new Error(why(reply));
-
-  const [child] = reply.json.keys;
+  const [child] = expectOk(await ask(desk.node(), `/v1/keys?${query}`)).json.keys;
   if (child) {
     throw new Error(`an object could stand for ${key} or for ${child.key}, and both keys exist. Use JSON Lines`);
   }
   return true;
 }
 
-async function write(changes, asText, txn) {
-  const count = plural(changes.length, "key");
-  let done = 0;
-  for (const batch of batches(changes)) {
-    const conditions = batch.map(({ key, before }) => ({ key, revision: before?.revision ?? 0 }));
-    const puts = batch.map((entry) => {
-      const { value, encoding } = stored(entry, asText);
-      return `{"put":${JSON.stringify(entry.key)},"value":${value}${encoding ? `,"encoding":${JSON.stringify(encoding)}` : ""}}`;
-    });
-    const reply = await txn(`{"if":${JSON.stringify(conditions)},"then":[${puts.join(",")}]}`);
-    if (!reply.ok || !reply.json.succeeded) {
-      const reason = reply.ok ? "a key was changed by somebody else. Import the file again to see the rest" : why(reply);
-      return tell(`Imported ${done} of ${count}, then: ${reason}`, false);
-    }
-    done += batch.length;
-  }
-  tell(`${count} imported.`);
+/** The body of the request. Each key must still be as the preview has shown it. */
+function transaction(changes, asText) {
+  const conditions = changes.map(({ key, before }) => ({ key, revision: before?.revision ?? 0 }));
+  const puts = changes.map((entry) => {
+    const { value, encoding } = stored(entry, asText);
+    return `{"put":${JSON.stringify(entry.key)},"value":${value}${encoding ? `,"encoding":${JSON.stringify(encoding)}` : ""}}`;
+  });
+  return `{"if":${JSON.stringify(conditions)},"then":[${puts.join(",")}]}`;
 }
 
 /** Only JSON Lines tell plain text from a JSON string. In another file, the present value decides. */
@@ -188,20 +210,4 @@ function startOfDifference(before, after) {
   while (same < before.length && before[same] === after[same]) same++;
   const isShown = same <= EXCERPT - CONTEXT || Math.max(before.length, after.length) <= EXCERPT;
   return isShown ? 0 : same - CONTEXT;
-}
-
-function batches(entries) {
-  const all = [[]];
-  let size = 0;
-  for (const entry of entries) {
-    // A transaction names the key in its condition, too.
-    const bytes = new Blob([JSON.stringify(entry.key).repeat(2), entry.value]).size + 100;
-    if (all.at(-1).length === MAX_OPERATIONS || size + bytes > MAX_BATCH) {
-      all.push([]);
-      size = 0;
-    }
-    all.at(-1).push(entry);
-    size += bytes;
-  }
-  return all.filter((batch) => batch.length > 0);
 }

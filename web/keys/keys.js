@@ -3,7 +3,7 @@
 
 import { el } from "../shared/dom.js";
 import { isLeaderless } from "../shared/read.js";
-import { mayReadAll, readablePrefix } from "../shared/rights.js";
+import { mayReadAll, readablePrefixes } from "../shared/rights.js";
 import { addressOf, readAddress } from "./address.js";
 import { makeBrowser } from "./browse.js";
 import { makeChanges } from "./changes.js";
@@ -99,7 +99,7 @@ export function makeKeysScreen(section) {
 
   /** A user who may read only some keys begins where they are. */
   const findReadable = () => {
-    const prefix = readablePrefix();
+    const [prefix] = readablePrefixes();
     const isChosen = place.prefix !== folderOf(place.key ?? "");
     if (!section.hidden && !isChosen && prefix && !mayReadAll(place.prefix)) go({ prefix }, { replaces: true });
   };

@@ -3,7 +3,7 @@
 // and a folder is skipped as soon as it is known, however much is in it.
 
 import { plural } from "../shared/dom.js";
-import { nextPage, why } from "../shared/http.js";
+import { expectOk, nextPage } from "../shared/http.js";
 import { atLeast, read } from "../shared/read.js";
 
 const PAGE = 100;
@@ -24,7 +24,7 @@ export function makeFetcher(node, { prefix, consistency }) {
     const freshness = first ? atLeast(first.json.revision) : { consistency };
     const reply = await read(node, "/v1/keys", { prefix, ...parameters, ...freshness }, { quiet: true });
     if (reply.status === 403) throw new Error("Permission denied. Enter a prefix that your role may read.");
-    if (!reply.ok) throw new Error(why(reply));
+    expectOk(reply);
     first ??= reply;
     return { ...reply.json, warning: first.warning };
   };

@@ -56,12 +56,13 @@ export function makeDesk() {
   /** The parameters that all writes have. */
   const writeOptions = () => ({ ack: writes.value, forward: String(!alone.checked) });
 
-  const request = async (method, key, { query = {}, headers = {}, body } = {}) => {
+  /** `send` may replace ask() for a write. */
+  const request = async (method, key, { query = {}, headers = {}, body, send = ask } = {}) => {
     if (!fitsInPath(key)) return { status: 400, ok: false, json: { error: NO_PATH } };
     const asked = node();
     const write = async () => {
       const path = `${keyPath(key)}?${new URLSearchParams({ ...writeOptions(), ...query })}`;
-      return { ...(await ask(asked, path, { method, headers, body })), path };
+      return { ...(await send(asked, path, { method, headers, body })), path };
     };
     const reply = await (method === "GET" ? read(asked, keyPath(key), { consistency: reads.value }) : write());
     replies.prepend(makeReply({ asked, method, headers, body, reply }));

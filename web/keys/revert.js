@@ -1,9 +1,9 @@
 // Reverts the keys with a prefix to an earlier time, or undoes one revision: shows the difference, and writes it part
 // by part. The member decides what happens to each key, as it does for `bellwether revert --prefix`.
 
-import { askFirst, tell } from "../shared/dialog.js";
+import { askFirst, reportErrors, tell } from "../shared/dialog.js";
 import { el, number, plural, timestamp, visible } from "../shared/dom.js";
-import { ask, sameCluster, why } from "../shared/http.js";
+import { ask, expectOk, failure, isInDoubt, sameCluster } from "../shared/http.js";
 import { oldAndNew } from "./version-parts.js";
 
 /** The deletions in a preview, and likewise its other changes. More would make the dialog slow. */
@@ -14,18 +14,27 @@ const STAYS = { "lease-gone": "its old lease has ended", conflict: "it was chang
 export async function revertAll(prefix, desk, then) {
   const hint = "A revision, or a time such as 2 hours ago or 2026-01-31 14:30.";
   const fields = [{ name: "at", label: "Time or revision", value: "10 minutes ago", hint }];
-  const answer = await askFirst({ title: `Revert ${visible(prefix)}`, button: "Preview", fields });
-  if (answer) await revertTo({ prefix }, withZone(answer.at), desk, then);
+  const submit = ({ at }) => planRevert({ prefix }, withZone(at), desk);
+  const plan = await askFirst({ title: `Revert ${visible(prefix)}`, button: "Preview", fields, submit });
+  if (plan) await confirmAndWrite(plan, desk, then);
 }
 
-/**
- * `keys` is {prefix} or {key}, and `at` a time or a revision. `headers` name the cluster of that revision, and the
- * preview shows the `warning`.
- */
-export async function revertTo(keys, at, desk, then, { headers = {}, warning = "" } = {}) {
+/** `keys` is {prefix} or {key}. `options.headers` name the revision's cluster, and the preview has `options.warning`. */
+export function revertTo(keys, revision, desk, then, options) {
+  return reportErrors(async () => confirmAndWrite(await planRevert(keys, revision, desk, options), desk, then));
+}
+
+/** Undoes the changes of one revision to these `keys`, except where a key was changed again. */
+export function undoOnly(keys, revision, desk, then, headers) {
+  const query = { ...keys, revision: revision - 1, since: revision, only: true };
+  const words = { verb: "Undo", goal: `in revision ${revision}`, notes: ["All later changes stay."], inexact: "" };
+  return reportErrors(async () => confirmAndWrite(await preview(desk, query, headers, words), desk, then));
+}
+
+/** `at` is a time or a revision. */
+async function planRevert(keys, at, desk, { headers = {}, warning = "" } = {}) {
   const query = new URLSearchParams({ at, consistency: "linearizable" });
-  const found = await ask(desk.node(), `/v1/revision?${query}`, { headers });
-  if (!found.ok) return tell(why(found), false);
+  const found = expectOk(await ask(desk.node(), `/v1/revision?${query}`, { headers }));
   const { revision, earliestRevision, time } = found.json;
   const inexact =
     earliestRevision < revision
@@ -34,19 +43,18 @@ export async function revertTo(keys, at, desk, then, { headers = {}, warning = "
 
   const notes = [time && `That revision was written at ${timestamp(time)}.`, warning];
   const words = { verb: "Revert", goal: `to revision ${revision}`, notes, inexact };
-  await confirmAndWrite({ ...keys, revision }, sameCluster(found), words, desk, then);
+  return preview(desk, { ...keys, revision }, sameCluster(found), words);
 }
 
-/** Undoes the changes of the revisions `first` to `last` to these `keys`, except where a key was changed again. */
-export function undoOnly(keys, { first, last }, desk, then, headers) {
-  const goal = first === last ? `in revision ${last}` : `in revisions ${first}..${last}`;
-  const words = { verb: "Undo", goal, notes: ["All later changes stay."], inexact: "" };
-  return confirmAndWrite({ ...keys, revision: first - 1, since: last, only: true }, headers, words, desk, then);
+/** Resolves to a plan: the sum of walk(), with its request and the words for it. */
+async function preview(desk, query, headers, words) {
+  const sum = await walk(desk, "GET", query, headers);
+  if (sum.refusal) expectOk(sum.refusal, "The preview failed");
+  return { ...sum, ...words, query, headers };
 }
 
-async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, desk, then) {
-  const plan = await walk(desk, "GET", query, headers);
-  if (plan.refusal) return tell(`The preview failed: ${why(plan.refusal)}`, false);
+async function confirmAndWrite(plan, desk, then) {
+  const { query, headers, verb, goal, notes, inexact } = plan;
   const leftOut = [
     plan.places > 0 && `Left as they are: ${plural(plan.places, "key")} of locks or elections.`,
     plan.alreadyReverted > 0 && `Already reverted: ${plural(plan.alreadyReverted, "key")}.`,
@@ -57,7 +65,23 @@ async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, d
   const count = plural(plan.writes, "key");
   const { restore, change, delete: deletions } = plan.counts;
   const staying = plan.staying.length > 0 ? `; ${number(plan.staying.length)} left out` : "";
-  const sure = await askFirst({
+  // Every attempt has the same `since`. With a new one, it would overwrite what others have done since the preview.
+  const parameters = { ...query, since: plan.since, all: query.prefix === "", ...desk.writeOptions() };
+  let repeatsDoubt = false;
+  const submit = async () => {
+    const done = await walk(desk, "POST", parameters, headers);
+    then();
+    // An undo does not write the keys of an earlier attempt again.
+    const reverted = done.writes + Math.max(0, done.alreadyReverted - plan.alreadyReverted);
+    const sum = `${number(reverted)} of ${count} reverted.`;
+    if (!done.refusal) return { sum, done };
+
+    const refusal = { ...done.refusal, repeatsDoubt };
+    repeatsDoubt = reverted > 0 || isInDoubt(refusal);
+    throw new Error(failure(refusal, reverted > 0 ? `${sum} The rest` : "The change", "reverted"));
+  };
+
+  const result = await askFirst({
     title: `${verb} ${count} ${goal}?`,
     text: [
       `${number(restore)} to restore, ${number(change)} to change, ${number(deletions)} to delete${staying}.`,
@@ -73,25 +97,9 @@ async function confirmAndWrite(query, headers, { verb, goal, notes, inexact }, d
     ]),
     button: `${verb} ${count}`,
     danger: true,
+    submit,
   });
-  if (!sure) return;
-
-  // Every attempt has the same `since`. With a new one, it would overwrite what others have done since the preview.
-  const parameters = { ...query, since: plan.since, all: query.prefix === "", ...desk.writeOptions() };
-  for (;;) {
-    const done = await walk(desk, "POST", parameters, headers);
-    then();
-    // An undo does not write the keys of an earlier attempt again.
-    const reverted = done.writes + Math.max(0, done.alreadyReverted - plan.alreadyReverted);
-    const sum = `${number(reverted)} of ${count} reverted`;
-    if (!done.refusal) return report(`${sum}.`, done);
-
-    const doubt = done.refusal.json?.outcome === "not_applied" ? "" : " More may have been reverted.";
-    const text = `${sum}, then: ${why(done.refusal)}.${doubt}`;
-    const mayPass = done.refusal.status === 0 || done.refusal.status >= 429;
-    if (!mayPass) return report(text, done);
-    if (!(await askFirst({ title: "The revert has stopped", text, button: "Continue" }))) return;
-  }
+  if (result) await report(result.sum, result.done);
 }
 
 /** Only the browser knows the user's time zone. The member explains any text that it does not accept. */
@@ -134,8 +142,8 @@ async function walk(desk, method, parameters, headers) {
 }
 
 /** Keys that were left as they are need a dialog, because a message disappears. */
-function report(text, { staying, refusal }) {
-  if (staying.length === 0) return tell(text, !refusal);
+function report(text, { staying }) {
+  if (staying.length === 0) return tell(text);
   return askFirst({ title: "Some keys stay as they are", text, detail: list(lines(staying)) });
 }
 

@@ -1,7 +1,7 @@
 // Finds keys by a part of their name. The store has no index for that, so the browser reads all names of a prefix.
 
-import { fromBase64 } from "../shared/action.js";
 import { number, plural } from "../shared/dom.js";
+import { fromBase64 } from "../shared/etcd.js";
 import { nextPage } from "../shared/http.js";
 import { folderOf } from "./names.js";
 import { makeFetcher } from "./pages.js";

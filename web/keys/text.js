@@ -82,7 +82,7 @@ function endOfShortList(json, start) {
 }
 
 /** The same JSON with a line for each member. */
-function pretty(json) {
+export function pretty(json) {
   let shown = "";
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(depth)}`;
@@ -112,9 +112,14 @@ function pretty(json) {
   return shown;
 }
 
+/** The same JSON in one line, with `gap` behind each comma and colon. */
+export function inOneLine(json, gap) {
+  return json.replace(/("[^"\\]*(?:\\.[^"\\]*)*")|([,:])|\s+/g, (_, text, mark) => text ?? (mark ? mark + gap : ""));
+}
+
 /**
- * The value in a reply about a key: {kind, raw, shown, size}. `raw` is what to send to store the
- * same again, `shown` what people read.
+ * The value in a reply about a key: {kind, raw, shown, size}. `raw` is the value as it is stored, except
+ * for white space around JSON (stored.js), and `shown` is what people read.
  */
 export function valueOf(reply) {
   const written = rawMember(reply.text, "value");
@@ -127,7 +132,7 @@ export function valueOf(reply) {
   return { kind: "json", raw: written, shown: pretty(written), size: sizeOf(written) };
 }
 
-function sizeOf(text) {
+export function sizeOf(text) {
   return new Blob([text]).size;
 }
 

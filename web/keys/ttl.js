@@ -1,6 +1,6 @@
 // The time to live of the open key: how much is left, and what the next write does with it.
 
-import { el, plural, setText } from "../shared/dom.js";
+import { duration, el, setText } from "../shared/dom.js";
 import { ask } from "../shared/http.js";
 
 /** Between these requests the page counts down by itself. A client may renew the lease at any time. */
@@ -34,7 +34,7 @@ export function makeTimeToLive(nodeOf) {
 
   const draw = () => {
     const rest = Math.max(0, Math.round((endsAt - performance.now()) / 1000));
-    setText(left, endsAt === null ? "" : `Deleted in ${plural(rest, "second")}, unless a client renews its lease.`);
+    setText(left, endsAt === null ? "" : `Deleted in ${duration(rest)}, unless a client renews its lease.`);
   };
 
   setInterval(draw, 1000);
@@ -45,10 +45,12 @@ export function makeTimeToLive(nodeOf) {
     show(of) {
       // The choice of the user stays when the value changes.
       if (of === lease && choice.value) return;
+      const setsNew = choice.value === "new";
       lease = of;
       endsAt = null;
       const choices = { ...(of && { keep: "as it is" }), none: of ? "remove it" : "none", new: "set it to" };
       choice.replaceChildren(...Object.entries(choices).map(([value, words]) => el("option", { value }, words)));
+      if (setsNew) choice.value = "new";
       showField();
       draw();
       refresh();

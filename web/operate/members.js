@@ -2,9 +2,12 @@
 
 import { showMember } from "../overview/details.js";
 import { actionButton, group, perform } from "../shared/action.js";
-import { absenceOf, anyMember, isReached, leader, members, reached, roleOf } from "../shared/cluster.js";
+import { absenceOf, anyMember, hasStarted, isReached, leader, members, nameOf, reached, roleOf } from "../shared/cluster.js";
+import { reportErrors } from "../shared/dialog.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
 import { downSince } from "../shared/health.js";
+import { ask, expectOk } from "../shared/http.js";
+import { showJoinCommand } from "./join.js";
 
 const NO_LEADER =
   "Without a leader, the membership cannot change. Start the missing members, or use `bellwether recover` if their " +
@@ -29,24 +32,27 @@ export function makeMembers() {
     outage,
   );
   const update = () => {
-    reconcile(body, members(), ({ name }) => name, makeRow, updateRow);
+    reconcile(body, members(), ({ name, memberId }) => `${name} ${memberId}`, makeRow, updateRow);
     addition.hidden = !knowsLeader();
     outage.hidden = knowsLeader() || reached().length === 0;
   };
   return { element, update };
 }
 
-function makeRow({ name }) {
+/** A dialog acts on the member's id, because a new member may take the name while the dialog is open. */
+function makeRow(node) {
+  const [name, id] = [nameOf(node), node.memberId];
   const buttons = [
+    actionButton("Start…", () => reportErrors(() => explainStart(id))),
     actionButton("Make leader…", () => lead(name)),
-    actionButton("Promote…", () => promote(name)),
-    actionButton("Replace…", () => add(name)),
-    actionButton("Remove…", () => remove(name), "danger"),
+    actionButton("Promote…", () => promote(name, id)),
+    actionButton("Replace…", () => add({ name, id })),
+    actionButton("Remove…", () => remove(name, id), "danger"),
   ];
   return el(
     "tr",
     {},
-    el("th", { scope: "row" }, actionButton(name, () => showMember(name), "link")),
+    el("th", { scope: "row" }, actionButton(name, () => showMember(node.name), "link")),
     el("td"),
     el("td"),
     el("td", {}, el("code")),
@@ -56,24 +62,26 @@ function makeRow({ name }) {
 
 function updateRow(row, node) {
   const [, role, version, address, actions] = row.children;
-  const [makeLeader, letVote, ...removals] = actions.firstChild.children;
+  const [start, makeLeader, letVote, ...removals] = actions.firstChild.children;
   const known = (leader() ?? anyMember())?.says.members.find(({ nodeId }) => nodeId === node.name);
-  const state = isReached(node) ? roleOf(node) : absenceOf(node);
+  const state = isReached(node) ? roleOf(node) : hasStarted(node) ? absenceOf(node) : "not started";
   const since = state === "unreachable" && downSince(node.name);
   setText(role, [!node.voter && state !== "learner" && "learner", state, since].filter(Boolean).join(", "));
   // While the page hears no member, the last known version stays.
   if (known) setText(version, known.version ?? "–");
   setText(address.firstChild, node.url);
   makeLeader.hidden = !node.voter || leader() === node || ["unreachable", "unknown"].includes(state);
-  letVote.hidden = node.voter;
+  start.hidden = hasStarted(node);
+  letVote.hidden = node.voter || !hasStarted(node);
   actions.firstChild.hidden = !knowsLeader();
   // That this page cannot hear a member is no reason to remove it, unless the leader misses it too.
   const isStateKnown = isReached(node) || (leader() !== null && absenceOf(node) === "unreachable");
   for (const button of removals) button.hidden = !isStateKnown;
 }
 
-function path(name) {
-  return `/v1/members/${encodeURIComponent(name)}`;
+async function explainStart(id) {
+  const { json } = expectOk(await ask(anyMember(), "/v1/members"), "Cannot list the members");
+  await showJoinCommand(json.members, id);
 }
 
 function lead(name) {
@@ -89,19 +97,19 @@ function lead(name) {
   );
 }
 
-function promote(name) {
+function promote(name, id) {
   return perform(
     {
       title: `Make ${name} a voter?`,
       text: "Each write then needs a majority that counts this member, too.",
       button: "Promote",
     },
-    () => ({ path: `${path(name)}?voter=true`, method: "PUT" }),
+    () => ({ path: `/v1/members/${id}?voter=true`, method: "PUT" }),
     () => `${name} is a voter now.`,
   );
 }
 
-function remove(name) {
+function remove(name, id) {
   return perform(
     {
       title: `Remove ${name} permanently?`,
@@ -112,13 +120,14 @@ function remove(name) {
       button: `Remove ${name}`,
       danger: true,
     },
-    () => ({ path: path(name), method: "DELETE" }),
+    () => ({ path: `/v1/members/${id}`, method: "DELETE" }),
     () => `${name} was removed.`,
   );
 }
 
-/** With `replaces`, the new member replaces that member as soon as it has all data. */
-function add(replaces) {
+/** With `old`, a member as {name, id}, the new member replaces that one as soon as it has all data. */
+function add(old) {
+  const replaces = old?.name;
   const learner = {
     name: "learner",
     label: "Keep it a learner until it is promoted",
@@ -137,10 +146,9 @@ function add(replaces) {
       ],
     },
     ({ url, learner: staysLearner }) => {
-      const query = new URLSearchParams({ url, ...(staysLearner && { learner: true }), ...(replaces && { replaces }) });
+      const query = new URLSearchParams({ url, ...(staysLearner && { learner: true }), ...(old && { replaces: old.id }) });
       return { path: `/v1/members?${query}`, method: "POST" };
     },
-    (_, { url }) =>
-      `Member added. Start it at ${url} with: bellwether serve --join ${leader()?.url ?? location.origin}`,
+    ({ members: all, memberId }) => void showJoinCommand(all, memberId, old?.id),
   );
 }

@@ -1,59 +1,48 @@
 // Users and roles, through etcd's calls.
 
-import { actionButton, fromBase64, group, perform, toBase64 } from "../shared/action.js";
-import { anyMember } from "../shared/cluster.js";
-import { el } from "../shared/dom.js";
-import { call, why } from "../shared/http.js";
-import { hasRootRole, endOfPrefix } from "../shared/rights.js";
-
-const RIGHTS = [
-  ["READ", "read"],
-  ["WRITE", "write"],
-  ["READWRITE", "read and write"],
-];
+import { actionButton, group, perform } from "../shared/action.js";
+import { el, reconcile, setText, visible } from "../shared/dom.js";
+import { askEtcd } from "../shared/etcd.js";
+import { keepCurrent } from "../shared/live.js";
+import { hasRootRole } from "../shared/rights.js";
+import { describePermission, PERMISSION_FIELDS, permissionOf, withExisting } from "./permissions.js";
 
 export function makeUsers() {
   const state = el("p", { role: "status" });
   const users = el("ul", { class: "rows" });
   const roles = el("ul", { class: "rows" });
   const lists = el("div", { class: "columns even", hidden: true });
+  const explanation = "A role has permissions to read or write keys. A user has the permissions of its roles.";
+  const element = group("Users and roles", explanation, state, lists);
+  /** The version of the users and roles that is shown, or null. Each of them takes a request, so a poll compares it. */
+  let shown = null;
 
-  const read = async (path, body = {}) => {
-    const reply = await call(anyMember(), path, body);
-    if (!reply.ok) throw new Error(why(reply));
-    return reply.json;
-  };
+  const refresh = async () => {
+    const { enabled, authRevision, header } = await askEtcd("/v3/auth/status");
+    const version = `${header.cluster_id} ${authRevision} ${enabled}`;
+    if (version === shown) return;
 
-  const load = async () => {
-    if (!hasRootRole()) {
-      lists.hidden = true;
-      state.textContent = "Only users with the role root can see the users and roles.";
-      return;
-    }
-    try {
-      const { enabled } = await read("/v3/auth/status");
-      const names = (await read("/v3/auth/user/list")).users ?? [];
-      const roleNames = (await read("/v3/auth/role/list")).roles ?? [];
-      const details = await Promise.all(names.map((name) => read("/v3/auth/user/get", { name })));
-      const rights = await Promise.all(roleNames.map((role) => read("/v3/auth/role/get", { role })));
-      users.replaceChildren(
-        ...names.map((name, index) => makeUser(name, details[index].roles ?? [], roleNames, change)),
-      );
-      roles.replaceChildren(...roleNames.map((name, index) => makeRole(name, rights[index].perm ?? [], change)));
-      state.textContent = enabled
-        ? "Authentication is on."
-        : "Authentication is off: every client has all permissions. Turn it on with: bellwether auth enable";
-      lists.hidden = false;
-    } catch (error) {
-      state.textContent = `Cannot list the users: ${error.message}`;
-    }
+    const [allUsers, allRoles] = await Promise.all([readAll("user", "name"), readAll("role", "role")]);
+    const known = allRoles.map(({ name }) => name);
+    reconcile(users, allUsers, (one) => JSON.stringify([one, known]), (one) => makeUser(one, known, change));
+    reconcile(roles, allRoles, (one) => JSON.stringify(one), (one) => makeRole(one, change));
+    const off = "Authentication is off: every client has all permissions. Turn it on with: bellwether auth enable";
+    setText(state, enabled ? "Authentication is on." : off);
+    lists.hidden = false;
+    shown = version;
   };
+  const explain = (text) => {
+    setText(state, text);
+    lists.hidden = true;
+    shown = null;
+  };
+  const load = keepCurrent(element, { refresh, explain, isAllowed: hasRootRole });
 
   /** Sends a change, and then reads everything again. */
   const change = (question, path, json, outcome) =>
     perform(
       question,
-      (answers) => ({ path, json: json(answers) }),
+      async (answers) => ({ path, json: await json(answers) }),
       (_, answers) => outcome(answers),
       load,
     );
@@ -90,17 +79,24 @@ export function makeUsers() {
     el("div", {}, el("h3", {}, "Users"), users, actionButton("Add a user…", addUser)),
     el("div", {}, el("h3", {}, "Roles"), roles, actionButton("Add a role…", addRole)),
   );
-  const element = group(
-    "Users and roles",
-    "A role has permissions to read or write keys. A user has the permissions of its roles.",
-    state,
-    lists,
-  );
-  element.classList.add("for-root");
   return { element, load };
 }
 
-function makeUser(name, roles, known, change) {
+/** Each user as {name, roles}, or each role as {name, perm}. `field` names one of them in a request. */
+async function readAll(kind, field) {
+  const names = (await askEtcd(`/v3/auth/${kind}/list`))[`${kind}s`] ?? [];
+  const read = async (name) => {
+    const { roles = [], perm = [] } = await askEtcd(`/v3/auth/${kind}/get`, { [field]: name });
+    return { name, roles, perm };
+  };
+  return Promise.all(names.map(read));
+}
+
+function makeTag(text, label, remove) {
+  return el("span", { class: "tag" }, text, el("button", { type: "button", "aria-label": label, onclick: remove }, "×"));
+}
+
+function makeUser({ name, roles }, known, change) {
   const password = () =>
     change(
       {
@@ -153,50 +149,32 @@ function makeUser(name, roles, known, change) {
   return el(
     "li",
     {},
-    el("b", {}, name),
-    roles.map((role) =>
-      el(
-        "span",
-        { class: "tag" },
-        role,
-        el(
-          "button",
-          { type: "button", "aria-label": `Revoke the role ${role} from ${name}`, onclick: () => revoke(role) },
-          "×",
-        ),
-      ),
-    ),
+    el("b", {}, visible(name)),
+    roles.map((role) => makeTag(visible(role), `Revoke the role ${role} from ${name}`, () => revoke(role))),
     free.length > 0 && actionButton("Grant a role…", grant),
     actionButton("Password…", password),
     actionButton("Delete…", remove, "danger"),
   );
 }
 
-function makeRole(name, rights, change) {
+function makeRole({ name, perm }, change) {
   const grant = () =>
     change(
       {
         title: `Grant a permission to ${name}`,
         text: "The role keeps its other permissions.",
         button: "Grant",
-        fields: [
-          { name: "permType", label: "Permission", options: RIGHTS },
-          { name: "key", label: "Key", hint: "Such as config/color, or config/ for all keys with this prefix" },
-          { name: "isPrefix", label: "All keys with this prefix", type: "checkbox", value: true },
-        ],
+        fields: PERMISSION_FIELDS,
       },
       "/v3/auth/role/grant",
-      ({ permType, key, isPrefix }) => ({
-        name,
-        perm: { permType, key: toBase64(key), ...(isPrefix && { range_end: btoa(endOfPrefix(key) || "\0") }) },
-      }),
-      ({ key }) => `Permission for ${key} granted to role ${name}.`,
+      async (answers) => ({ name, perm: await withExisting(name, permissionOf(answers)) }),
+      (answers) => `Role ${name} may ${describePermission(permissionOf(answers))}`,
     );
-  const revoke = ({ key, range_end }) =>
+  const revoke = ({ key, range_end }, words) =>
     change(
       {
         title: `Revoke this permission from ${name}?`,
-        text: "It takes effect at once.",
+        text: [`The role may ${words}`, "The revocation takes effect at once."],
         button: "Revoke",
         danger: true,
       },
@@ -214,17 +192,11 @@ function makeRole(name, rights, change) {
   return el(
     "li",
     {},
-    el("b", {}, name),
+    el("b", {}, visible(name)),
     name === "root" && " has all permissions",
-    rights.map((right) => {
-      const [, verb] = RIGHTS.find(([type]) => type === (right.permType ?? "READ"));
-      const words = `${verb} ${fromBase64(right.key)}${right.range_end ? "…" : ""}`;
-      return el(
-        "span",
-        { class: "tag" },
-        words,
-        el("button", { type: "button", "aria-label": `Revoke: ${words}`, onclick: () => revoke(right) }, "×"),
-      );
+    perm.map((permission) => {
+      const words = describePermission(permission);
+      return makeTag(words, `Revoke: ${words}`, () => revoke(permission, words));
     }),
     name !== "root" && actionButton("Grant a permission…", grant),
     name !== "root" && actionButton("Delete…", remove, "danger"),

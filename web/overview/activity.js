@@ -1,15 +1,15 @@
-// Client activity: the busiest clients, their slow requests, and the locks that they hold or wait for.
+// Client activity: the busiest clients and prefixes, slow requests, and the locks that clients hold or wait for.
 
 import { anyMember, members, reached } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number, setText, visible } from "../shared/dom.js";
-import { ask, why } from "../shared/http.js";
-import { poll, POLLED } from "../shared/poll.js";
+import { ask, expectOk } from "../shared/http.js";
+import { keepCurrent } from "../shared/live.js";
+import { POLLED } from "../shared/poll.js";
 import { makeWarning, read } from "../shared/read.js";
-import { areRightsKnown, hasRootRole, mayReadAll } from "../shared/rights.js";
-import { showClient, showLock, showRequest } from "./details.js";
+import { hasRootRole, mayReadAll } from "../shared/rights.js";
+import { showClient, showLock, showPrefix, showRequest } from "./details.js";
 import { makeTable } from "./table.js";
 
-const POLL_INTERVAL_MS = 5000;
 /** The row limit for clients and slow requests. `bellwether top` and the members' logs show more. */
 const MAX_ROWS = 10;
 const MAX_LOCKS = 50;
@@ -17,19 +17,18 @@ const MAX_LOCKS = 50;
 const NEEDS_ROOT = "Only users with the role root can see other clients' requests.";
 const NEEDS_LOCKS = "Only users who may read the prefix locks/ can see the locks.";
 
-const mayReadLocks = () => mayReadAll("locks/");
+const LOAD = { "Reads/s": "figure", "Writes/s": "figure", "Mean latency": "figure" };
 
 export function makeActivity() {
-  const clients = makePanel("Busiest clients", "No client has sent a request recently.", {
-    Client: "long",
-    Users: "long",
-    "Reads/s": "figure",
-    "Writes/s": "figure",
-    "Mean latency": "figure",
+  const clients = makePanel("Busiest clients", "No client has sent a request recently.", { Client: "long", ...LOAD });
+  const prefixes = makePanel("Busiest prefixes", "No key was used recently.", { Prefix: "long", ...LOAD });
+  const usage = makePanel("Connections by address", "No client is connected.", {
+    Address: "long",
     Connections: "figure",
     Watches: "figure",
     Leases: "figure",
-    "Traffic/s": "figure",
+    "In/s": "figure",
+    "Out/s": "figure",
   });
   const slow = makePanel("Slow requests", "No request was slow.", {
     Request: "long",
@@ -48,53 +47,32 @@ export function makeActivity() {
     "Waiters, next first": "long",
   });
 
-  pollIfAllowed([clients, slow], hasRootRole, NEEDS_ROOT, async () => {
+  const readTop = async () => {
     const replies = await Promise.all(
       reached().map(async (node) => ({ node, ...(await ask(node, "/v1/top", POLLED)) })),
     );
     const tops = replies.filter(({ ok }) => ok).map(({ node, json }) => ({ name: node.name, ...json }));
-    if (tops.length === 0) return replies[0];
+    if (tops.length === 0) expectOk(replies[0]);
 
     const missing = members().filter((node) => !tops.some(({ name }) => name === node.name));
     const note = missing.length > 0 ? `The requests to ${missing.map(({ name }) => name).join(", ")} are missing.` : "";
     clients.show(clientRows(tops), note);
+    prefixes.show(prefixRows(tops), note);
+    usage.show(usageRows(tops), note);
     slow.show(slowRows(tops), note);
-    return null;
-  });
-  pollIfAllowed([locks], mayReadLocks, NEEDS_LOCKS, async () => {
-    const reply = await read(anyMember(), "/v1/locks", { limit: MAX_LOCKS }, POLLED);
-    if (!reply.ok) return reply;
-    const note = reply.json.more ? `Only the first ${MAX_LOCKS} locks are shown.` : "";
-    locks.show(reply.json.locks.map(lockRow), note, reply.warning);
-    return null;
-  });
-  return el("div", { class: "activity" }, clients.element, slow.element, locks.element);
-}
-
-/**
- * Polls only what the user may see, because each denied request is a line in the audit log. `refresh()` fills the
- * panels, or resolves to the reply that failed.
- */
-function pollIfAllowed(panels, isAllowed, explanation, refresh) {
-  /** Set after a 403 that the known permissions did not predict. Polling then stops until the next login. */
-  let isDenied = false;
-  addEventListener("bellwether-rights", () => (isDenied = false));
-  const explain = (text) => panels.forEach((panel) => panel.explain(text));
-
-  const isWanted = () => {
-    if (reached().length === 0) explain("Unknown, because this page hears no member.");
-    else if (!areRightsKnown()) explain("Reading your permissions…");
-    return areRightsKnown() && reached().length > 0 && panels[0].element.checkVisibility();
   };
-  poll(POLL_INTERVAL_MS, isWanted, async () => {
-    if (isAllowed() && !isDenied) {
-      const failure = await refresh();
-      if (!failure) return;
-      isDenied = failure.status === 403;
-      if (!isDenied) return explain(`Not available: ${why(failure)}`);
-    }
-    explain(explanation);
-  });
+  const readLocks = async () => {
+    const { json, warning } = expectOk(await read(anyMember(), "/v1/locks", { limit: MAX_LOCKS }, POLLED));
+    locks.show(json.locks.map(lockRow), json.more ? `Only the first ${MAX_LOCKS} locks are shown.` : "", warning);
+  };
+
+  const explain = (text) => [clients, prefixes, usage, slow].forEach((panel) => panel.explain(text));
+  keepCurrent(clients.element, { refresh: readTop, explain, isAllowed: hasRootRole, denial: NEEDS_ROOT });
+  const mayReadLocks = () => mayReadAll("locks/");
+  keepCurrent(locks.element, { refresh: readLocks, explain: locks.explain, isAllowed: mayReadLocks, denial: NEEDS_LOCKS });
+
+  const load = el("div", { class: "columns even" }, clients.element, prefixes.element);
+  return el("div", { class: "activity" }, load, usage.element, slow.element, locks.element);
 }
 
 function makePanel(title, empty, columns) {
@@ -116,37 +94,43 @@ function makePanel(title, empty, columns) {
   };
 }
 
-/** A client is an address. It may use several members, each of which has counted for a different time. */
+/** As in `bellwether top`, a client is an address with a user. */
 function clientRows(tops) {
-  const loads = tops.flatMap(({ clients, seconds }) =>
-    clients.map(({ address, user, reads, writes, totalMs }) => {
-      const span = Math.max(1, seconds);
-      return { address, user, reads: reads / span, writes: writes / span, totalMs: totalMs / span };
-    }),
-  );
-  const parts = [...loads, ...tops.flatMap(({ usage = [] }) => usage)];
-  const clients = [...Map.groupBy(parts, ({ address }) => address)].map(([address, own]) => {
-    const sum = (...fields) => own.flatMap((part) => fields.map((field) => part[field] ?? 0)).reduce((a, b) => a + b);
-    const users = [...new Set(own.map(({ user }) => user).filter(Boolean))];
-    return { address, users, sum, weight: sum("reads", "writes", "connections", "watches", "leases") };
-  });
+  const nameOf = ({ address, user }) => (user ? `${address} (${user})` : address);
+  return loadRows(tops, "clients", nameOf, ({ address }) => showClient(address, tops));
+}
 
+function prefixRows(tops) {
+  return loadRows(tops, "prefixes", ({ prefix }) => prefix || "(all keys)", ({ prefix }) => showPrefix(prefix));
+}
+
+/** Adds up one `list` of all members, each of which has counted for a different time. */
+function loadRows(tops, list, nameOf, open) {
+  const loads = tops.flatMap((top) => top[list].map((load) => ({ ...load, seconds: Math.max(1, top.seconds) })));
   const rate = (value) => (value < 10 ? value.toFixed(1) : number(Math.round(value)));
-  return clients
+  return [...Map.groupBy(loads, nameOf)]
+    .map(([name, own]) => {
+      const perSecond = (field) => own.reduce((sum, load) => sum + load[field] / load.seconds, 0);
+      const [reads, writes, ms] = ["reads", "writes", "totalMs"].map(perSecond);
+      const cells = [name, rate(reads), rate(writes), millis(reads + writes > 0 ? ms / (reads + writes) : null)];
+      return { cells, open: () => open(own[0]), weight: reads + writes };
+    })
     .toSorted((a, b) => b.weight - a.weight)
-    .slice(0, MAX_ROWS)
-    .map(({ address, users, sum }) => ({
-      open: () => showClient(address, tops),
-      cells: [
-        address,
-        users.join(", ") || "–",
-        rate(sum("reads")),
-        rate(sum("writes")),
-        millis(sum("reads", "writes") > 0 ? sum("totalMs") / sum("reads", "writes") : null),
-        ...["connections", "watches", "leases"].map((field) => number(sum(field))),
-        bytes(sum("receivedBytesPerSecond", "sentBytesPerSecond")),
-      ],
-    }));
+    .slice(0, MAX_ROWS);
+}
+
+function usageRows(tops) {
+  const parts = tops.flatMap(({ usage = [] }) => usage);
+  return [...Map.groupBy(parts, ({ address }) => address)]
+    .map(([address, own]) => {
+      const sum = (field) => own.reduce((total, part) => total + part[field], 0);
+      const held = ["connections", "watches", "leases"].map(sum);
+      const traffic = ["receivedBytesPerSecond", "sentBytesPerSecond"].map(sum);
+      const cells = [address, ...held.map(number), ...traffic.map(bytes)];
+      return { cells, open: () => showClient(address, tops), weight: held.reduce((a, b) => a + b) };
+    })
+    .toSorted((a, b) => b.weight - a.weight)
+    .slice(0, MAX_ROWS);
 }
 
 function slowRows(tops) {

@@ -3,12 +3,11 @@
 import { makeFindingList } from "../cluster/findings.js";
 import { addressOf } from "../keys/address.js";
 import { folderOf } from "../keys/names.js";
-import { absenceOf, isReached, member, nearestMember, roleOf } from "../shared/cluster.js";
-import { makeCommand, shellWord } from "../shared/command.js";
+import { absenceOf, isReached, member, roleOf } from "../shared/cluster.js";
+import { clientCommand } from "../shared/command.js";
 import { askFirst } from "../shared/dialog.js";
 import { bytes, duration, el, millis, number, plural, visible } from "../shared/dom.js";
 import { downSince, health } from "../shared/health.js";
-import { routeTo, user } from "../shared/http.js";
 
 /** `fields` has a text or an element for each label. Those without a value are left out. */
 function show(title, fields, ...more) {
@@ -21,13 +20,7 @@ function show(title, fields, ...more) {
   return askFirst({ title: visible(title), detail });
 }
 
-/** A `bellwether` command that reaches this cluster as the same user. */
-function command(words) {
-  const flags = ["--endpoint", routeTo(nearestMember()).base, ...(user() ? ["--user", user()] : [])];
-  return makeCommand(["bellwether", ...words, ...flags].map(shellWord).join(" "));
-}
-
-function keyLink(key) {
+export function keyLink(key) {
   return el("a", { href: addressOf({ key, prefix: folderOf(key), isFlat: false }) }, visible(key));
 }
 
@@ -60,7 +53,7 @@ export function showMember(name) {
     fsync: millis(own?.fsync?.ms),
     "Last error": own?.lastFailure,
   };
-  return show(name, fields, list.element, list.element.children.length === 0 && command(["status"]));
+  return show(name, fields, list.element, list.element.children.length === 0 && clientCommand("status"));
 }
 
 /** `tops` has the reply to /v1/top of each member. */
@@ -78,7 +71,12 @@ export function showClient(address, tops) {
   }
   const users = tops.flatMap(({ clients }) => clients.filter((one) => one.address === address && one.user));
   const names = [...new Set(users.map((one) => one.user))].join(", ");
-  return show(`Client ${address}`, { Users: names, ...fields }, command(["top"]));
+  return show(`Client ${address}`, { Users: names, ...fields }, clientCommand("top"));
+}
+
+export function showPrefix(prefix) {
+  const link = el("a", { href: addressOf({ key: null, prefix, isFlat: false }) }, visible(prefix) || "all keys");
+  return show(`Prefix ${prefix}`, { Keys: link }, clientCommand("top"));
 }
 
 export function showRequest({ operation, key, client, user: sender, name, outcome, ms, agoSeconds }) {
@@ -104,5 +102,5 @@ export function showLock({ name, holder, waiters, waiting }, describe) {
     Keys: el("a", { href: addressOf({ key: null, prefix: `locks/${name}/`, isFlat: false }) }, visible(`locks/${name}/`)),
   };
   const advice = el("p", { class: "quiet" }, "If the holder is gone or stuck, this takes the lock away from it:");
-  return show(`Lock ${name}`, fields, advice, command(["lock", name, "--release", `--token=${holder.fencingToken}`]));
+  return show(`Lock ${name}`, fields, advice, clientCommand("lock", name, "--release", `--token=${holder.fencingToken}`));
 }

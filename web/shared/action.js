@@ -2,42 +2,46 @@
 // and reports the result.
 
 import { anyMember } from "./cluster.js";
-import { askFirst, tell } from "./dialog.js";
-import { el } from "./dom.js";
-import { ask, call, isUnanswered, why } from "./http.js";
+import { askFirst, reportErrors, tell } from "./dialog.js";
+import { el, setAttribute } from "./dom.js";
+import { ask, call, failure } from "./http.js";
 import { explained } from "./words.js";
 
 /**
- * `question` is for askFirst(); null does it at once. `request(answers)` returns {path, ...options},
- * or {path, json} for etcd's calls; with `node`, that member is asked. `outcome(reply, answers)` is the message after a success,
- * and `then()` shows the new state.
+ * `question` is for askFirst(); null does it at once. `request(answers)` resolves to {path, ...options}, or to
+ * {path, json} for etcd's calls; with `node`, that member is asked. It throws if the request must not be sent.
+ * `outcome(reply, answers)` reports a success, and returns its message if it has one. `then()` shows the new state.
  */
-export async function perform(question, request, outcome, then) {
-  const answers = question ? await askFirst(question) : {};
-  if (!answers) return;
-  const { path, json, node = anyMember(), ...options } = request(answers);
-  const reply = json ? await call(node, path, json, options) : await ask(node, path, options);
-  if (isUnanswered(reply)) return tell(`${why(reply)}. The change may still have been made.`, false);
-  if (!reply.ok) return tell(`Error: ${why(reply)}`, false);
-  tell(outcome(reply.json ?? {}, answers));
-  then?.();
+export function perform(question, request, outcome, then) {
+  const submit = async (answers = {}) => {
+    const { path, json, node = anyMember(), ...options } = await request(answers);
+    const reply = json ? await call(node, path, json, options) : await ask(node, path, options);
+    // A request that has failed may have changed something, too.
+    then?.();
+    if (!reply.ok) throw new Error(failure(reply, "The change", "made"));
+    const message = outcome(reply.json ?? {}, answers);
+    if (message) tell(message);
+  };
+  return question ? askFirst({ ...question, submit }) : reportErrors(submit);
 }
 
-export function actionButton(label, onclick, kind = null) {
-  return el("button", { type: "button", class: kind, onclick }, label);
+/** The button ignores clicks while its action runs. Unlike a disabled button, it keeps the focus. */
+export function actionButton(label, action, kind = null) {
+  const onclick = async (event) => {
+    if (button.ariaDisabled) return;
+    setAttribute(button, "aria-disabled", "true");
+    try {
+      await action(event);
+    } finally {
+      setAttribute(button, "aria-disabled", null);
+    }
+  };
+  const button = el("button", { type: "button", class: kind, onclick }, label);
+  return button;
 }
 
 /** A group of actions with a short explanation. */
 export function group(title, explanation, ...children) {
   const about = el("p", { class: "quiet" }, explained(explanation));
   return el("section", { class: "panel" }, el("h2", {}, title), about, ...children);
-}
-
-/** etcd's JSON has keys and values in base64. */
-export function toBase64(text) {
-  return btoa(String.fromCharCode(...new TextEncoder().encode(text)));
-}
-
-export function fromBase64(text = "") {
-  return new TextDecoder().decode(Uint8Array.from(atob(text), (c) => c.charCodeAt(0)));
 }

@@ -43,6 +43,15 @@ export function member(name) {
   return nodes.get(name);
 }
 
+export function hasStarted({ name, memberId }) {
+  return name !== memberId;
+}
+
+/** The name for people. A member that has not started has none yet. */
+export function nameOf(node) {
+  return hasStarted(node) ? node.name : `new member at ${node.url.replace(/^\w+:\/\//, "")}`;
+}
+
 /** Whether the page hears this member now. */
 export function isReached(node) {
   return Boolean(node?.says) && node.isOpen && now() - node.heardAt < SILENT_AFTER_MS;

@@ -1,6 +1,9 @@
 // A command for a terminal, with a button that copies it.
 
+import { nearestMember } from "./cluster.js";
 import { el, setText } from "./dom.js";
+import { routeTo } from "./http.js";
+import { user } from "./session.js";
 
 const CONFIRMATION_MS = 2000;
 
@@ -13,6 +16,12 @@ export function makeCommand(text = "", label = "Copy the command") {
   };
   const button = el("button", { type: "button", "aria-label": label, onclick: copy }, "copy");
   return el("div", { class: "command" }, code, button);
+}
+
+/** A `bellwether` command that reaches this cluster as the same user. */
+export function clientCommand(...words) {
+  const flags = ["--endpoint", routeTo(nearestMember()).base, ...(user() ? ["--user", user()] : [])];
+  return makeCommand(["bellwether", ...words, ...flags].map(shellWord).join(" "));
 }
 
 async function copyText(element) {

@@ -1,49 +1,77 @@
 // Dialogs that ask before an action, and messages that report its result.
 
-import { el } from "./dom.js";
+import { el, setAttribute, setText } from "./dom.js";
 
 /**
  * Opens a dialog and resolves to its fields' values, or to null if the user cancels.
- * A field is {name, label, type, value, options, hint, required}. `detail` is an element below the text.
- * Without a `button`, the dialog only informs.
+ * A field is {name, label, type, value, options, hint, required, when}, and is shown only `when(values)`. `detail` is
+ * an element below the text. Without a `button`, the dialog only informs.
+ *
+ * With `submit(values)`, the dialog stays open while that runs, and resolves to its result. If it throws, the dialog
+ * shows the error and keeps its input, so that the user can correct it or try again.
  */
-export function askFirst({ title, text, detail, button, danger = false, fields = [] }) {
-  return new Promise((resolve) => {
-    let answer = null;
-    const inputs = fields.map(makeField);
-    const form = el(
-      "form",
-      {
-        onsubmit: (event) => {
-          event.preventDefault();
-          answer = Object.fromEntries(inputs.map(({ name, read }) => [name, read()]));
-          dialog.close();
-        },
-      },
-      el("h2", { id: "dialog-title" }, title),
-      [text]
-        .flat()
-        .filter(Boolean)
-        .map((line) => el("p", {}, line)),
-      detail,
-      inputs.map(({ element }) => element),
-      el(
-        "div",
-        { class: "buttons" },
-        el("button", { type: "button", onclick: () => dialog.close() }, button ? "Cancel" : "Close"),
-        button && el("button", { type: "submit", class: danger ? "danger" : "primary" }, button),
-      ),
-    );
-    const dialog = el("dialog", { "aria-labelledby": "dialog-title" }, form);
-    // A link leads to another screen, which the dialog would cover.
-    dialog.addEventListener("click", ({ target }) => target.closest("a") && dialog.close());
-    dialog.addEventListener("close", () => {
-      dialog.remove();
-      resolve(answer);
-    });
-    document.body.append(dialog);
-    dialog.showModal();
-  });
+export async function askFirst({ title, text, detail, button, danger = false, fields = [], submit = (it) => it }) {
+  let result = null;
+  /** The submission that is on its way. */
+  let pending = null;
+
+  const inputs = fields.map(({ when = () => true, ...field }) => ({ ...makeField(field), when }));
+  const values = () => Object.fromEntries(inputs.map(({ name, read }) => [name, read()]));
+  const showFields = () => {
+    for (const { element, when } of inputs) {
+      element.hidden = !when(values());
+      // An empty field stops the form, also while it is hidden.
+      element.querySelector("input, select").disabled = element.hidden;
+    }
+  };
+
+  const problem = el("p", { class: "warning", role: "alert", hidden: true });
+  const cancel = el("button", { type: "button", onclick: () => dialog.close() }, button ? "Cancel" : "Close");
+  const confirm = el("button", { type: "submit", class: danger ? "danger" : "primary" }, button);
+  const attempt = async () => {
+    problem.hidden = true;
+    setAttribute(confirm, "aria-disabled", "true");
+    // Nothing can cancel a request that was sent, or that may have taken effect.
+    setText(cancel, "Close");
+    try {
+      result = await submit(values());
+      dialog.close();
+    } catch (error) {
+      if (!dialog.open) return tell(error.message, false);
+      setText(problem, error.message);
+      problem.hidden = false;
+      confirm.scrollIntoView({ block: "nearest" });
+    } finally {
+      setAttribute(confirm, "aria-disabled", null);
+    }
+  };
+  const onsubmit = (event) => {
+    event.preventDefault();
+    pending ??= attempt().finally(() => (pending = null));
+  };
+
+  const paragraphs = [text].flat().filter(Boolean);
+  const form = el(
+    "form",
+    { onsubmit, onchange: showFields },
+    el("h2", {}, title),
+    paragraphs.map((line) => el("p", {}, line)),
+    detail,
+    inputs.map(({ element }) => element),
+    problem,
+    el("div", { class: "buttons" }, cancel, button && confirm),
+  );
+  const dialog = el("dialog", { "aria-label": title }, form);
+  // A link leads to another screen, which the dialog would cover.
+  dialog.addEventListener("click", ({ target }) => target.closest("a") && dialog.close());
+  showFields();
+  document.body.append(dialog);
+  dialog.showModal();
+
+  await new Promise((resolve) => dialog.addEventListener("close", resolve));
+  dialog.remove();
+  await pending;
+  return result;
 }
 
 function makeField({ name, label, type = "text", value = "", options, hint, required = true, ...rest }) {
@@ -78,3 +106,18 @@ export function tell(text, isGood = true) {
   while (notes.children.length > 2) notes.firstElementChild.remove();
   if (isGood) setTimeout(() => note.remove(), 8000);
 }
+
+/** Runs a task whose error has no dialog to appear in. */
+export async function reportErrors(task) {
+  try {
+    await task();
+  } catch (error) {
+    tell(error.message, false);
+  }
+}
+
+// Previews and messages have keys and values, too.
+addEventListener("bellwether-locked", () => {
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+  document.getElementById("notes").replaceChildren();
+});

@@ -9,7 +9,8 @@
 // So an address must first name the expected member in a request without a login, and http.js never sends a login
 // to another loopback address. A member that is not heard directly is heard through the relay.
 
-import { ask, HOME, isOwnOrigin, logIn, mayGoDirect } from "./http.js";
+import { ask, HOME, isOwnOrigin, mayGoDirect, replaceLogin } from "./http.js";
+import { token } from "./session.js";
 import { readStream } from "./stream.js";
 import { isPaused, onPause, untilActive } from "./tabs.js";
 
@@ -51,13 +52,16 @@ export function homeNotReady() {
 /** Listens to the relay for as long as the page is open. `onStranger(says)` gets the state of unfollowed members. */
 export async function listen(onStranger) {
   let relay = null;
-  onPause(() => {
+  const closeStreams = () => {
     relay?.abort();
     for (const follower of followers.values()) follower.direct?.abort();
-  });
+  };
+  onPause(closeStreams);
+  addEventListener("bellwether-locked", closeStreams);
   for (;;) {
     await untilActive();
     relay = new AbortController();
+    const used = token();
     let mayAskAgain = true;
     const status =
       (await identifyHome()) &&
@@ -79,7 +83,7 @@ export async function listen(onStranger) {
     if (isPaused() && status !== 401) relayStatus = null;
     backlogs.clear();
     for (const follower of followers.values()) follower.hearRelayed("gone", {});
-    if (relayStatus !== null) await (status === 401 ? untilLogin() : sleep(RETRY_MS));
+    if (relayStatus !== null) await (status === 401 ? untilLogin(used) : sleep(RETRY_MS));
   }
 }
 
@@ -92,10 +96,9 @@ async function identifyHome() {
 }
 
 /** Each refused request is a line in the audit log, so the page does not try again without a new login. */
-function untilLogin() {
+async function untilLogin(refused) {
   const loggedIn = new Promise((resolve) => addEventListener("bellwether-login", resolve, { once: true }));
-  logIn(null);
-  return loggedIn;
+  if (!(await replaceLogin(refused, null, true))) await loggedIn;
 }
 
 /**

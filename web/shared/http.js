@@ -2,15 +2,14 @@
 // A request names a member of cluster.js, never a URL, so that only routeTo() decides where a login is sent.
 
 import { askFirst } from "./dialog.js";
+import { beginSession, lastUser, lock, token, unlock, user } from "./session.js";
 
 /** The URL of the page, without its last slash. A proxy may serve it below a path. */
 export const HOME = location.origin + location.pathname.replace(/\/(ui\/index\.html|[^/]*)$/, "");
 
-const TOKEN = "bellwether.token";
-const USER = "bellwether.user";
 const LOGIN_HEADER = "X-Bellwether-Authorization";
 
-/** Longer than any member takes to reply that the outcome is unknown. */
+/** The longest silence. It is longer than any member takes to reply that the outcome is unknown. */
 const TIMEOUT_MS = 20_000;
 
 /** Names under which the browser reaches its own machine. URL has already normalised the spelling of addresses. */
@@ -20,12 +19,13 @@ const LOOPBACK = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\]|\[::ff
 const UNAVAILABLE = 14;
 const MAYBE_WRONG = "the user or the password is wrong, or this member is starting or has missed their last change.";
 
+/** etcd's calls refuse a token from before a change of the password with status 400 and this text. */
+const OLD_TOKEN = "etcdserver: revision of auth store is old";
+
 /** One login dialog at a time, however many requests were refused. */
 let login = null;
 /** The user has closed the dialog. After that, only requests of the user open it again. */
 let declined = false;
-/** The user whose data the page may be showing, even after the token has expired. */
-let lastUser = user();
 /** Whether the members accept a login that a proxy adds. Null until the page has tried it. */
 let isProxyAccepted = null;
 
@@ -33,21 +33,12 @@ export function hasProxyLogin() {
   return isProxyAccepted === true;
 }
 
-export function user() {
-  return sessionStorage.getItem(USER);
-}
-
-export function logOut() {
-  sessionStorage.removeItem(TOKEN);
-  sessionStorage.removeItem(USER);
-}
-
 /** The header with the login. At the page's own origin, the browser may need `Authorization` for a proxy. */
 export function authorization(url, isAnonymous = false) {
-  const token = !isAnonymous && sessionStorage.getItem(TOKEN);
+  const bearer = !isAnonymous && token() && `Bearer ${token()}`;
   const fallback = isProxyAccepted && !isAnonymous ? "proxy" : "none";
-  if (url.startsWith(`${HOME}/`)) return { [LOGIN_HEADER]: token ? `Bearer ${token}` : fallback };
-  return token ? { Authorization: `Bearer ${token}` } : {};
+  if (url.startsWith(`${HOME}/`)) return { [LOGIN_HEADER]: bearer || fallback };
+  return bearer ? { Authorization: bearer } : {};
 }
 
 /** A member asks for that header with 403, because 401 would open the browser's own dialog. */
@@ -75,49 +66,101 @@ export function isOwnOrigin(url) {
  * behind a tunnel that is the user's machine instead of the member's.
  */
 export function mayGoDirect(url, hasLogin = user() !== null) {
-  return URL.canParse(url) && !(hasLogin && LOOPBACK.test(new URL(url).hostname));
+  return URL.canParse(url) && !(hasLogin && isLoopback(url));
+}
+
+export function isLoopback(url) {
+  return LOOPBACK.test(new URL(url).hostname);
 }
 
 /**
  * Asks a member, and resolves to {status, ok, text, json, headers, ms}; a member that does not
  * answer has status 0. `quiet` is for requests that the page makes by itself, and `anonymous` ones have no login.
+ * With `onProgress(received, total)`, a success has a `blob` instead of a text.
  */
 export async function ask(node, path, options = {}) {
   const { quiet = false, mayLogIn = true } = options;
-  const started = performance.now();
+  const [started, used] = [performance.now(), token()];
   const reply = await send(node, path, options);
-  if (reply.status === 401 && mayLogIn && !(quiet && declined) && (await logIn(node))) {
+  if (reply.status === 401 && mayLogIn && (await replaceLogin(used, node, quiet))) {
     return ask(node, path, { ...options, mayLogIn: false });
   }
   return { ...reply, ms: performance.now() - started };
 }
 
 async function send(node, path, options) {
-  const { method = "GET", headers = {}, body, blob = false, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
+  const { method = "GET", headers = {}, body, onProgress, keepalive = false, timeoutMs = TIMEOUT_MS } = options;
   const route = routeTo(node, !options.anonymous && user() !== null);
   const credentials = authorization(route.base + path, options.anonymous);
+  const silence = new AbortController();
+  let alarm = null;
+  const restartAlarm = () => {
+    clearTimeout(alarm);
+    alarm = setTimeout(() => silence.abort(), timeoutMs);
+  };
   try {
+    restartAlarm();
     const response = await fetch(route.base + path, {
       method,
       body,
       keepalive,
       headers: { ...credentials, ...headers, ...route.headers },
       cache: "no-store",
-      signal: AbortSignal.timeout(timeoutMs),
+      signal: silence.signal,
     });
-    const [status, ok] = [statusOf(response), response.ok];
-    if (blob && ok) return { status, ok, blob: await response.blob(), headers: response.headers };
+    const head = { status: statusOf(response), ok: response.ok, headers: response.headers };
+    restartAlarm();
+    if (onProgress && head.ok) return { ...head, blob: await readBlob(response, restartAlarm, onProgress) };
     const text = await response.text();
-    return { status, ok, text, json: parse(text), headers: response.headers };
-  } catch (error) {
-    const text = error.name === "TimeoutError" ? "Timed out" : "No answer from the member";
+    const json = parse(text);
+    return { ...head, text, json, ...(!head.ok && json?.error === OLD_TOKEN && { status: 401 }) };
+  } catch {
+    const text = silence.signal.aborted ? "Timed out" : "No answer from the member";
     return { status: 0, ok: false, text, json: { error: text }, headers: new Headers() };
+  } finally {
+    clearTimeout(alarm);
+  }
+}
+
+async function readBlob(response, onPart, onProgress) {
+  const [reader, total] = [response.body.getReader(), Number(response.headers.get("Content-Length"))];
+  const parts = [];
+  for (let received = 0; ; ) {
+    onProgress(received, total);
+    const { done, value } = await reader.read();
+    if (done) return new Blob(parts);
+    onPart();
+    received += value.length;
+    // The browser can move a blob to its disk, but not an array.
+    parts.push(new Blob([value]));
   }
 }
 
 /** Whether the member gave no answer, neither to the page nor to the member that relayed the request. */
 export function isUnanswered({ status }) {
   return status === 0 || status === 502;
+}
+
+/** Whether the same request may succeed later. */
+export function mayPass({ status }) {
+  return status === 0 || status >= 429;
+}
+
+/** Whether a write that has failed may still take effect. Only a definite refusal rules that out. */
+export function isInDoubt({ status, json, repeatsDoubt = false }) {
+  const isRefused = json?.outcome ? json.outcome === "not_applied" : status >= 400 && status < 500;
+  return repeatsDoubt || !isRefused;
+}
+
+/** What became of a write that has failed, as in "The key may have been saved: Timed out". */
+export function failure(reply, subject, done) {
+  return `${subject} ${isInDoubt(reply) ? "may have been" : "was not"} ${done}: ${why(reply)}`;
+}
+
+/** Returns the reply to a read, or throws its reason, as an error with its `status`. */
+export function expectOk(reply, context = "") {
+  if (reply.ok) return reply;
+  throw Object.assign(new Error(context ? `${context}: ${why(reply)}` : why(reply)), { status: reply.status });
 }
 
 function parse(text) {
@@ -150,64 +193,66 @@ export function call(node, path, body, options = {}) {
   return ask(node, path, { method: "POST", ...asJson(body), ...options });
 }
 
-/** Resolves to whether the user has logged in. */
-export function logIn(node, { mayUseProxy = true } = {}) {
-  login ??= askForLogin(node, mayUseProxy).finally(() => (login = null));
+/** A member has refused the token `used`, which may be null. Resolves to whether the page has a better login now. */
+export async function replaceLogin(used, node, quiet) {
+  // The refusal may be older than the last login or renewal.
+  if (token() !== null && token() !== used) return true;
+  if (quiet && declined) {
+    lock();
+    return false;
+  }
+  return logIn(node, { isRequired: true });
+}
+
+/** Resolves to whether the user has logged in. A user who has the login of a proxy may choose another one. */
+export function logIn(node, { isRequired = false } = {}) {
+  login ??= askForLogin(node, isRequired).finally(() => (login = null));
   return login;
 }
 
 /** A refused login counts as a wrong password, so the page never sends it again. */
 async function tryProxyLogin() {
-  if (isProxyAccepted === false || lastUser !== null) return false;
+  if (isProxyAccepted === false || lastUser() !== null) return false;
   const { ok, status } = await send(null, "/v1/members", { headers: { [LOGIN_HEADER]: "proxy" } });
   // An outage says nothing about the login.
   if (status !== 0 && status < 500) isProxyAccepted = ok;
-  if (ok) dispatchEvent(new Event("bellwether-login"));
+  if (ok) unlock();
   return ok;
 }
 
-async function askForLogin(node, mayUseProxy) {
-  if (mayUseProxy && (await tryProxyLogin())) return true;
+async function askForLogin(node, isRequired) {
+  if (isRequired && (await tryProxyLogin())) return true;
+  if (isRequired) lock();
 
-  let text = "This cluster requires authentication. The login is valid until you close this tab.";
-  for (;;) {
-    const answer = await askFirst({
-      title: "Log in",
-      text,
-      button: "Log in",
-      fields: [
-        { name: "name", label: "User", autocomplete: "username", value: user() ?? "" },
-        { name: "password", label: "Password", type: "password", autocomplete: "current-password" },
-      ],
-    });
-    declined = answer === null;
-    if (declined) return false;
-    logOut();
-    // The password is a login, too. It is never relayed, because the relay itself requires a login.
-    const authority = node?.isDirect && mayGoDirect(node.url, true) ? node : null;
-    const reply = await call(authority, "/v3/auth/authenticate", answer, { mayLogIn: false });
-    if (reply.ok && reply.json?.token) {
-      sessionStorage.setItem(TOKEN, reply.json.token);
-      sessionStorage.setItem(USER, answer.name);
-      // Another user must not see what the previous one has read, or repeat that user's refused requests.
-      if (lastUser !== null && lastUser !== answer.name) {
-        location.reload();
-        return false;
-      }
-      lastUser = answer.name;
-      dispatchEvent(new Event("bellwether-login"));
-      return true;
-    }
-    const isUnsure = reply.status === 503 && reply.json?.code === UNAVAILABLE;
-    text = `Login failed: ${isUnsure ? MAYBE_WRONG : why(reply)}`;
-  }
+  const isLoggedIn = await askFirst({
+    title: "Log in",
+    text: lastUser() ? "Your login has ended. Log in again to continue." : "This cluster requires authentication.",
+    button: "Log in",
+    fields: [
+      { name: "name", label: "User", autocomplete: "username", value: lastUser() ?? "" },
+      { name: "password", label: "Password", type: "password", autocomplete: "current-password" },
+    ],
+    submit: async (answers) => {
+      // The password is a login, too. It is never relayed, because the relay itself requires a login.
+      const authority = node?.isDirect && mayGoDirect(node.url, true) ? node : null;
+      const reply = await call(authority, "/v3/auth/authenticate", answers, { mayLogIn: false });
+      if (reply.ok && reply.json?.token) return beginSession(answers.name, reply.json.token);
+      const isUnsure = reply.status === 503 && reply.json?.code === UNAVAILABLE;
+      throw new Error(`Login failed: ${isUnsure ? MAYBE_WRONG : why(reply)}`);
+    },
+  });
+  declined = !isLoggedIn;
+  return !declined;
 }
 
 /** The reason of an error, in one or two sentences. */
 export function why({ status, json, text }) {
-  const said = json?.error ?? json?.message ?? (text || `status ${status}`);
+  const words = [json?.error, json?.message, json?.notReady].find((field) => field && typeof field === "string");
+  // A proxy answers with a page of HTML, or with JSON of its own.
+  const plain = /^[^<{[]{1,200}$/.test(text ?? "") ? text.trim() : `the server answered with status ${status}`;
+  const said = (words ?? plain).replace(/^etcdserver: (mvcc: )?/, "");
   const hint = json?.hint;
-  const refusal = [hint, said].find((words) => words?.startsWith("pages of "));
+  const refusal = [hint, said].find((one) => one?.startsWith("pages of "));
   if (status === 403 && refusal) return `Permission denied: ${refusal}.`;
   if (status === 403) return user() ? `Permission denied for user ${user()}.` : "Permission denied.";
   if (status === 401) return "Authentication required: log in first.";

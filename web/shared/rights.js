@@ -1,31 +1,47 @@
 // The permissions of the user, so that the page offers no button that will be refused.
 // While authentication is off, everybody may do everything. The members check each request in any case.
 
-import { fromBase64 } from "./action.js";
-import { nearestMember } from "./cluster.js";
-import { call, user } from "./http.js";
+import { nearestMember, reached } from "./cluster.js";
+import { askEtcd, endOfPrefix, fromBase64, toBytes } from "./etcd.js";
+import { poll } from "./poll.js";
+import { user } from "./session.js";
 
 /** Behind all keys: the bytes of a key become characters up to \xff. */
 const END = "\u0100";
+/** An administrator may change the user's roles at any time. */
+const POLL_INTERVAL_MS = 10_000;
 
-/** False while the permissions of a new user are being read. */
-let isKnown = false;
+/** The roles and permissions as text, to notice a change. Null while those of a new login are being read. */
+let known = null;
 let isRoot = true;
 /** The ranges of keys that the user may read and write, as {begin, end}. `end` is not in the range. */
 let readable = [];
 let writable = [];
+/** Only the newest read counts. */
+let latest = 0;
 
-/** Reads the permissions of the user who has logged in. */
+export function watchRights() {
+  addEventListener("bellwether-login", () => {
+    known = null;
+    learnRights();
+  });
+  learnRights();
+  poll(POLL_INTERVAL_MS, () => known !== null && reached().length > 0, learnRights);
+}
+
+/** Reads the permissions of the user who has logged in, and announces them if they have changed. */
 export async function learnRights() {
-  isKnown = false;
-  const roles = await rolesOfUser();
-  isRoot = roles.includes("root");
-  const details = isRoot ? [] : await Promise.all(roles.map((role) => read("/v3/auth/role/get", { role })));
-  const permissions = details.flatMap((reply) => reply?.perm ?? []);
+  const request = ++latest;
+  // Without an answer, the last permissions stay. Until it has any, the page offers everything.
+  const rights = await readRights().catch(() => (known === null ? { isRoot: true } : null));
+  if (request !== latest || !rights || JSON.stringify(rights) === known) return;
+
+  known = JSON.stringify(rights);
+  isRoot = rights.isRoot;
+  const { permissions = [] } = rights;
   // etcd's JSON leaves out the default type, READ.
   const ranges = (type) => permissions.filter(({ permType = "READ" }) => permType.includes(type)).map(rangeOf);
   [readable, writable] = [ranges("READ"), ranges("WRITE")];
-  isKnown = true;
   // The style sheet hides what these users may not use.
   document.documentElement.classList.toggle("not-root", !isRoot);
   document.documentElement.classList.toggle("not-writer", !mayWriteSome());
@@ -33,21 +49,18 @@ export async function learnRights() {
   dispatchEvent(new Event("bellwether-rights"));
 }
 
-async function rolesOfUser() {
-  const { enabled } = (user() && (await read("/v3/auth/status", {}))) || {};
-  if (!enabled) return ["root"];
-  const known = await read("/v3/auth/user/get", { name: user() });
-  // Without an answer, the page offers everything.
-  return known ? (known.roles ?? []) : ["root"];
-}
-
-async function read(path, body) {
-  const reply = await call(nearestMember(), path, body, { quiet: true, mayLogIn: false });
-  return reply.ok ? reply.json : null;
+async function readRights() {
+  const read = (path, body) => askEtcd(path, body, nearestMember());
+  const name = user();
+  if (!name || !(await read("/v3/auth/status")).enabled) return { isRoot: true };
+  const { roles = [] } = await read("/v3/auth/user/get", { name });
+  if (roles.includes("root")) return { isRoot: true };
+  const details = await Promise.all(roles.map((role) => read("/v3/auth/role/get", { role })));
+  return { isRoot: false, permissions: details.flatMap(({ perm = [] }) => perm) };
 }
 
 export function areRightsKnown() {
-  return isKnown;
+  return known !== null;
 }
 
 export function hasRootRole() {
@@ -59,7 +72,7 @@ export function mayWriteSome() {
 }
 
 export function mayWrite(key) {
-  const begin = bytesOf(key);
+  const begin = toBytes(key);
   return covers(writable, begin, `${begin}\0`);
 }
 
@@ -72,14 +85,14 @@ export function mayReadAll(prefix) {
   return coversPrefix(readable, prefix);
 }
 
-/** The first prefix whose keys the user may list, if there is one. */
-export function readablePrefix() {
-  const prefixes = readable.map(({ begin }) => fromBase64(btoa(begin)));
-  return ["", ...prefixes].find(mayReadAll);
+/** The outermost prefixes whose keys the user may list, in order. */
+export function readablePrefixes() {
+  const prefixes = [...new Set(["", ...readable.map(({ begin }) => fromBase64(btoa(begin)))])].filter(mayReadAll);
+  return prefixes.filter((prefix) => !prefixes.some((outer) => outer !== prefix && prefix.startsWith(outer))).sort();
 }
 
 function coversPrefix(ranges, prefix) {
-  return covers(ranges, bytesOf(prefix) || "\0", endOfPrefix(prefix) || END);
+  return covers(ranges, toBytes(prefix) || "\0", endOfPrefix(toBytes(prefix)) || END);
 }
 
 function covers(ranges, begin, end) {
@@ -92,16 +105,3 @@ function rangeOf({ key = "", range_end }) {
   const end = range_end ? atob(range_end) : `${begin}\0`;
   return { begin, end: end === "\0" ? END : end };
 }
-
-/** Text in the order of the store: one character for each byte. */
-function bytesOf(text) {
-  return String.fromCharCode(...new TextEncoder().encode(text));
-}
-
-/** The first text behind all texts with this prefix: its last byte plus one, which is never \xff in UTF-8. */
-export function endOfPrefix(prefix) {
-  const bytes = bytesOf(prefix);
-  return bytes && bytes.slice(0, -1) + String.fromCharCode(bytes.charCodeAt(bytes.length - 1) + 1);
-}
-
-addEventListener("bellwether-login", learnRights);

@@ -1,0 +1,127 @@
+"""A login lasts while its tab is open, and nothing of it stays once it has ended."""
+
+import contextlib
+import time
+
+import pytest
+from playwright.sync_api import expect
+from support import LOGIN_REQUEST, Cluster, answer, log_in, press_button, until
+
+pytestmark = pytest.mark.expects(LOGIN_REQUEST, "status of 400")
+TOKEN = "sessionStorage.getItem('bellwether.token')"
+TOKEN_SECONDS = 15
+
+
+def open_secret(page, team, user="alice"):
+    team.put("vault/key", "classified")
+    page.goto(f"{team.url}/#keys/vault/key")
+    log_in(page, user, "rabbit")
+    expect(page.get_by_label("Value")).to_have_value('"classified"')
+
+
+def expect_nothing(page):
+    expect(page.get_by_role("heading", level=1)).to_have_text("Log in to see the cluster")
+    expect(page.locator("textarea")).to_have_count(0)
+    assert [word for word in ("classified", "vault/", "bob") if word in page.content()] == []
+
+
+def duplicate(page):
+    """Like the browser's own command, this copies sessionStorage."""
+    with page.expect_popup() as popup:
+        page.evaluate("void open(location.href)")
+    expect(popup.value.get_by_label("Value")).to_have_value('"classified"')
+    return popup.value
+
+
+def test_a_login_that_has_ended_shows_nothing_but_keeps_a_draft_for_its_user(page, team):
+    team.add_user("dora", "root")
+    open_secret(page, team, "dora")
+    page.get_by_label("Value").fill('"classified draft"')
+    page.get_by_role("link", name="Operate").click()
+    page.get_by_role("listitem").filter(has_text="bob").get_by_role("button", name="Delete…").click()
+
+    team.run("user", "passwd", "dora", text="hare")
+    login = page.get_by_role("dialog", name="Log in")
+    expect(login).to_contain_text("Your login has ended")
+    expect_nothing(page)
+    login.get_by_role("button", name="Cancel").click()
+    page.get_by_role("link", name="Keys").click()
+    expect_nothing(page)
+
+    press_button(page, "Log in")
+    log_in(page, "dora", "hare")
+    expect(page.get_by_label("Value")).to_have_value('"classified draft"')
+    press_button(page, "Save")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert team.get("vault/key") == "classified draft"
+
+
+def test_a_logout_ends_the_login_of_every_tab(page, team):
+    open_secret(page, team)
+    other, away = duplicate(page), duplicate(page)
+    # This tab keeps its sessionStorage, but hears of no logout.
+    away.goto(f"{team.url}/livez")
+    # This one refuses to reload, because of its draft.
+    other.on("dialog", lambda dialog: dialog.dismiss())
+    other.get_by_label("Value").press_sequentially("1")
+
+    press_button(page, "alice: log out")
+    away.goto(f"{team.url}/#keys/vault/key")
+    for tab in (page, other, away):
+        expect(tab.get_by_role("dialog", name="Log in")).to_be_visible()
+        expect_nothing(tab)
+        assert tab.evaluate(TOKEN) is None
+
+
+@pytest.mark.expects("net::ERR_", "status of 503")
+def test_a_login_outlives_its_first_token_and_a_restart(page, tmp_path):
+    with contextlib.closing(Cluster(tmp_path, "--", "--auth-token-ttl", str(TOKEN_SECONDS), nodes=1)) as own:
+        own.put("a", 1)
+        own.run("auth", "enable", text="change-me")
+        page.goto(f"{own.url}/#keys/a")
+        log_in(page, "root", "change-me")
+        expect(page.get_by_label("Value")).to_have_value("1")
+        expired_at = time.monotonic() + TOKEN_SECONDS
+        until(page, lambda: time.monotonic() > expired_at)
+
+        # A token that is new leaves the restart the most time.
+        token = page.evaluate(TOKEN)
+        until(page, lambda: page.evaluate(TOKEN) != token)
+        own.node("kill", "node-1")
+        own.node("start", "node-1")
+        own.wait_until_whole()
+        own.run("put", "a", "2", "--user", "root:change-me")
+        expect(page.get_by_label("Value")).to_have_value("2")
+        expect(page.get_by_role("button", name="root: log out")).to_be_visible()
+        page.goto("about:blank")
+
+
+def test_a_wrong_password_keeps_the_name(page, team):
+    page.goto(team.url)
+    log_in(page, "alice", "wrong")
+    expect(page.get_by_role("alert")).to_have_text("Login failed: authentication failed, invalid user ID or password")
+    expect(page.get_by_role("dialog").get_by_label("User")).to_have_value("alice")
+    page.get_by_label("Password").fill("rabbit")
+    answer(page, "Log in")
+    expect(page.get_by_role("button", name="alice: log out")).to_be_visible()
+
+
+def test_a_user_is_offered_each_folder_and_a_new_role_takes_effect(page, team):
+    for folder in ("eu", "us"):
+        team.put(f"{folder}/of-{folder}", 1)
+        team.run("role", "add", folder)
+        team.run("role", "grant-permission", folder, "read", f"{folder}/", "--prefix")
+    team.add_user("erin", "eu", "us")
+    page.goto(f"{team.url}/#keys")
+    log_in(page, "erin", "rabbit")
+    folders = page.get_by_role("navigation", name="Folders that you may read").get_by_role("button")
+    expect(folders).to_have_text(["eu/", "us/"])
+    expect(page.locator(".key-name")).to_have_text(["of-eu"])
+    folders.last.click()
+    expect(page.locator(".key-name")).to_have_text(["of-us"])
+
+    page.get_by_role("link", name="Operate").click()
+    expect(page.get_by_text("No leases.")).to_be_visible()
+    expect(page.get_by_text("Users and roles")).to_be_hidden()
+    team.run("user", "grant-role", "erin", "root")
+    expect(page.get_by_text("Authentication is on.")).to_be_visible()

@@ -1,0 +1,353 @@
+"""The console loses no work, and claims nothing that did not happen.
+
+Alice works in the browser, while Bob writes at the worst moment, and responses are slow or lost.
+"""
+
+import contextlib
+import json
+import shlex
+
+import pytest
+from forwarder import Forwarder
+from playwright.sync_api import expect
+from support import LOGIN_REQUEST, answer, hold, log_in, lose_response, press_button, until
+from test_keys import put_many, row, store, stored_bytes
+
+pytestmark = pytest.mark.expects(LOGIN_REQUEST, "status of 404", "status of 412")
+SAVE = "**/key/**?ack=*"
+
+
+@pytest.fixture
+def bob(team):
+    return team.as_user("bob")
+
+
+def visit(page, cluster, place):
+    page.goto(f"{cluster.url}/#{place}")
+    log_in(page, "alice", "rabbit")
+
+
+def edit(page, bob, key, value="first"):
+    """Opens a key that Bob has written, and returns its field."""
+    bob.put(key, value)
+    visit(page, bob, f"keys/{key}")
+    expect(page.get_by_label("Value")).to_have_value(json.dumps(value))
+    return page.get_by_label("Value")
+
+
+def version(cluster, key):
+    return cluster.ask("GET", f"/key/{key}")[1]["version"]
+
+
+def count(cluster, prefix):
+    return cluster.ask("GET", f"/v1/keys?prefix={prefix}&limit=1")[1]["count"]
+
+
+def choose_file(page, content):
+    file = {"name": "keys.json", "mimeType": "application/json", "buffer": json.dumps(content).encode()}
+    page.get_by_label("File to import").set_input_files(file)
+
+
+def preview_import(page, cluster, prefix, content):
+    visit(page, cluster, f"keys?prefix={prefix}")
+    expect(page.get_by_role("button", name="Import…")).to_be_visible()
+    choose_file(page, content)
+    return page.get_by_role("dialog")
+
+
+def numbered(keys, value=1):
+    return {f"k{number:05}": value for number in range(keys)}
+
+
+def test_a_conflict_names_its_author_shows_the_difference_and_is_saved_anyway(page, bob):
+    field = edit(page, bob, "conflict/a")
+    field.fill('"mine"')
+    revision = bob.put("conflict/a", "theirs")
+    conflict = page.locator(".conflict")
+    expect(conflict).to_contain_text("changed by bob")
+    expect(conflict).to_contain_text(f"revision {revision}")
+    expect(conflict.locator(".diff span")).to_have_text(['- "theirs"', '+ "mine"'])
+    press_button(page, "Save")
+    expect(page.get_by_text("This save has changed nothing")).to_be_visible()
+
+    # Saving anyway overwrites only the value that the conflict has shown.
+    held = hold(page, SAVE)
+    press_button(page, "Save anyway")
+    until(page, lambda: held)
+    bob.put("conflict/a", "newer")
+    held.release()
+    expect(conflict.locator(".diff span")).to_have_text(['- "newer"', '+ "mine"'])
+    assert bob.get("conflict/a") == "newer"
+
+    press_button(page, "Save anyway")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    expect(conflict).to_be_hidden()
+    assert bob.get("conflict/a") == "mine"
+
+
+def test_a_draft_outlives_the_deletion_of_its_key(page, bob):
+    bob.run("put", "gone/a", "1", "--ttl", "1h")
+    visit(page, bob, "keys/gone/a")
+    expect(page.get_by_label("Value")).to_have_value("1")
+    page.get_by_label("Value").fill("2")
+    bob.run("del", "gone/a")
+    expect(page.locator(".conflict")).to_contain_text("deleted by bob")
+    press_button(page, "Save anyway")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert bob.get("gone/a") == 2
+
+
+def test_a_new_key_that_a_colleague_creates_first_is_a_conflict(page, bob):
+    visit(page, bob, "keys?prefix=both/")
+    press_button(page, "New key")
+    page.get_by_label("Key", exact=True).fill("both/a")
+    bob.put("both/a", 1)
+    # A name is typed text, too.
+    row(page, "a").click()
+    answer(page, "Cancel")
+    store(page, "2")
+    expect(page.locator(".conflict")).to_contain_text("created by bob")
+    press_button(page, "Save anyway")
+    expect(page.get_by_role("heading", name="both/a")).to_be_visible()
+    assert bob.get("both/a") == 2
+
+
+@pytest.mark.parametrize(("button", "result"), [("Load the current value", "theirs"), ("Restore this version", "old")])
+def test_typed_text_is_replaced_only_after_a_question(page, bob, button, result):
+    key = f"asked/{result}"
+    bob.put(key, "old")
+    field = edit(page, bob, key)
+    page.get_by_text("History: 2 versions").click()
+    field.fill('"mine"')
+    bob.put(key, "theirs")
+    expect(page.locator(".conflict")).to_be_visible()
+
+    press_button(page, button)
+    answer(page, "Cancel")
+    expect(field).to_have_value('"mine"')
+    assert bob.get(key) == "theirs"
+    press_button(page, button)
+    answer(page, "Discard")
+    expect(field).to_have_value(f'"{result}"')
+    assert bob.get(key) == result
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_text_that_is_typed_during_a_slow_save_stays(page, bob, is_alone):
+    key = f"slow/{is_alone}"
+    field = edit(page, bob, key)
+    held = hold(page, SAVE)
+    store(page, '"second"')
+    until(page, lambda: held)
+    response = held[0].fetch()
+    field.fill('"third"')
+    if not is_alone:
+        bob.put(key, "theirs")
+    held.release(response)
+    expect(page.get_by_text("Saved, without what you have typed since.")).to_be_visible()
+    expect(field).to_have_value('"third"')
+
+    press_button(page, "Save")
+    expect(page.get_by_text("Saved." if is_alone else "This save has changed nothing")).to_be_visible()
+    assert bob.get(key) == ("third" if is_alone else "theirs")
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_a_failed_read_after_a_save_keeps_the_text(page, bob):
+    field = edit(page, bob, "unread/a")
+    page.route("**/key/unread/a?consistency=*", lambda route: route.abort())
+    store(page, '"second"')
+    expect(page.get_by_text("Cannot read the key again")).to_be_visible()
+    expect(field).to_have_value('"second"')
+    page.unroute("**/key/unread/a?consistency=*")
+    expect(page.get_by_text("written 2 times")).to_be_visible()
+
+
+def test_a_slow_save_and_a_double_click_each_send_one_request(page, bob):
+    field = edit(page, bob, "twice/a")
+    writes = []
+    page.on("request", lambda request: request.method == "PUT" and writes.append(request.post_data))
+    held = hold(page, SAVE)
+    field.fill("1")
+    field.press("Control+Enter")
+    field.press("Control+Enter")
+    until(page, lambda: held)
+    held.release()
+    expect(page.get_by_text("written 2 times")).to_be_visible()
+
+    # This time, the member answers between the two clicks.
+    field.fill("2")
+    page.get_by_role("button", name="Save", exact=True).hover()
+    for click in (1, 2):
+        page.mouse.down(click_count=click)
+        page.mouse.up(click_count=click)
+        expect(page.get_by_text("Saved.")).to_be_visible()
+    store(page, "3")
+    until(page, lambda: bob.get("twice/a") == 3)
+    assert writes == ["1", "2", "3"]
+
+
+@pytest.mark.expects("net::ERR_FAILED", "status of 503")
+def test_a_lost_save_may_have_happened_and_its_repetition_finds_out(page, bob):
+    visit(page, bob, "keys")
+    press_button(page, "New key")
+    page.get_by_label("Key", exact=True).fill("lost/a")
+    lose_response(page, SAVE)
+    store(page, "1")
+    expect(page.get_by_text("The key may have been saved: No answer")).to_be_visible()
+
+    refusal = {"error": "No leader", "outcome": "not_applied"}
+    page.route(SAVE, lambda route: route.fulfill(status=503, json=refusal), times=1)
+    press_button(page, "Save")
+    expect(page.get_by_text("The key may have been saved: No leader")).to_be_visible()
+    press_button(page, "Save")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert version(bob, "lost/a") == 1
+
+
+def test_a_save_that_the_browser_repeats_by_itself_is_no_conflict(page, team):
+    responses = []
+
+    def lose_the_first(request, _):
+        if request.startswith(b"PUT"):
+            responses.append(request)
+            if len(responses) == 1:
+                raise ConnectionResetError
+
+    bob = team.as_user("bob")
+    bob.put("repeated/a", 1)
+    with contextlib.closing(Forwarder(team.port, on_response=lose_the_first)) as tunnel:
+        visit(page, tunnel, "keys/repeated/a")
+        expect(page.get_by_label("Value")).to_have_value("1")
+        store(page, "2")
+        expect(page.get_by_text("Saved.")).to_be_visible()
+        page.goto("about:blank")
+    assert len(responses) > 1
+    assert version(bob, "repeated/a") == 2
+
+
+def test_a_deletion_spares_a_value_that_its_dialog_has_not_shown(page, bob):
+    field = edit(page, bob, "spared/a")
+    press_button(page, "Delete")
+    bob.put("spared/a", "theirs")
+    # The editor follows the key behind the dialog.
+    expect(field).to_have_value('"theirs"')
+    answer(page, "Delete")
+    expect(page.get_by_role("alert")).to_contain_text("Nothing was deleted. This key was changed by bob")
+    assert bob.get("spared/a") == "theirs"
+
+
+@pytest.mark.parametrize("name", ["000", "new"])
+def test_delete_all_spares_a_folder_that_was_written_since_its_dialog(page, bob, name):
+    prefix = f"all-{name}/"
+    put_many(bob, prefix, 2)
+    visit(page, bob, f"keys?prefix={prefix}")
+    press_button(page, "Delete all…")
+    expect(page.get_by_role("dialog")).to_contain_text("Delete 2 keys?")
+    bob.put(prefix + name, "theirs")
+    answer(page, "Delete 2 keys")
+    expect(page.get_by_role("alert")).to_contain_text("Nothing was deleted")
+    assert (bob.get(prefix + name), bob.get(f"{prefix}001")) == ("theirs", 1)
+
+    answer(page, "Close")
+    keys = count(bob, prefix)
+    press_button(page, "Delete all…")
+    expect(page.get_by_role("dialog")).to_be_visible()
+    bob.put(prefix.replace("/", "0"), "just behind the folder")
+    answer(page, f"Delete {keys} keys")
+    expect(page.get_by_text(f"{keys} keys deleted.")).to_be_visible()
+    assert (count(bob, prefix), count(bob, prefix[:-1])) == (0, 1)
+    expect(page.locator(".changes .author").first).to_have_text("by alice")
+
+
+def test_an_import_is_one_revision_that_one_undo_takes_back(page, bob):
+    bob.put("one/kept", 1)
+    preview_import(page, bob, "one/", numbered(300))
+
+    def write_first(route):
+        bob.put("one/theirs", 1)
+        route.continue_()
+
+    page.route("**/v1/txn?*", write_first)
+    answer(page, "Import 300 keys")
+    expect(page.get_by_text("300 keys imported.")).to_be_visible()
+    rows = bob.ask("GET", "/v1/keys?prefix=one/k0&limit=1000")[1]["keys"]
+    assert (len(rows), len({row["revision"] for row in rows})) == (300, 1)
+
+    entry = page.locator(".changes > ol > li", has_text="300 keys written")
+    entry.get_by_role("button", name="Undo only this").click()
+    answer(page, "Undo 300 keys")
+    expect(page.get_by_text("300 of 300 keys reverted.")).to_be_visible()
+    assert bob.run("ls", "one/").split() == ["one/kept", "1", "one/theirs", "1"]
+
+
+def test_an_import_writes_nothing_if_a_key_has_changed_since_its_preview(page, bob):
+    dialog = preview_import(page, bob, "raced/", numbered(300))
+    expect(dialog).to_contain_text("Import 300 keys")
+    bob.put("raced/k00299", "theirs")
+    answer(page, "Import 300 keys")
+    expect(dialog).to_contain_text("Nothing was imported")
+    assert (count(bob, "raced/"), bob.get("raced/k00299")) == (1, "theirs")
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_the_largest_import_may_have_happened_after_a_lost_response(page, bob):
+    dialog = preview_import(page, bob, "largest/", numbered(10_000))
+    expect(dialog).to_contain_text("Import 10,000 keys")
+    lose_response(page, "**/v1/txn?*")
+    answer(page, "Import 10,000 keys")
+    expect(dialog).to_contain_text("The file may have been imported")
+    assert count(bob, "largest/") == 10_000
+    answer(page, "Import 10,000 keys")
+    expect(page.get_by_text("10,000 keys imported.")).to_be_visible()
+    assert version(bob, "largest/k00000") == 1
+
+
+@pytest.mark.parametrize(("keys", "size"), [(10_001, 1), (5, 900_000)], ids=["keys", "bytes"])
+def test_a_file_that_does_not_fit_is_refused_with_a_command_that_imports_it(
+    page, bob, tmp_path, monkeypatch, keys, size
+):
+    prefix, content = f"too large {keys}/", numbered(keys, "x" * size)
+    dialog = preview_import(page, bob, prefix, content)
+    expect(dialog).to_contain_text("too large for the console")
+    assert bob.run("ls", prefix, "--count") == "0\n"
+
+    program, *words = shlex.split(dialog.locator("code").inner_text())
+    assert (program, words[0]) == ("bellwether", "import")
+    (tmp_path / "keys.json").write_text(json.dumps(content))
+    (tmp_path / "password").write_text("rabbit")
+    monkeypatch.chdir(tmp_path)
+    bob.as_user(None).run(*words, "--password-file", "password")
+    assert bob.run("ls", prefix, "--count") == f"{keys}\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "old", "new", "after"),
+    [
+        ("8080\n", "8080", "9090", "9090\n"),
+        (' {"a":1,"b":[1,2]}\r\n', '"a": 1', '"a": "x, y"', ' {"a":"x, y","b":[1,2]}\r\n'),
+        ('{"a": 1, "b": 2}', "2", "3", '{"a": 1, "b": 3}'),
+        ('{\n\t"a" : 1\n}', "1", "2", '{\n\t"a" : 2\n}'),
+        ("a\r\nb\nc\rd", "b", "x\ny", "a\r\nx\ny\nc\rd"),
+    ],
+    ids=["number", "compact", "spaced", "own layout", "line ends"],
+)
+def test_bytes_that_were_not_edited_stay(page, bob, request, before, old, new, after):
+    key = f"bytes/{request.node.callspec.id.replace(' ', '-')}"
+    bob.put(key, before.encode())
+    visit(page, bob, f"keys/{key}")
+    expect(page.get_by_text("written once")).to_be_visible()
+    page.get_by_role("combobox", name="Time to live").select_option("set it to")
+    page.get_by_label("Seconds").fill("2592000")
+    press_button(page, "Save")
+    expect(page.get_by_text("Deleted in 29 d, unless")).to_be_visible()
+    assert stored_bytes(bob, key) == before.encode()
+
+    store(page, page.get_by_label("Value").input_value().replace(old, new))
+    expect(page.get_by_text("written 3 times")).to_be_visible()
+    assert stored_bytes(bob, key) == after.encode()
+
+    page.get_by_text("History: 3 versions").click()
+    page.get_by_role("button", name="Restore this version").last.click()
+    expect(page.get_by_text("written 4 times")).to_be_visible()
+    assert stored_bytes(bob, key) == before.encode()

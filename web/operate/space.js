@@ -1,0 +1,83 @@
+// The space that the keys take, by prefix. A member reads all keys for it, so the page waits until the user asks.
+
+import { actionButton, group } from "../shared/action.js";
+import { anyMember } from "../shared/cluster.js";
+import { bytes, el, number, plural, visible } from "../shared/dom.js";
+import { ask, expectOk } from "../shared/http.js";
+import { mayReadAll } from "../shared/rights.js";
+import { makeList } from "./list.js";
+
+/** Prefixes that are listed, those with the most bytes first. */
+const MAX_PARTS = 20;
+/** A count is repeated after this time, or at once after a compaction. */
+const MAX_AGE_MS = 30_000;
+
+export function makeSpace() {
+  /** The prefix of the keys that are counted. */
+  let prefix = "";
+  /** The last count, as {prefix, compacted, at, json}. */
+  let known = null;
+
+  const read = async () => {
+    const [node, wanted] = [anyMember(), prefix];
+    const compacted = node.says.compactedRevision;
+    if (known?.prefix !== wanted || known.compacted !== compacted || performance.now() - known.at > MAX_AGE_MS) {
+      const query = new URLSearchParams({ prefix: wanted, consistency: "local" });
+      const { json } = expectOk(await ask(node, `/v1/usage?${query}`, { quiet: true }));
+      known = { prefix: wanted, compacted, at: performance.now(), json };
+    }
+    return sharesOf(known.json, wanted);
+  };
+  const list = makeList({ read, makeRow: (share) => makeShare(share, count), empty: "No keys.", isAllowed: () => mayReadAll("") });
+  list.element.hidden = true;
+
+  const place = el("code");
+  const back = el("div", { class: "title-row", hidden: true }, place, actionButton("Back to all keys", () => count("")));
+  const load = () => {
+    known = null;
+    return list.load();
+  };
+  const count = (wanted) => {
+    prefix = wanted;
+    place.textContent = visible(prefix);
+    back.hidden = prefix === "";
+    list.element.hidden = false;
+    return load();
+  };
+
+  const element = group(
+    "Space by prefix",
+    "The keys with their current values, and the history that a compaction would free.",
+    el("div", { class: "buttons" }, actionButton("Calculate", () => count(prefix))),
+    back,
+    list.element,
+  );
+  element.classList.add("for-reader-of-all");
+  return { element, load };
+}
+
+function sharesOf({ parts, bytes: current, history }, counted) {
+  const total = current + (history?.bytes ?? 0);
+  const items = parts.slice(0, MAX_PARTS).map(({ prefix, keys, bytes: size }) => ({
+    // Keys without another slash stand for themselves, as files do in a directory.
+    ...(prefix === counted ? { name: "other keys" } : { name: visible(prefix), prefix }),
+    share: size / total,
+    size: `${bytes(size)}, ${plural(keys, "key")}`,
+  }));
+  if (history?.bytes > 0) {
+    const size = `${bytes(history.bytes)}, ${plural(history.versions, "old version")}`;
+    items.push({ name: "history", share: history.bytes / total, size });
+  }
+  return { items, note: parts.length > MAX_PARTS ? `and ${number(parts.length - MAX_PARTS)} more prefixes` : "" };
+}
+
+/** `count(prefix)` shows the parts of a part. */
+function makeShare({ name, prefix, share, size }, count) {
+  return el(
+    "li",
+    { class: "share" },
+    prefix ? actionButton(name, () => count(prefix)) : el("span", {}, name),
+    el("meter", { value: share, "aria-label": `Share of ${name}` }),
+    el("span", {}, size),
+  );
+}
