@@ -280,6 +280,25 @@ fn one_power_failure_is_no_crash_loop() {
 }
 
 #[test]
+fn a_node_that_has_restarted_once_does_not_keep_restarting() {
+    let mut survey = healthy(3);
+    survey.facts[0].crashes = vec![5];
+    survey.facts[1].crashes = vec![20, 10];
+    assert_eq!(found(&survey), [(Cause::Restarts, "node-2".to_owned())]);
+
+    // node-3 was restarted, and is now killed, as in the lessons on election policies.
+    survey.facts.pop();
+    survey.facts[1].crashes.clear();
+    for facts in &mut survey.facts {
+        let seen = &mut facts.members[2];
+        (seen.restarts, seen.silent, seen.round_trip_ms) = (1, true, None);
+    }
+    assert_eq!(found(&survey), [(Cause::MemberDown, "node-3".to_owned())]);
+    survey.facts[0].members[2].restarts = 2;
+    assert_eq!(found(&survey), [(Cause::Restarts, "node-3".to_owned())]);
+}
+
+#[test]
 fn clean_restarts_are_only_a_warning() {
     let mut survey = healthy(3);
     survey.facts[0].members[2].restarts = 3;

@@ -12,6 +12,8 @@ use crate::words;
 const ELECTIONS: [f64; 2] = [4.0, 10.0];
 /// Crashes in ten minutes, of all members together.
 const CRASHES: usize = 3;
+/// A member that has restarted less often does not keep restarting, whatever the others do.
+const REPEATED: usize = 2;
 /// A crash loop with a longer pause no longer hurts clients now.
 const LOOP_SECONDS: u64 = 60;
 
@@ -23,7 +25,7 @@ pub(crate) fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
         // A supervisor that keeps stopping a node leaves no crashes. Repairs have a finding of their own.
         Some(facts) if seen(member) >= CRASHES && !facts.has_repaired_table => seen(member),
         Some(facts) => facts.crashes.len(),
-        None if cluster.is_down(member) && seen(member) > 0 => seen(member) + 1,
+        None if cluster.is_down(member) && seen(member) >= REPEATED => seen(member) + 1,
         None => 0,
     };
     let counts: Vec<(&Member, usize)> = cluster
@@ -36,11 +38,11 @@ pub(crate) fn crashes(cluster: &Cluster<'_>) -> Option<Finding> {
     // After a power failure, every member has crashed once.
     let total = counts.iter().map(|(_, count)| *count).fold(0, usize::saturating_add);
     let most = counts.iter().map(|(_, count)| *count).max()?;
-    if total < CRASHES || most < 2 {
+    if total < CRASHES || most < REPEATED {
         return None;
     }
-    let counts: Vec<_> =
-        counts.into_iter().filter(|(_, count)| count.saturating_mul(CRASHES) >= most).collect();
+    let is_named = |count: usize| count >= REPEATED && count.saturating_mul(CRASHES) >= most;
+    let counts: Vec<_> = counts.into_iter().filter(|(_, count)| is_named(*count)).collect();
 
     // Clean restarts may be an operator's, so they are only a warning.
     let is_recent = |(member, _): &(&Member, usize)| {
