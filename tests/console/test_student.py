@@ -1,4 +1,4 @@
-"""The page of `bellwether lab up`, with the example Raft node."""
+"""The page of `bellwether lab up`, with the example nodes."""
 
 import os
 import pathlib
@@ -15,9 +15,9 @@ from testkit import eventually, free_ports
 
 
 @pytest.fixture
-def url(tmp_path):
+def url(tmp_path, example):
     ports = free_ports(4)
-    shutil.copy("examples/raft/node.py", tmp_path)
+    shutil.copy(f"examples/{example}/node.py", tmp_path)
     command = [
         pathlib.Path(BELLWETHER).resolve(),
         "lab",
@@ -36,6 +36,15 @@ def url(tmp_path):
             lab.terminate()
 
 
+@pytest.mark.parametrize("example", ["node", "raft"])
+def test_an_idle_leader_sends_only_heartbeats(page, url):
+    page.goto(url)
+    rates = page.locator(".legend li")
+    expect(rates.filter(has_text="heartbeat")).to_contain_text("/s")
+    expect(rates.filter(has_text="log entries")).to_have_text("log entries")
+
+
+@pytest.mark.parametrize("example", ["raft"])
 def test_a_students_cluster_is_shown_and_broken(page, url):
     page.goto(url)
     leader = page.locator(".ring .node.leader .name")

@@ -127,11 +127,38 @@ fn messages(cluster: &Cluster<'_>, events: &Events, first: u64) -> Vec<Message> 
 
 fn kind(label: &str) -> &'static str {
     let label = label.to_lowercase();
-    let has_entries = label.split("=[").skip(1).any(|list| !list.starts_with(']'));
+    let mut items =
+        label.split("=[").skip(1).filter_map(|rest| rest.split(']').next()).flat_map(str::split_whitespace);
+    // Heartbeats have lists, too: a version such as `[2 17]`, or the members.
+    let is_entry = |item: &str| {
+        item != "…" && item.parse::<f64>().is_err() && !item.starts_with("node-") && !item.starts_with("http")
+    };
+    // Only the beginning of a long message is known.
+    let has_entries = items.any(is_entry) || label.contains("entries=…");
+    let is_replication = label.starts_with("replicat") && !label.contains("=[]");
     match () {
         () if is_pre_vote(&label) => "prevote",
         () if is_vote(&label) => "vote",
-        () if has_entries || label.starts_with("replicat") => "entries",
+        () if has_entries || is_replication => "entries",
         () => "heartbeat",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_list_of_entries_makes_a_message_one_with_entries() {
+        for (label, expected) in [
+            ("heartbeat term=1 leader=node-1 version=[1 7] data={2 fields}", "heartbeat"),
+            ("append term=1 peers=[node-1 node-2 node-3 …] entries=[]", "heartbeat"),
+            ("replicate term=1 entries=[]", "heartbeat"),
+            ("replicate key=name value=Alice", "entries"),
+            ("append term=1 previous=[1 7] entries=[name/t1]", "entries"),
+            ("append term=1 entries=…", "entries"),
+        ] {
+            assert_eq!(kind(label), expected, "{label}");
+        }
     }
 }
