@@ -157,8 +157,8 @@ mod tests {
 
     fn explained(line: &str, status: u16, response: &str, waited_ms: u64) -> String {
         let (method, path) = line.split_once(' ').expect("a method and a path");
-        let request =
-            Request { node: "leader".into(), method: method.into(), path: path.into(), body: String::new() };
+        let (method, path) = (method.to_owned(), path.to_owned());
+        let request = Request { node: "leader".into(), method, path, body: String::new(), checked: false };
         let exchange = Exchange { request, node: "node-2".into(), status, response: response.into() };
         exchange.event(Duration::from_millis(waited_ms)).text
     }

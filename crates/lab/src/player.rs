@@ -36,6 +36,8 @@ pub struct Player {
     /// The last leader that a step has seen. It stays while no node leads.
     last_leadership: Option<Leadership>,
     last_exchange: Option<Exchange>,
+    /// Whether the checker's contradiction is older than the last fault, which therefore has not caused it.
+    was_broken_before: bool,
 }
 
 /// The events of a step, or the reason why it did not have an expected result.
@@ -74,6 +76,7 @@ impl Player {
             comparison: watch::Sender::default(),
             last_leadership: None,
             last_exchange: None,
+            was_broken_before: false,
         }
     }
 
@@ -130,6 +133,9 @@ impl Player {
     }
 
     async fn act(&mut self, act: &Act) -> Result<Event, String> {
+        if act.is_fault() {
+            self.was_broken_before = self.workload.findings().violation.is_some();
+        }
         let text = match act {
             Act::Kill(node) => self.control(NodeAction::Kill, node).await,
             Act::Stop(node) => self.control(NodeAction::Stop, node).await,
@@ -254,7 +260,7 @@ impl Player {
     }
 
     async fn request(&mut self, request: &Request) -> Result<&Exchange, String> {
-        let Request { node, method, path, body } = request;
+        let Request { node, method, path, body, checked } = request;
         if request.is_fault() {
             self.roles.note_leader().await;
         }
@@ -265,7 +271,11 @@ impl Player {
         let kind = Method::from_bytes(method.as_bytes()).map_err(|error| format!("{method:?}: {error}"))?;
         let reply = self.client.exchange(&url, kind, path, body.clone()).await;
         let (status, response) = reply.map_err(|error| error.to_string())?;
-        Ok(self.last_exchange.insert(Exchange { request: request.clone(), node: name, status, response }))
+        let exchange = Exchange { request: request.clone(), node: name, status, response };
+        if *checked {
+            self.workload.check_exchange(&exchange);
+        }
+        Ok(self.last_exchange.insert(exchange))
     }
 
     async fn change_other_cluster(&mut self, change: OtherCluster) -> Result<Event, String> {
@@ -304,7 +314,7 @@ impl Player {
         }
     }
 
-    async fn set_ack(&self, ack: &str) -> Result<String, String> {
+    async fn set_ack(&mut self, ack: &str) -> Result<String, String> {
         let chosen = match ack {
             "leader" => Ack::Leader,
             "quorum" => Ack::Quorum,
@@ -316,6 +326,7 @@ impl Player {
             _ => return Err(format!("{ack:?} is invalid; use leader, quorum, all or none")),
         };
         self.workload.set_ack(chosen);
+        self.was_broken_before = false;
         Ok(format!("The background clients write with ack={ack}."))
     }
 
@@ -376,10 +387,12 @@ impl Player {
     fn verdict(&self, wanted: &str) -> Result<String, String> {
         let findings = self.workload.findings();
         match (wanted, &findings.violation) {
-            ("broken", Some(violation)) => Ok(format!(
-                "The background clients were affected, too. The checker found a contradiction at {}: {}.",
-                violation.key, violation.why
-            )),
+            ("broken", Some(violation)) if self.was_broken_before => {
+                Err(format!("the contradiction at {} is older than the last fault", violation.key))
+            }
+            ("broken", Some(violation)) => {
+                Ok(format!("The checker found a contradiction at {}: {}.", violation.key, violation.why))
+            }
             ("broken", None) => Err("every history was linearizable".to_owned()),
             (_, Some(violation)) => Err(format!("a contradiction at {}: {}", violation.key, violation.why)),
             (_, None) if findings.rounds == 0 => Err("the checker has not finished a round yet".to_owned()),

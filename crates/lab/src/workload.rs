@@ -1,14 +1,15 @@
 //! Clients that write and read all the time, and a checker that verifies after each round whether the history is
 //! linearizable: every acknowledged write is present, and every read returns the newest value.
 //!
-//! Each round has its own keys, so a history starts with an empty store and stays short.
+//! Each round has its own keys, so a history starts with an empty store and stays short. The `checked` requests of
+//! lessons form one more history.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bellwether_check::{
-    Action, Condition as When, DEFAULT_STEPS, Op, Outcome, ReadValue, Recorder, Verdict, check,
+    Action, Condition as When, DEFAULT_STEPS, Op, Outcome, ReadValue, Recorder, Verdict, check, outcome,
 };
 use bellwether_client::{Ack, Client, Condition, Error, ReadOptions, Value, WriteOptions};
 use parking_lot::Mutex;
@@ -17,7 +18,11 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::explain::Exchange;
+
 const CLIENTS: u32 = 4;
+/// The client number of a lesson. The one before it is that of the last reads of each round.
+const LESSON_CLIENT: u32 = CLIENTS + 1;
 const KEYS: u64 = 3;
 /// The length of a round: as long as users wait for news, and longer than an election.
 const ROUND: Duration = Duration::from_secs(3);
@@ -43,6 +48,17 @@ pub struct Violation {
     pub key: String,
     pub why: String,
     pub operations: Vec<Operation>,
+}
+
+impl Violation {
+    fn find(history: &[Op]) -> Option<Self> {
+        let Verdict::Illegal(illegal) = check(history, DEFAULT_STEPS) else { return None };
+        // The history ends with the first reply that contradicts the earlier ones.
+        let last = illegal.history.iter().filter_map(|op| op.completed_at).max();
+        let operation = |op: &Op| Operation::of(op, op.completed_at.is_some() && op.completed_at == last);
+        let operations = illegal.history.iter().map(operation).collect();
+        Some(Self { key: illegal.key, why: illegal.why, operations })
+    }
 }
 
 /// One operation, drawn as a bar from its call to its reply.
@@ -101,6 +117,8 @@ struct WorkloadState {
     /// Locked during a round.
     round: tokio::sync::Mutex<()>,
     findings: Mutex<Findings>,
+    /// The `checked` requests of lessons since the last contradiction among them.
+    lesson_history: Mutex<Recorder>,
 }
 
 impl Workload {
@@ -113,6 +131,7 @@ impl Workload {
             is_paused: AtomicBool::new(false),
             round: tokio::sync::Mutex::default(),
             findings: Mutex::default(),
+            lesson_history: Mutex::default(),
         }));
         let mut tasks = JoinSet::new();
         tasks.spawn({
@@ -144,6 +163,24 @@ impl Workload {
         self.0.is_paused.store(false, Ordering::Relaxed);
     }
 
+    /// Evaluates a request of a lesson. A lesson sends one at a time, so the moment of this call can stand for both
+    /// the request and its response.
+    pub(crate) fn check_exchange(&self, exchange: &Exchange) {
+        let Some((key, written)) = exchange.request.as_operation() else { return };
+        let action = written.map_or(Action::Get, Action::put);
+        let body = serde_json::from_str(&exchange.response).unwrap_or_default();
+        let seen = outcome(action, exchange.status, None, &body).unwrap_or(Outcome::Unknown);
+
+        let mut recorder = self.0.lesson_history.lock();
+        let op = recorder.begin(LESSON_CLIENT, key, action);
+        recorder.end(op, seen, "");
+        if let Some(violation) = Violation::find(&recorder.history()) {
+            // Otherwise the lesson would find it again when it is taken a second time, before its fault.
+            *recorder = Recorder::new();
+            self.0.findings.lock().violation.get_or_insert(violation);
+        }
+    }
+
     /// Stops all writes until the next [`Workload::set_ack`].
     pub async fn rest(&self) {
         self.0.is_paused.store(true, Ordering::Relaxed);
@@ -172,7 +209,7 @@ impl WorkloadState {
                 self.client.delete(&key, &WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() }).await;
         }
         let history = recorder.history();
-        let verdict = check(&history, DEFAULT_STEPS);
+        let violation = Violation::find(&history);
         let is_acknowledged = |op: &&Op| {
             op.action.is_write() && op.completed_at.is_some() && matches!(op.outcome, Outcome::Done { .. })
         };
@@ -184,13 +221,7 @@ impl WorkloadState {
         findings.rounds += 1;
         findings.operations += history.len() as u64;
         findings.acknowledged_writes += history.iter().filter(is_acknowledged).count() as u64;
-        if let Verdict::Illegal(illegal) = verdict {
-            // The history ends with the first reply that contradicts the earlier ones.
-            let last = illegal.history.iter().filter_map(|op| op.completed_at).max();
-            let operation = |op: &Op| Operation::of(op, op.completed_at.is_some() && op.completed_at == last);
-            let operations = illegal.history.iter().map(operation).collect();
-            findings.violation.get_or_insert(Violation { key: illegal.key, why: illegal.why, operations });
-        }
+        findings.violation = findings.violation.take().or(violation);
     }
 
     fn is_paused(&self) -> bool {

@@ -67,7 +67,8 @@ impl Act {
         }
     }
 
-    fn is_fault(&self) -> bool {
+    /// Whether the act harms a node or cuts it off.
+    pub fn is_fault(&self) -> bool {
         match self {
             Self::Kill(_) | Self::Stop(_) | Self::Pause(_) | Self::Wipe(_) | Self::Isolate(_) => true,
             Self::Request(request) => request.is_fault(),

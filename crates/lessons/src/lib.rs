@@ -35,7 +35,18 @@ pub struct LessonStep {
     pub acts: Vec<Act>,
     #[serde(default)]
     pub expect: Vec<Expect>,
+    /// The part of the web page that the text points to. It appears below the step's results.
+    pub show: Option<Exhibit>,
     pub ask: Option<Question>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Exhibit {
+    /// The Raft logs of all nodes.
+    Log,
+    /// The slow replay of the last election.
+    Election,
 }
 
 /// The actions of a step.
@@ -87,6 +98,21 @@ pub struct Request {
     pub path: String,
     #[serde(default)]
     pub body: String,
+    /// Whether the checker evaluates this request, too.
+    #[serde(default)]
+    pub checked: bool,
+}
+
+impl Request {
+    /// The key, and the number that is written to it, if any. `None` if the checker cannot evaluate this request.
+    pub fn as_operation(&self) -> Option<(&str, Option<u64>)> {
+        let key = self.path.strip_prefix("/key/")?.split('?').next()?;
+        match self.method.as_str() {
+            "GET" => Some((key, None)),
+            "PUT" => Some((key, Some(self.body.parse().ok()?))),
+            _ => None,
+        }
+    }
 }
 
 fn get() -> String {
@@ -102,7 +128,7 @@ pub enum Expect {
     Status(u16),
     /// A substring of the last response. A read is repeated until its response contains this string.
     Reply(String),
-    /// The checker's verdict on the workload: `holds` or `broken`.
+    /// The checker's verdict: `holds`, or `broken` by a contradiction that it has found since the last fault.
     Verdict(String),
 }
 
@@ -121,6 +147,17 @@ static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../lessons");
 impl Lesson {
     pub fn parse(text: &str) -> Result<Self, String> {
         let lesson: Self = toml::from_str(text).map_err(|error| error.to_string())?;
+        for act in lesson.steps.iter().flat_map(|step| &step.acts) {
+            if let Act::Request(request) = act
+                && request.checked
+                && request.as_operation().is_none()
+            {
+                let Request { method, path, .. } = request;
+                return Err(format!(
+                    "{method} {path} cannot be checked: read a key, or write a whole number"
+                ));
+            }
+        }
         let questions = lesson.steps.iter().filter_map(|step| step.ask.as_ref());
         match questions.into_iter().find(|question| !(1..=question.answers.len()).contains(&question.right)) {
             Some(question) => Err(format!("{:?} has no answer {}", question.text, question.right)),
@@ -230,5 +267,12 @@ mod tests {
         assert!(Lesson::parse(&format!("{lesson}do = [{{kil = 'leader'}}]")).is_err());
         let ask = "ask = {text = 'd', answers = ['e'], right = 2, because = 'f'}";
         assert!(Lesson::parse(&format!("{lesson}{ask}")).expect_err("one answer").contains("no answer 2"));
+
+        let checked = |body: &str| {
+            let request = format!("node = 'leader', method = 'PUT', path = '/key/a', body = '{body}'");
+            Lesson::parse(&format!("{lesson}do = [{{request = {{{request}, checked = true}}}}]"))
+        };
+        assert!(checked("1").is_ok());
+        assert!(checked("true").expect_err("no number").contains("cannot be checked"));
     }
 }
