@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from lessons import expect_lost_entries
 from playwright.sync_api import expect
 from testkit import eventually
 
@@ -135,17 +136,30 @@ def test_a_side_without_a_majority_cannot_write(page, cluster):
     assert status in (503, 504), reply
 
 
-def test_what_only_a_cut_off_leader_had_is_struck_out(page, cluster):
-    page.goto(f"{cluster.url}/#lab")
+def test_what_only_a_cut_off_leader_had_is_struck_out_after_a_long_partition(page, cluster):
     old = cluster.leader()
     page.get_by_role("button", name=f"Isolate {old}").click()
+    expect(page.locator(".links .cut")).to_have_count(4)
     status, reply = cluster.ask("PUT", "/key/lost?ack=leader", 1, node=int(old[-1]))
     assert status == 200, reply
-    expect(page.get_by_role("heading", level=1)).to_have_text(re.compile(f"(?!{old})node-. leads"))
+    expect(heading(page)).to_have_text(re.compile(f"(?!{old})node-. leads"))
+
+    new = int(heading(page).inner_text().split()[0][-1])
+    for number in range(1000):
+        assert cluster.ask("PUT", "/key/later", number, node=new)[0] == 200
     page.get_by_role("button", name="Heal all links").click()
     page.goto(f"{cluster.url}/#cluster")
-    expect(page.locator(".log")).to_contain_text(f"A new leader overwrote entries of {old}")
-    expect(page.locator(".log s:not(:empty)").first).to_be_visible()
+    expect_lost_entries(page.locator(".log"), old)
+
+
+def test_a_link_that_carries_nothing_has_no_round_trip(page, cluster):
+    times = page.locator(".round-trip")
+    expect(times).to_have_text([re.compile(r"^[\d.]+ ms$")] * 3)
+    press(page, "Isolate node-3")
+    expect(times).to_have_text([re.compile(r"^[\d.]+ ms$"), "cut", "cut"])
+    press(page, "Pause node-2")
+    picture(page, "node-2 is unreachable").to_be_visible()
+    assert times.all_text_contents() == ["", "cut", "cut"]
 
 
 def test_a_single_write_can_be_watched_while_the_clients_rest(page, cluster):
@@ -153,11 +167,44 @@ def test_a_single_write_can_be_watched_while_the_clients_rest(page, cluster):
     clients.uncheck()
     expect(page.get_by_text("The clients rest.")).to_be_visible()
     before = cluster.states()[cluster.leader()]["lastLogIndex"]
+    page.get_by_label("When the write is acknowledged").select_option("all")
     press(page, "Write once")
-    expect(page.get_by_text("The write is on the disks of node-1, node-2, node-3.")).to_be_visible()
+    expect(page.get_by_text("It is on the disks of node-1, node-2, node-3.")).to_be_visible()
     assert cluster.states()[cluster.leader()]["lastLogIndex"] == before + 1
     clients.check()
     expect(page.get_by_text("No contradiction.")).to_be_visible()
+
+
+@pytest.mark.expects("status of 503", "status of 504")
+def test_a_single_write_goes_to_either_side_of_a_partition(page, cluster):
+    leader, alone = cluster.leader(), cluster.follower()
+    (other,) = set(cluster.states()) - {leader, alone}
+    press(page, f"Isolate {alone}")
+    expect(page.locator(".verdict:visible")).to_contain_text(f"{alone} knows no leader")
+    for name, result in [
+        (alone, "refused the write, and changed nothing"),
+        (other, f"forwarded the write to {leader}"),
+        (leader, "acknowledged the write"),
+    ]:
+        page.get_by_label("Member that gets the write").select_option(name)
+        press(page, "Write once")
+        expect(page.locator(".written")).to_contain_text(f"{name} {result}")
+
+
+@pytest.mark.expects("net::ERR_", "status of 503")
+def test_the_member_behind_the_page_names_another_address_beside_its_buttons(page):
+    note = page.locator(".lab-nodes .other-addresses")
+    expect(note).to_contain_text("node-1 serves this page")
+    address = note.get_by_role("link").first.get_attribute("href")
+    press(page, "Actions of node-1")
+    menu = page.get_by_role("group", name="Actions of node-1")
+    expect(menu).to_contain_text(note.inner_text())
+    menu.get_by_role("button", name="Kill node-1").click()
+    picture(page, "node-1 is unreachable").to_be_visible()
+
+    page.goto(address)
+    press(page, "Start node-1")
+    picture(page, "node-1: follower").to_be_visible()
 
 
 @pytest.mark.expects("net::ERR_", "status of 400", "status of 503")

@@ -1,24 +1,18 @@
 """Lessons are played from the page: in order on one cluster, and also by learners who leave them halfway."""
 
 import os
-import pathlib
 import pty
 import re
 import select
 import subprocess
-import tomllib
 
 import pytest
+from lessons import ERRORS, LAPTOP, LESSONS, begin, expect_lost_entries, expect_nodes_in_view, play
 from playwright.sync_api import Page, expect
 from support import BELLWETHER, Cluster
 from testkit import DEADLINE_SECONDS, eventually
 
-# Members come and go. A request that is relayed to a dead one gets status 502.
-pytestmark = pytest.mark.expects("net::ERR_", "status of 400", "status of 502", "status of 503")
-# The page plays the steps of the other file by itself.
-FILES = sorted(pathlib.Path("lessons").glob("[!_]*.toml"))
-LESSONS = {file.stem: tomllib.loads(file.read_text()) for file in FILES}
-CONTRADICTION = re.compile(r"^(Client \d had written \d+ .*; later, client \d .*|No order .*)\.$")
+pytestmark = pytest.mark.expects(*ERRORS)
 CROWN_WATCH = """() => {
   Object.assign(window, { votesSeen: 0, earlyCrowns: 0 });
   const look = () => {
@@ -46,44 +40,9 @@ SCROLL_DOWN_TO = """(element) => {
 }"""
 
 
-def begin(page, lesson):
-    row = page.get_by_role("listitem").filter(has=page.get_by_text(re.compile(rf"^\d+\. {lesson['title']}$")))
-    row.get_by_role("button", name="Begin").click()
-
-
-def expect_nodes_in_view(page):
-    nodes = page.locator("#screen-lab .ring circle.body:visible")
-    assert nodes.count() >= 3
-    # Members come and go, so all are measured at one moment.
-    outside = (
-        "nodes => nodes.map((it) => it.getBoundingClientRect()).filter((it) => it.top < 0 || it.bottom > innerHeight)"
-    )
-    assert nodes.evaluate_all(outside) == []
-
-
-def play(page, lesson, count=None):
-    """Plays the first steps of the open lesson, and answers their questions."""
-    steps = page.locator(".steps > li")
-    for place, step in enumerate(lesson["step"][:count]):
-        expect(steps.nth(place)).to_contain_text(step["say"])
-        expect(steps.nth(place)).to_contain_text(f"Step {place + 1} of {len(lesson['step'])}")
-        expect_nodes_in_view(page)
-        if "do" in step:
-            steps.nth(place).locator("button.primary").click()
-        if {"verdict": "broken"} in step.get("expect", []):
-            expect(page.locator(".checked.bad")).to_have_text(CONTRADICTION)
-            expect(page.locator(".bars .impossible")).to_contain_text("impossible result")
-        if ask := step.get("ask"):
-            steps.nth(place).get_by_role("button", name=ask["answers"][ask["right"] - 1]).click()
-            expect(steps.nth(place)).to_contain_text(f"Correct. {ask['because']}")
-        expect(steps.nth(place).locator("button.primary")).to_have_count(0)
-        assert not steps.nth(place).locator(".warning").all_text_contents()
-    expect_nodes_in_view(page)
-
-
 def test_all_lessons_are_taken_by_next_lesson_alone(page, cluster):
     assert len(LESSONS) == 13
-    page.set_viewport_size({"width": 1366, "height": 650})
+    page.set_viewport_size(LAPTOP)
     page.goto(f"{cluster.url}/#lab")
     begin(page, LESSONS["1-replication"])
     for number, lesson in enumerate(LESSONS.values(), 1):
@@ -136,12 +95,11 @@ def test_the_picture_agrees_with_the_lessons(page, cluster):
     take("2-leader-fails", 2)
     expect(page.locator(".ring .node.leader")).to_have_count(1)
     assert page.evaluate("[window.votesSeen > 0, window.earlyCrowns]") == [True, 0]
-    page.get_by_role("button", name="Replay the last election slowly").click()
-    expect(page.locator(".slow-election")).to_contain_text(re.compile(r"node-\d votes for node-\d"))
+    page.locator(".steps").get_by_role("button", name="Replay the last election slowly").click()
+    expect(page.locator(".steps .slow-election")).to_contain_text(re.compile(r"node-\d votes for node-\d"))
 
     take("8-lost-write", 3)
-    page.wait_for_timeout(5000)
-    expect(page.locator("#screen-lab .log s:not(:empty)").first).to_be_visible()
+    expect_lost_entries(page.locator(".steps .log"), re.search(r"(node-\d) is cut off", page.inner_text(".steps"))[1])
 
     take("disk-fails", 1)
     expect(page.locator("#screen-lab .story")).to_contain_text("Disk failure!")
@@ -161,6 +119,65 @@ def test_a_lesson_that_is_left_halfway_does_not_harm_the_next_one(page, cluster)
     expect(page.get_by_text(re.compile(r"Repaired: node-\d was started")).last).to_be_visible()
     assert set(cluster.lab_nodes().values()) == {"running"}
     cluster.wait_until_whole()
+
+
+@pytest.mark.parametrize("button", ["Heal everything", "Heal all links"])
+def test_a_lesson_whose_faults_were_healed_offers_to_begin_again(page, cluster, button):
+    lesson = LESSONS["8-lost-write"]
+    page.goto(f"{cluster.url}/#lab")
+    begin(page, lesson)
+    play(page, lesson, 2)
+    expect(page.locator(".links .cut")).to_have_count(4)
+    page.get_by_role("button", name=button, exact=True).click()
+    expect(page.locator(".steps button.primary")).to_have_text(["Begin the lesson again"])
+    page.get_by_role("button", name="Begin the lesson again").click()
+    play(page, lesson)
+
+
+def test_a_step_that_fails_offers_to_begin_again(page, cluster):
+    lesson = LESSONS["9-synchronous"]
+    page.goto(f"{cluster.url}/#lab")
+    begin(page, lesson)
+    play(page, lesson, 2)
+    # With both followers down, the read of the next step cannot succeed.
+    running = [name for name, state in cluster.states().items() if state["role"] == "follower"]
+    cluster.node("kill", running[0])
+    page.locator(".steps button.primary").click()
+    page.get_by_role("button", name="Begin the lesson again").click()
+    play(page, lesson, 1)
+
+
+def test_a_contradiction_from_before_the_fault_does_not_count(tmp_path):
+    file = tmp_path / "lesson.toml"
+    # Without the delay, a read would seldom be faster than the commit.
+    file.write_text("""
+        title = "Blame"
+        about = "A stale read, and then an innocent fault"
+        [[step]]
+        say = "Reads miss writes."
+        do = [{ delay-ms = 200 }, { workload-ack = "leader" }]
+        expect = [{ verdict = "broken" }]
+        [[step]]
+        say = "The follower is to blame."
+        do = [{ kill = "follower" }]
+        expect = [{ verdict = "broken" }]
+    """)
+    command = [BELLWETHER, "lab", "run", file]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode != 0
+    assert "is older than the last fault" in done.stderr
+
+
+def test_a_step_that_kills_the_member_behind_the_page_names_the_others(page, cluster):
+    leader, successor = cluster.leader(), cluster.follower()
+    page.goto(f"http://localhost:{cluster.port + int(leader[-1]) - 1}/#lab")
+    begin(page, LESSONS["2-leader-fails"])
+    play(page, LESSONS["2-leader-fails"], 1)
+    note = page.locator(".steps .other-addresses:visible")
+    expect(note).to_contain_text(f"{leader} serves this page")
+    expect(note).to_contain_text(f":{cluster.port + int(successor[-1]) - 1}")
+    assert cluster.ask("POST", f"/v1/leader?to={successor}", node=int(leader[-1]))[0] == 200
+    expect(note).to_have_count(0)
 
 
 def test_a_cluster_gets_its_own_election_policy_back(page, tmp_path):

@@ -262,15 +262,22 @@ function updateLink(line, { from, to }, places, ring) {
 function updateRoundTrip(label, { from, to, start, end }, ring) {
   const measured = (one, other) =>
     isReached(member(one)) ? member(one).says.members.find(({ nodeId }) => nodeId === other)?.roundTripMs : null;
-  const time = measured(from, to) ?? measured(to, from) ?? null;
+  const ways = [
+    [from, to],
+    [to, from],
+  ];
+  const isCut = ways.some(([one, other]) => ring.isCut(one, other));
+  const isSilent = ([one, other]) => (isReached(member(one)) ? misses(member(one).says, other) : !isOutOfSight(member(one)));
+  // After the last answer, a member goes on reporting the median of its older pings for a while.
+  const time = ways.some(isSilent) ? null : (measured(from, to) ?? measured(to, from) ?? null);
   const [x, y] = [(start.x + end.x) / 2, (start.y + end.y) / 2];
   const angle = Math.atan2(y - HEIGHT / 2, x - WIDTH / 2) || Math.PI / 2;
   setAttribute(label, "x", x + 52 * Math.cos(angle));
   setAttribute(label, "y", y + 30 * Math.sin(angle));
   // Pings pass the lab's delay, so the measured round trip does not show it.
   const delay = Math.max(ring.delayOf(from, to), ring.delayOf(to, from));
-  setText(label, delay > 0 ? `${millis(delay)} delay` : time === null ? "" : millis(time));
-  label.classList.toggle("slow", delay > 0);
+  setText(label, isCut ? "cut" : delay > 0 ? `${millis(delay)} delay` : time === null ? "" : millis(time));
+  label.classList.toggle("slow", delay > 0 && !isCut);
 }
 
 /**

@@ -1,12 +1,13 @@
 // The result of the lab's checker. Clients write and read all the time. If their history is not
 // linearizable, one sentence tells the contradiction, and the operations are drawn as bars in time.
 
-import { actionButton, group, perform } from "../shared/action.js";
+import { group } from "../shared/action.js";
 import { clientsAck, findings, setClientsAck } from "./clients.js";
 import { tellContradiction } from "./contradiction.js";
 import { tell } from "../shared/dialog.js";
 import { el, number, plural, setAttribute, setText } from "../shared/dom.js";
-import { asJson, why } from "../shared/http.js";
+import { why } from "../shared/http.js";
+import { makeWriteOnce } from "./write-once.js";
 
 /** `showOtherCluster(other)` gets the second cluster of the lesson "Two leaders", which comes with the findings. */
 export function makeChecker(showOtherCluster) {
@@ -14,18 +15,15 @@ export function makeChecker(showOtherCluster) {
   const said = el("p", { class: "checked" });
   const details = el("p", { class: "quiet" });
   const proof = el("div", { class: "stack" });
+  const writeOnce = makeWriteOnce();
   const element = group(
     "Consistency checker",
     "Background clients write and read all the time. The checker looks for lost writes and stale reads.",
-    el(
-      "div",
-      { class: "buttons" },
-      el("label", { class: "check" }, clients, "Background clients"),
-      actionButton("Write once", writeOnce),
-    ),
+    el("label", { class: "check" }, clients, "Background clients"),
     said,
     details,
     proof,
+    writeOnce.element,
   );
   let isSwitching = false;
   let shown = null;
@@ -54,17 +52,7 @@ export function makeChecker(showOtherCluster) {
     shown = key;
     proof.replaceChildren(...(violation ? prove(violation) : []));
   };
-  return { element, refresh };
-}
-
-/** One write that every voter has to store, so that all its messages can be seen. */
-function writeOnce() {
-  const time = asJson(new Date().toLocaleTimeString("en-GB"));
-  return perform(
-    null,
-    () => ({ path: "/key/watched?ack=all&forward=true", method: "PUT", ...time }),
-    ({ acked }) => `The write is on the disks of ${acked.join(", ")}.`,
-  );
+  return { element, refresh, update: writeOnce.update };
 }
 
 function sumUp({ rounds, operations, acknowledgedWrites, violation }, isResting) {

@@ -3,7 +3,9 @@
 import { actionButton, perform } from "../shared/action.js";
 import { anyMember, isReached, member, members } from "../shared/cluster.js";
 import { el } from "../shared/dom.js";
+import { homeName } from "../shared/feed.js";
 import { asJson } from "../shared/http.js";
+import { makeOtherAddresses } from "./other-addresses.js";
 
 /**
  * The actions for a member in each state. Every button keeps its place in all states, except that the button that
@@ -74,8 +76,9 @@ export function makeFaultButtons(nodeId, isolate, then) {
   alone.setAttribute("aria-label", `Isolate ${nodeId}`);
   const more = actionButton("Fault…", () => causeFault(nodeId));
   more.setAttribute("aria-label", `Cause a fault on ${nodeId}`);
+  const addresses = nodeId === homeName() && makeOtherAddresses();
   return {
-    element: el("div", { class: "buttons faults" }, [...buttons.values()], alone, more),
+    element: el("div", { class: "buttons faults" }, [...buttons.values()], alone, more, addresses),
     show(state) {
       for (const [action, button] of buttons) button.disabled = !ACTIONS[action].when.includes(state);
       for (const [undoing, undone] of Object.entries(UNDOING)) {

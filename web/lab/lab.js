@@ -19,8 +19,8 @@ const STATES = { running: "running", paused: "paused", ended: "not running" };
 
 export function makeLabScreen(section, ring, shared) {
   const heading = makeHeading();
-  const links = makeLinks();
-  const lessons = makeLessons();
+  const lessons = makeLessons(ring);
+  const links = makeLinks(lessons.interrupt);
   const checker = makeChecker(ring.showOtherCluster);
   const slowElection = makeSlowElection(ring);
   const [logPlace, eventsPlace] = [el("div"), el("div")];
@@ -38,6 +38,11 @@ export function makeLabScreen(section, ring, shared) {
     (pairs) => links.cut(pairs, `Cut: ${pairs.map((pair) => pair.join(" and ")).join(", ")}.`),
   );
 
+  const heal = async () => {
+    const { hasRepaired } = await healEverything("Nothing was broken.");
+    if (hasRepaired) lessons.interrupt();
+  };
+
   section.append(
     heading.element,
     el(
@@ -51,7 +56,7 @@ export function makeLabScreen(section, ring, shared) {
           "div",
           { class: "title-row" },
           el("p", { class: "quiet" }, "Draw a line across links to cut them."),
-          actionButton("Heal everything", () => healEverything("Nothing was broken."), "primary"),
+          actionButton("Heal everything", heal, "primary"),
         ),
         slowElection.element,
         logPlace,
@@ -123,7 +128,7 @@ export function makeLabScreen(section, ring, shared) {
       refresh();
     },
     update() {
-      for (const part of [heading, ring, slowElection, shared, links, lessons]) part.update();
+      for (const part of [heading, ring, slowElection, shared, links, lessons, checker]) part.update();
       draw();
     },
   };

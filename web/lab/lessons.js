@@ -4,20 +4,27 @@
 import { actionButton, group } from "../shared/action.js";
 import { anyMember } from "../shared/cluster.js";
 import { el, setText } from "../shared/dom.js";
+import { homeName } from "../shared/feed.js";
 import { ask, why } from "../shared/http.js";
+import { makeLog } from "../cluster/log.js";
+import { clearStruckOut } from "../cluster/log-memory.js";
+import { makeOtherAddresses } from "./other-addresses.js";
 import { isFinished, lessonUnderWay, noteFinished, noteUnderWay } from "./progress.js";
 import { healEverything, repair, repairAtOnce } from "./repair.js";
+import { makeSlowElection } from "./slow-election.js";
 import { labelOf, playStep } from "./supervisor.js";
 import { explained } from "../shared/words.js";
 
 /** How often a step that waits asks for its label, whose names change with the leader. */
 const LABEL_EVERY_MS = 500;
 
-export function makeLessons() {
+export function makeLessons(ring) {
   const place = el("div", { class: "lesson", tabindex: -1 });
   const element = group("Lessons", "Each lesson causes real faults in this cluster, and repairs them afterwards.", place);
   let lessons = [];
-  /** The open lesson: {isPlayed, update()}. */
+  /** What a step can `show`. The screen has these, too, but out of sight unless the window is tall. */
+  const exhibits = { log: makeLog(), election: makeSlowElection(ring) };
+  /** The open lesson: {isPlayed, update(), interrupt()}. */
   let open = null;
 
   const showAll = () => {
@@ -41,6 +48,7 @@ export function makeLessons() {
   const leave = () => {
     open = null;
     noteUnderWay(null);
+    clearStruckOut({ hold: false });
     healEverything();
     showAll();
     moveFocus(place);
@@ -61,7 +69,7 @@ export function makeLessons() {
     const end = next
       ? actionButton(`Next lesson: ${next.title}`, () => begin(next), "primary")
       : actionButton("That was the last lesson. Back to the list", leave);
-    const player = makePlayer(lesson, steps, progress, end);
+    const player = makePlayer(lesson, { steps, progress, exhibits, end, beginAgain: () => begin(lesson) });
     open = player;
     noteUnderWay(lesson);
 
@@ -94,16 +102,21 @@ export function makeLessons() {
       if (interrupted) begin(interrupted, "The page was reloaded, so the lesson begins again without its faults.");
       else showAll();
     },
+    /** To be called when the user has ended faults, on which the next step may depend. */
+    interrupt: () => open?.interrupt(),
     update() {
       open?.update();
+      for (const exhibit of Object.values(exhibits)) if (exhibit.element.isConnected) exhibit.update();
     },
   };
 }
 
 /** Shows the steps of a lesson, one after the other. `end` is the button after the last one. */
-function makePlayer(lesson, steps, progress, end) {
-  /** The step that was not played yet: its number, its button, and when to ask for its label again. */
+function makePlayer(lesson, { steps, progress, exhibits, end, beginAgain }) {
+  /** The step that was not played yet: its number, its button, a warning, and when to ask for its label again. */
   let waiting = null;
+  let isOver = false;
+  const again = actionButton("Begin the lesson again", beginAgain);
 
   /** Replaces the roles in the label, such as "the leader", with the members that the step would affect now. */
   const updateLabel = async () => {
@@ -113,19 +126,34 @@ function makePlayer(lesson, steps, progress, end) {
     asked.askAt = Infinity;
     const reply = await labelOf(`${lesson.name}/${asked.number}`);
     asked.askAt = performance.now() + LABEL_EVERY_MS;
-    if (reply.ok && waiting === asked) setText(asked.button, reply.json.label);
+    if (!reply.ok || waiting !== asked) return;
+    setText(asked.button, reply.json.label);
+    asked.addresses.hidden = !endsHome(reply.json.label);
+  };
+
+  const conclude = (text, button) => {
+    isOver = true;
+    waiting = null;
+    steps.append(el("li", {}, el("p", {}, text), button));
+    steps.lastElementChild.scrollIntoView({ block: "nearest" });
+    moveFocus(button);
+  };
+
+  const interrupt = () => {
+    if (!player.isPlayed || isOver) return;
+    steps.querySelector("button.primary")?.remove();
+    again.classList.add("primary");
+    conclude("You have ended the faults of this lesson, so its remaining steps would not show what they describe.", again);
   };
 
   const show = (index) => {
-    // The user has left the lesson while a step was running.
-    if (!steps.isConnected) return;
+    // The user has left or interrupted the lesson meanwhile.
+    if (!steps.isConnected || isOver) return;
     progress.value = index;
     const step = lesson.step[index];
     if (!step) {
       noteFinished(lesson);
-      steps.append(el("li", {}, el("p", {}, el("b", {}, "End of the lesson. "), explained(lesson.takeaway)), end));
-      steps.lastElementChild.scrollIntoView({ block: "nearest" });
-      return moveFocus(end);
+      return conclude([el("b", {}, "End of the lesson. "), explained(lesson.takeaway)].flat(), end);
     }
     // A step that does nothing only says what is so. It is checked before it is shown.
     const isStatement = step.do.length === 0;
@@ -133,12 +161,14 @@ function makePlayer(lesson, steps, progress, end) {
     const trace = el("ul", { class: "trace" });
     const label = isStatement ? "Check again" : lesson.labels[index];
     const button = actionButton(label, () => play(), "primary");
-    const item = el("li", {}, el("small", {}, `Step ${index + 1} of ${lesson.step.length}`), said, button, trace);
+    const addresses = Object.assign(makeOtherAddresses(), { hidden: true });
+    const count = el("small", {}, `Step ${index + 1} of ${lesson.step.length}`);
+    const item = el("li", {}, count, said, button, addresses, trace);
     steps.append(item);
     item.scrollIntoView({ block: "nearest" });
     moveFocus(button);
     const offer = () => {
-      waiting = isStatement ? null : { number: index + 1, button, askAt: 0 };
+      waiting = isStatement ? null : { number: index + 1, button, addresses, askAt: 0 };
       updateLabel();
     };
     offer();
@@ -148,9 +178,17 @@ function makePlayer(lesson, steps, progress, end) {
       waiting = null;
       button.disabled = true;
       setText(button, "Waiting for the expected result…");
+      again.remove();
+      // They were about the step before.
+      for (const exhibit of Object.values(exhibits)) exhibit.element.remove();
+      clearStruckOut({ hold: step.show === "log" });
       const reply = await playStep(`${lesson.name}/${index + 1}`);
+      if (!steps.isConnected || isOver) return;
       if (!reply.ok) {
         trace.replaceChildren(el("li", { class: "warning" }, why(reply)));
+        // The user may have changed the cluster by hand, and then a second attempt fails, too.
+        item.append(again);
+        again.scrollIntoView({ block: "nearest" });
         button.disabled = false;
         setText(button, label);
         offer();
@@ -159,6 +197,11 @@ function makePlayer(lesson, steps, progress, end) {
       button.remove();
       said.hidden = false;
       trace.replaceChildren(...reply.json.events.map(makeEvent));
+      if (step.show) {
+        item.append(exhibits[step.show].element);
+        // It gets its height before the page scrolls.
+        exhibits[step.show].update();
+      }
       if (!step.ask) return show(index + 1);
       const question = makeQuestion(step.ask, () => show(index + 1));
       item.append(question);
@@ -172,8 +215,14 @@ function makePlayer(lesson, steps, progress, end) {
     isPlayed: false,
     begin: () => show(0),
     update: updateLabel,
+    interrupt,
   };
   return player;
+}
+
+/** Whether a step with this label takes down the member that serves the page. */
+function endsHome(label) {
+  return [...label.matchAll(/\b(?:kill|stop|pause|disk of) ([^\s,]+)/gi)].some(([, name]) => name === homeName());
 }
 
 /** Each request and its response are folded away below the sentence that explains them. */

@@ -14,7 +14,8 @@ function rulesOf(way = {}) {
   return Object.fromEntries(Object.keys(OPEN).map((name) => [name, way[name] ?? OPEN[name]]));
 }
 
-export function makeLinks() {
+/** `onHealed()` is called when the user has ended faults of links. */
+export function makeLinks(onHealed) {
   /** The last known links, by the name of the sender and of the other member. */
   const known = new Map();
   const head = el("tr");
@@ -56,14 +57,16 @@ export function makeLinks() {
     update();
   };
 
-  const heal = () =>
-    report(
+  const heal = () => {
+    if ([...known.values()].some((links) => [...links.values()].some(hasFaults))) onHealed();
+    return report(
       reached().map(async (node) => {
         const reply = await ask(node, "/v1/lab/network", { method: "DELETE" });
         return reply.ok ? null : `${node.name}: ${why(reply)}`;
       }),
       "All links are healed.",
     );
+  };
 
   /** Cuts the links between these pairs in both directions. A member that does not answer needs no cut. */
   const cut = (pairs, success) => {
@@ -189,12 +192,12 @@ export function makeLinks() {
     button.disabled = !isReached(member(from));
   };
 
-  const isCut = (from, to) => Boolean(known.get(from)?.get(to)?.send?.cut);
+  const isCut = (from, to) => Boolean(known.get(from)?.get(to)?.send?.cut || known.get(to)?.get(from)?.receive?.cut);
 
   const delayOf = (from, to) =>
     (known.get(from)?.get(to)?.send?.delayMs ?? 0) + (known.get(to)?.get(from)?.receive?.delayMs ?? 0);
 
-  return { element, refresh, update, isolate, cut, heal, isCut, delayOf };
+  return { element, refresh, update, isolate, cut, isCut, delayOf };
 }
 
 /** Whether a link, as a member reports it, has faults in one of its directions. */

@@ -18,8 +18,8 @@ const END_OTHER_CLUSTER = "_switches/3";
 let last = Promise.resolve();
 
 /**
- * Returns {isWhole, text}. The text says what was repaired, and is empty if nothing was broken. Afterwards the
- * cluster has the election policy of the open lesson, or else its own.
+ * Returns {isWhole, hasRepaired, text}. The text says what was repaired, and is empty if nothing was broken.
+ * Afterwards the cluster has the election policy of the open lesson, or else its own.
  */
 export function repair() {
   const lesson = lessonUnderWay() ?? "own";
@@ -48,13 +48,15 @@ export function repairAtOnce() {
 
 /** The same with a message. `otherwise` is the message if nothing was broken. */
 export async function healEverything(otherwise = "") {
-  const { isWhole, text } = await repair();
-  if (text || otherwise) tell(text || otherwise, isWhole);
+  const result = await repair();
+  if (result.text || otherwise) tell(result.text || otherwise, result.isWhole);
+  return result;
 }
 
 async function repairAll(lesson) {
   if (reached().length === 0) {
-    return { isWhole: false, text: "No member answers. Start one with `bellwether node start` in a terminal." };
+    const text = "No member answers. Start one with `bellwether node start` in a terminal.";
+    return { isWhole: false, hasRepaired: false, text };
   }
   const done = await runAll();
   // A member has to answer before its links can be healed.
@@ -67,7 +69,7 @@ async function repairAll(lesson) {
     switched.ok ? switched.json.trace.join(" ") : `Cannot set the election policy: ${why(switched)}.`,
     switched.ok && !isWhole && "Not all members follow a leader yet.",
   ];
-  return { isWhole, text: text.filter(Boolean).join(" ") };
+  return { isWhole, hasRepaired: done.length > 0, text: text.filter(Boolean).join(" ") };
 }
 
 /** Starts the members that have ended, and resumes those that are paused. */

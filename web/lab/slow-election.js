@@ -2,43 +2,58 @@
 
 import { actionButton } from "../shared/action.js";
 import { on } from "../shared/cluster.js";
-import { el, setText } from "../shared/dom.js";
+import { el, millis, setText } from "../shared/dom.js";
 import { QUIET_MS, describe } from "../replay/player.js";
 
 /** Longer than a message travels in the picture, and enough to read its sentence. */
 const STEP_MS = 1800;
-/** Limit of the messages of one election, for a member that asks again and again. */
+/** More would take too long to watch. */
 const MAX_MESSAGES = 24;
 
-export function makeSlowElection(ring) {
-  /** The messages since the last pause, and the last such run that had a real vote. */
-  let run = [];
-  let election = [];
-  const keep = (event) => (candidate, data) => {
-    if (data.ms - (run.at(-1)?.data.ms ?? 0) > QUIET_MS) run = [];
-    run = [...run, { event, data, name: candidate.name }].slice(-MAX_MESSAGES);
-    const isLater = data.ms >= (election.at(-1)?.data.ms ?? 0);
-    if (!data.pre && isLater) election = run.toSorted((a, b) => a.data.ms - b.data.ms);
-  };
-  on("asked", keep("asked"));
-  on("vote", keep("vote"));
+/** The requests for votes, their answers, and the pre-votes that led to them. */
+let messages = [];
+/** The last pre-votes. A member that is cut off asks again and again, which belongs to no election. */
+let trials = [];
+const wonTerms = new Set();
 
+for (const event of ["asked", "vote"]) {
+  on(event, ({ name }, data) => {
+    const message = { event, data, name };
+    if (data.pre) {
+      trials = [...trials, message].slice(-MAX_MESSAGES);
+      return;
+    }
+    const leading = trials.filter((trial) => trial.name === name && Math.abs(data.ms - trial.data.ms) < QUIET_MS);
+    trials = trials.filter((trial) => trial.name !== name);
+    messages = [...messages, ...leading, message].sort((a, b) => a.data.ms - b.data.ms).slice(-MAX_MESSAGES);
+  });
+}
+on("told", (_, { election }) => election?.step === "won" && wonTerms.add(election.term));
+
+/** It includes the terms that ended without a winner, such as that of a split vote. */
+function lastElection() {
+  const newest = Math.max(...messages.map(({ data }) => data.term));
+  const before = Math.max(0, ...[...wonTerms].filter((term) => term < newest));
+  return messages.filter(({ data }) => data.term > before);
+}
+
+export function makeSlowElection(ring) {
   const caption = el("p", { class: "slow-election", role: "status" });
   const play = async () => {
     ring.isReplaying = true;
-    const messages = election;
-    for (const [index, message] of messages.entries()) {
+    const election = lastElection();
+    for (const [index, message] of election.entries()) {
       const { to, from, pre, granted } = message.data;
       if (message.event === "asked") ring.repeat(message.name, to, pre ? "prevote" : "vote");
       else ring.repeat(from, message.name, granted ? "granted" : "refused");
-      setText(caption, `${index + 1} of ${messages.length}: ${describe(message)}`);
+      setText(caption, `${index + 1} of ${election.length}: ${describe(message)}`);
       await new Promise((resolve) => setTimeout(resolve, STEP_MS));
     }
     ring.isReplaying = false;
-    setText(caption, `All that took ${messages.at(-1).data.ms - messages[0].data.ms} ms.`);
+    setText(caption, `All that took ${millis(election.at(-1).data.ms - election[0].data.ms)}.`);
   };
 
   const button = actionButton("Replay the last election slowly", play);
-  const update = () => (button.disabled = ring.isReplaying || election.length === 0);
+  const update = () => (button.disabled = ring.isReplaying || messages.length === 0);
   return { element: el("div", { class: "title-row" }, caption, button), update };
 }
