@@ -32,7 +32,7 @@ jobs:
           - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}
           - {name: network, steps: network distant}
-          - {name: clients, steps: clients recipes python schema conformance browser}
+          - {name: clients, steps: clients recipes python schema conformance browser lessons}
           - {name: containers, steps: containers kubelet}
           - {name: hosts, steps: hosts}
           - {name: upgrade, steps: upgrade}
