@@ -7,7 +7,7 @@ this file keeps them out of the other tests of the console.
 import re
 
 import pytest
-from lessons import ERRORS, LAPTOP, LESSONS, begin, expect_lost_entries, play
+from lesson_steps import ERRORS, LAPTOP, LESSONS, begin, expect_lost_entries, play
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.expects(*ERRORS)

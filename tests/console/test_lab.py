@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from lessons import expect_lost_entries
+from lesson_steps import expect_lost_entries
 from playwright.sync_api import expect
 from testkit import eventually
 

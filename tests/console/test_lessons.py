@@ -7,7 +7,7 @@ import select
 import subprocess
 
 import pytest
-from lessons import ERRORS, LAPTOP, LESSONS, begin, expect_lost_entries, expect_nodes_in_view, play
+from lesson_steps import ERRORS, LAPTOP, LESSONS, begin, expect_lost_entries, expect_nodes_in_view, play
 from playwright.sync_api import Page, expect
 from support import BELLWETHER, Cluster
 from testkit import DEADLINE_SECONDS, eventually
