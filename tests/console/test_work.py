@@ -97,19 +97,27 @@ def test_a_draft_outlives_the_deletion_of_its_key(page, bob):
     assert bob.get("gone/a") == 2
 
 
-def test_a_new_key_that_a_colleague_creates_first_is_a_conflict(page, bob):
-    visit(page, bob, "keys?prefix=both/")
+@pytest.mark.parametrize("kept", [1, 2], ids=["theirs", "mine"])
+def test_a_new_key_that_a_colleague_creates_first_is_a_conflict(page, bob, kept):
+    key = f"both-{kept}/a"
+    visit(page, bob, f"keys?prefix=both-{kept}/")
     press_button(page, "New key")
-    page.get_by_label("Key", exact=True).fill("both/a")
-    bob.put("both/a", 1)
+    page.get_by_label("Key", exact=True).fill(key)
+    bob.put(key, 1)
     # A name is typed text, too.
     row(page, "a").click()
     answer(page, "Cancel")
     store(page, "2")
     expect(page.locator(".conflict")).to_contain_text("created by bob")
-    press_button(page, "Save anyway")
-    expect(page.get_by_role("heading", name="both/a")).to_be_visible()
-    assert bob.get("both/a") == 2
+    if kept == 1:
+        press_button(page, "Load the current value")
+        answer(page, "Discard")
+    else:
+        press_button(page, "Save anyway")
+    expect(page.get_by_role("heading", name=key)).to_be_visible()
+    expect(row(page, "a")).to_have_attribute("aria-selected", "true")
+    expect(page.get_by_label("Value")).to_have_value(str(kept))
+    assert bob.get(key) == kept
 
 
 @pytest.mark.parametrize(("button", "result"), [("Load the current value", "theirs"), ("Restore this version", "old")])
@@ -150,6 +158,29 @@ def test_text_that_is_typed_during_a_slow_save_stays(page, bob, is_alone):
     press_button(page, "Save")
     expect(page.get_by_text("Saved." if is_alone else "This save has changed nothing")).to_be_visible()
     assert bob.get(key) == ("third" if is_alone else "theirs")
+
+
+def test_text_that_is_typed_while_a_new_key_is_saved_stays(page, bob):
+    visit(page, bob, "keys")
+    press_button(page, "New key")
+    page.get_by_label("Key", exact=True).fill("young/a")
+    held = hold(page, SAVE)
+    store(page, "1")
+    until(page, lambda: held)
+    page.get_by_label("Value").fill("12")
+    held.release()
+    expect(page).to_have_url(f"{bob.url}/#keys/young%2Fa?prefix=")
+    expect(page.get_by_text("Saved, without what you have typed since.")).to_be_visible()
+    expect(page.get_by_label("Value")).to_have_value("12")
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_a_lost_save_that_has_happened_is_no_conflict(page, bob):
+    edit(page, bob, "found/a")
+    lose_response(page, SAVE)
+    store(page, "2")
+    expect(page.get_by_text("The key has this value now.")).to_be_visible()
+    expect(page.locator(".conflict")).to_be_hidden()
 
 
 @pytest.mark.expects("net::ERR_FAILED")

@@ -29,7 +29,7 @@ export async function readChanges({ node, consistency, prefix, headers, revision
 export function makeEntry(rows, view, { desk, open, changed }) {
   const { revision } = rows[0];
   const mayRevert = ({ key, prefix }) => (key ? mayWrite(key) : mayWriteAll(prefix));
-  const undoThis = (keys) => actionButton("Undo only this", () => undoOnly(keys, revision, desk, changed, view.headers));
+  const undo = (keys) => actionButton("Undo only this", () => undoOnly(keys, revision, desk, changed, view.headers));
   const revert = (keys) => {
     const label = view.prefix ? "Revert to before this" : `Revert only ${visible(keys.key ?? keys.prefix)} to before this`;
     const warning = view.query.skip_leased && !keys.key ? LEASED_TOO : "";
@@ -38,7 +38,7 @@ export function makeEntry(rows, view, { desk, open, changed }) {
   };
   const buttons = [
     // A lease that has expired does not come back.
-    ...(rows[0].expired ? [] : [keysToUndo(rows, view.prefix)]).filter(mayRevert).map(undoThis),
+    ...(rows[0].expired ? [] : [keysToUndo(rows, view.prefix)]).filter(mayRevert).map(undo),
     ...keysToRevert(rows, view.prefix).filter(mayRevert).map(revert),
   ];
 

@@ -24,14 +24,14 @@ export async function describeChange(desk, key, theirs) {
   return `This key was ${verb}${author}${when}${theirs ? `, in revision ${theirs.revision}` : ""}.`;
 }
 
-/** `textOf()` returns what the user has typed. The two actions get the stored value that is shown, or null. */
+/** `textOf()` returns what the user has typed. `overwrite(theirs)` gets the stored value that is shown, or null. */
 export function makeConflict(textOf, { overwrite, load }) {
   let theirs = null;
   const headline = el("p", { role: "status" });
   const difference = el("div");
   const buttons = [
     actionButton("Save anyway", () => overwrite(theirs), "danger to-write"),
-    actionButton("Load the current value", () => load(theirs)),
+    actionButton("Load the current value", load),
   ];
   const element = el(
     "div",

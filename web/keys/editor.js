@@ -122,14 +122,19 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   /** Shows the version that a read has found, without losing an edit. `headline` explains a certain conflict. */
   async function meet(theirs, headline = "") {
-    const own = visit;
+    const [own, base] = [visit, stored];
     if (theirs && key !== null && !headline) {
       if (!field.isEdited()) return take(theirs);
-      // The user has typed on during a save, or the response to a save was lost.
-      if (theirs.revision === own.written || theirs.raw === field.value().raw) return take(theirs, true);
+      // The user has typed on during a save.
+      if (theirs.revision === own.written) return take(theirs, true);
+      // The response to a save was lost, or a colleague has had the same idea.
+      if (theirs.raw === field.value().raw) {
+        setText(saved, "The key has this value now.");
+        return take(theirs, true);
+      }
     }
     const text = headline || (await describeChange(desk, key ?? name.value, theirs));
-    if (own !== visit) return;
+    if (own !== visit || base !== stored) return;
     conflict.show(text, theirs);
     draw();
   }
@@ -247,14 +252,12 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (own !== visit) return reply.ok || tell(failure(reply, visible(target), "saved"), false);
     if (!reply.ok) return showRefusal(own, reply);
 
-    const isNew = key === null;
-    key = target;
-    wantsNewKey = false;
+    if (key === null) adopt(target);
     // With ack=leader, the revision of the write is not known yet.
     own.written = reply.json.revision ?? null;
     field.release(content);
     ttl.reset();
-    if (isNew) open(key);
+    conflict.hide();
     // The member may be behind: it answers when it has this write.
     const current = await readKey({ min_revision: own.written ?? 0 });
     if (own !== visit) return;
@@ -278,14 +281,22 @@ export function makeEditor(desk, { open, changed, leave }) {
     notice.element.scrollIntoView({ block: "nearest" });
   }
 
-  async function load(theirs) {
+  async function load() {
     const own = visit;
     if (field.isEdited() && !(await confirmDiscard())) return;
     if (own !== visit) return;
-    if (key === null && theirs) open((key = theirs.key));
-    // The dialog may have been open for a while.
-    take(conflict.newest(stored));
+    const theirs = conflict.newest(stored);
+    // In the form of a new key, this opens the key that has its name.
+    if (key === null && theirs) adopt(theirs.key);
+    take(theirs);
     keepFocus();
+  }
+
+  /** Turns the form of a new key into that of a key which exists. */
+  function adopt(created) {
+    key = created;
+    wantsNewKey = false;
+    open(key);
   }
 
   async function drop() {
@@ -294,7 +305,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     const options = guardedBy(shown);
     const reply = await askFirst({
       title: `Delete ${visible(target)}?`,
-      text: `This deletes the value of revision ${shown.revision}. The key's history stays readable until it is compacted.`,
+      text: `This deletes the value of revision ${shown.revision}. The history stays readable until it is compacted.`,
       button: "Delete",
       danger: true,
       submit: async () => {
@@ -337,6 +348,8 @@ export function makeEditor(desk, { open, changed, leave }) {
     focus,
     reveal,
     isEdited,
+    /** Whether opening this key would discard an edit. */
+    wouldLose: (other) => other !== key && isEdited(),
     confirmDiscard,
     startNewKey() {
       wantsNewKey = true;

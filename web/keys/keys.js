@@ -29,12 +29,10 @@ export function makeKeysScreen(section) {
     return Promise.all([browser.show(place), isOtherKey && editor.show(place.key)]);
   };
 
-  const losesEdit = (key) => key !== place.key && editor.isEdited();
-
   /** Changes a part of the place. With `edits`, the focus moves on to the editor. */
   const go = async (change, { edits = false, isTyped = false, replaces = isTyped && wasTyped } = {}) => {
     // Without an edit, nothing may wait here: the caller's next step expects the new place.
-    if ("key" in change && losesEdit(change.key) && !(await editor.confirmDiscard())) return;
+    if ("key" in change && editor.wouldLose(change.key) && !(await editor.confirmDiscard())) return;
     const wanted = { ...place, ...change };
     const address = addressOf(wanted);
     // A write may end after the user has left the screen, and must not change the URL then.
@@ -115,7 +113,7 @@ export function makeKeysScreen(section) {
       wasTyped = false;
       const wanted = readAddress(location.hash);
       // The tab of this screen names no key, and leads back to the edit.
-      const staysAtEdit = losesEdit(wanted.key) && (location.hash === "#keys" || !(await editor.confirmDiscard()));
+      const staysAtEdit = editor.wouldLose(wanted.key) && (location.hash === "#keys" || !(await editor.confirmDiscard()));
       if (staysAtEdit) history.replaceState(null, "", addressOf(place));
       const shown = staysAtEdit || show(wanted);
       findReadable();

@@ -19,7 +19,7 @@ export async function revertAll(prefix, desk, then) {
   if (plan) await confirmAndWrite(plan, desk, then);
 }
 
-/** `keys` is {prefix} or {key}. `options.headers` name the revision's cluster, and the preview has `options.warning`. */
+/** `keys` is {prefix} or {key}. In the `options`, `headers` name the cluster, and `warning` is for the preview. */
 export function revertTo(keys, revision, desk, then, options) {
   return reportErrors(async () => confirmAndWrite(await planRevert(keys, revision, desk, options), desk, then));
 }

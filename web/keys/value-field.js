@@ -7,6 +7,7 @@ import { isJson } from "./text.js";
 
 /** Longer values are cut until the user asks for all: browsers are slow with long lines. */
 const CUT_AT = 20_000;
+const QUOTE = "Not JSON: convert it to a JSON string";
 
 /** `onLimit(isPartial)` is told whether the field lacks a part of the value, which then must not be saved. */
 export function makeValueField(onLimit) {
@@ -20,7 +21,7 @@ export function makeValueField(onLimit) {
   const cut = el("p", { class: "notice", hidden: true });
   const plain = el("input", { type: "checkbox", onchange: offerQuotes });
   const plainField = el("label", { class: "check to-write" }, plain, "Plain text, not JSON");
-  const quotes = el("button", { type: "button", hidden: true, onclick: quote }, "Not JSON: convert it to a JSON string");
+  const quotes = el("button", { type: "button", hidden: true, onclick: quote }, QUOTE);
   const showAll = el("button", { type: "button", onclick: () => (fill(stored, true), field.focus()) }, "Show all");
 
   const content = () => ({ text: field.value, isPlain: plain.checked });

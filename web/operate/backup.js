@@ -10,7 +10,7 @@ import { ask, expectOk } from "../shared/http.js";
 const SILENCE_MS = 60_000;
 /** The words of `bellwether snapshot save`. */
 const POSSIBLY_STALE =
-  "its node had no contact with a leader, so it may lack writes that were acknowledged before it was saved";
+  "Warning: its node had no contact with a leader, so it may lack writes that were acknowledged before it was saved.";
 
 /** `then()` is called after a compaction. */
 export function makeBackup(then) {
@@ -48,7 +48,7 @@ async function download(state) {
     saveFile(name, blob);
     const revision = headers.get("X-Bellwether-Revision");
     state.replaceChildren(el("p", {}, `${name}: ${bytes(blob.size)}, at revision ${revision}.`));
-    if (headers.has("X-Bellwether-May-Be-Older")) state.append(el("p", { class: "notice" }, `Warning: ${POSSIBLY_STALE}.`));
+    if (headers.has("X-Bellwether-May-Be-Older")) state.append(el("p", { class: "notice" }, POSSIBLY_STALE));
   } catch (error) {
     const text = `The backup failed: ${error.message}. Try again, or use this command:`;
     state.replaceChildren(el("p", { class: "warning" }, text), clientCommand("snapshot", "save", name));

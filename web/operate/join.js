@@ -25,7 +25,8 @@ export function showJoinCommand(members, memberId, replaces) {
   };
   write();
   const field = el("div", { class: "field" }, el("label", { class: "field" }, label, input), el("small", {}, hint));
-  return askFirst({ title: "Start the new member", text: `Run this command on the machine of ${url}:`, detail: [command, field] });
+  const text = `Run this command on the machine of ${url}:`;
+  return askFirst({ title: "Start the new member", text, detail: [command, field] });
 }
 
 function fileFor(url) {

@@ -2,7 +2,17 @@
 
 import { showMember } from "../overview/details.js";
 import { actionButton, group, perform } from "../shared/action.js";
-import { absenceOf, anyMember, hasStarted, isReached, leader, members, nameOf, reached, roleOf } from "../shared/cluster.js";
+import {
+  absenceOf,
+  anyMember,
+  hasStarted,
+  isReached,
+  leader,
+  members,
+  nameOf,
+  reached,
+  roleOf,
+} from "../shared/cluster.js";
 import { reportErrors } from "../shared/dialog.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
 import { downSince } from "../shared/health.js";

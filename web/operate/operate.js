@@ -81,7 +81,8 @@ function makeLeases() {
     read,
     makeRow: (lease) => makeLease(lease, list.load),
     keyOf: ({ ID, keys }) => `${ID} ${keys}`,
-    update: (row, { TTL = 0, grantedTTL }) => setText(row.children[1], `${duration(+TTL)} of ${duration(+grantedTTL)} left,`),
+    update: (row, { TTL = 0, grantedTTL }) =>
+      setText(row.children[1], `${duration(Number(TTL))} of ${duration(Number(grantedTTL))} left,`),
     empty: "No leases.",
   });
   const explanation = "When a lease expires, its keys are deleted. Clients renew their leases to keep the keys.";
@@ -109,8 +110,8 @@ function makeLease({ ID, keys }, reload) {
     return { path: "/v3/lease/revoke", json: { ID } };
   };
   const text = keys.length > 0 ? deleted : "The lease has no keys.";
-  const revoke = () =>
-    perform({ title: "Revoke this lease?", text, button: "Revoke", danger: true }, request, () => "The lease was revoked.", reload);
+  const question = { title: "Revoke this lease?", text, button: "Revoke", danger: true };
+  const revoke = () => perform(question, request, () => "The lease was revoked.", reload);
   return el(
     "li",
     {},

@@ -28,11 +28,13 @@ export function makeSpace() {
     }
     return sharesOf(known.json, wanted);
   };
-  const list = makeList({ read, makeRow: (share) => makeShare(share, count), empty: "No keys.", isAllowed: () => mayReadAll("") });
+  const makeRow = (share) => makeShare(share, count);
+  const list = makeList({ read, makeRow, empty: "No keys.", isAllowed: () => mayReadAll("") });
   list.element.hidden = true;
 
   const place = el("code");
-  const back = el("div", { class: "title-row", hidden: true }, place, actionButton("Back to all keys", () => count("")));
+  const toTop = actionButton("Back to all keys", () => count(""));
+  const back = el("div", { class: "title-row", hidden: true }, place, toTop);
   const load = () => {
     known = null;
     return list.load();

@@ -93,7 +93,8 @@ async function readAll(kind, field) {
 }
 
 function makeTag(text, label, remove) {
-  return el("span", { class: "tag" }, text, el("button", { type: "button", "aria-label": label, onclick: remove }, "×"));
+  const button = el("button", { type: "button", "aria-label": label, onclick: remove }, "×");
+  return el("span", { class: "tag" }, text, button);
 }
 
 function makeUser({ name, roles }, known, change) {

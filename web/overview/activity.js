@@ -1,6 +1,6 @@
 // Client activity: the busiest clients and prefixes, slow requests, and the locks that clients hold or wait for.
 
-import { anyMember, members, reached } from "../shared/cluster.js";
+import { anyMember, hasStarted, members, reached } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number, setText, visible } from "../shared/dom.js";
 import { ask, expectOk } from "../shared/http.js";
 import { keepCurrent } from "../shared/live.js";
@@ -54,7 +54,7 @@ export function makeActivity() {
     const tops = replies.filter(({ ok }) => ok).map(({ node, json }) => ({ name: node.name, ...json }));
     if (tops.length === 0) expectOk(replies[0]);
 
-    const missing = members().filter((node) => !tops.some(({ name }) => name === node.name));
+    const missing = members().filter((node) => hasStarted(node) && !tops.some(({ name }) => name === node.name));
     const note = missing.length > 0 ? `The requests to ${missing.map(({ name }) => name).join(", ")} are missing.` : "";
     clients.show(clientRows(tops), note);
     prefixes.show(prefixRows(tops), note);
@@ -68,8 +68,8 @@ export function makeActivity() {
 
   const explain = (text) => [clients, prefixes, usage, slow].forEach((panel) => panel.explain(text));
   keepCurrent(clients.element, { refresh: readTop, explain, isAllowed: hasRootRole, denial: NEEDS_ROOT });
-  const mayReadLocks = () => mayReadAll("locks/");
-  keepCurrent(locks.element, { refresh: readLocks, explain: locks.explain, isAllowed: mayReadLocks, denial: NEEDS_LOCKS });
+  const isAllowed = () => mayReadAll("locks/");
+  keepCurrent(locks.element, { refresh: readLocks, explain: locks.explain, isAllowed, denial: NEEDS_LOCKS });
 
   const load = el("div", { class: "columns even" }, clients.element, prefixes.element);
   return el("div", { class: "activity" }, load, usage.element, slow.element, locks.element);
@@ -156,6 +156,8 @@ function lockRow(lock) {
 
 /** Our clients describe themselves. Those of etcd may have put anything into the value of their key. */
 function contender({ host, pid, label, value, lease }) {
-  const name = [host, pid && `pid ${pid}`, label && `“${label}”`].filter(Boolean).join(" ") || value;
+  // The beginning of a JSON object helps nobody.
+  const text = value.startsWith("{") ? "" : value;
+  const name = [host, pid && `pid ${pid}`, label && `“${label}”`].filter(Boolean).join(" ") || text;
   return name ? `${name} (lease ${lease})` : `lease ${lease}`;
 }

@@ -3,7 +3,7 @@
 import { makeFindingList } from "../cluster/findings.js";
 import { addressOf } from "../keys/address.js";
 import { folderOf } from "../keys/names.js";
-import { absenceOf, isReached, member, roleOf } from "../shared/cluster.js";
+import { absenceOf, isReached, member, nameOf, roleOf } from "../shared/cluster.js";
 import { clientCommand } from "../shared/command.js";
 import { askFirst } from "../shared/dialog.js";
 import { bytes, duration, el, millis, number, plural, visible } from "../shared/dom.js";
@@ -53,7 +53,8 @@ export function showMember(name) {
     fsync: millis(own?.fsync?.ms),
     "Last error": own?.lastFailure,
   };
-  return show(name, fields, list.element, list.element.children.length === 0 && clientCommand("status"));
+  const title = node ? nameOf(node) : name;
+  return show(title, fields, list.element, list.element.children.length === 0 && clientCommand("status"));
 }
 
 /** `tops` has the reply to /v1/top of each member. */
@@ -102,5 +103,6 @@ export function showLock({ name, holder, waiters, waiting }, describe) {
     Keys: el("a", { href: addressOf({ key: null, prefix: `locks/${name}/`, isFlat: false }) }, visible(`locks/${name}/`)),
   };
   const advice = el("p", { class: "quiet" }, "If the holder is gone or stuck, this takes the lock away from it:");
-  return show(`Lock ${name}`, fields, advice, clientCommand("lock", name, "--release", `--token=${holder.fencingToken}`));
+  const release = clientCommand("lock", name, "--release", `--token=${holder.fencingToken}`);
+  return show(`Lock ${name}`, fields, advice, release);
 }

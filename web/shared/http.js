@@ -247,7 +247,7 @@ async function askForLogin(node, isRequired) {
 
 /** The reason of an error, in one or two sentences. */
 export function why({ status, json, text }) {
-  const words = [json?.error, json?.message, json?.notReady].find((field) => field && typeof field === "string");
+  const words = [json?.error, json?.message].find((field) => field && typeof field === "string");
   // A proxy answers with a page of HTML, or with JSON of its own.
   const plain = /^[^<{[]{1,200}$/.test(text ?? "") ? text.trim() : `the server answered with status ${status}`;
   const said = (words ?? plain).replace(/^etcdserver: (mvcc: )?/, "");

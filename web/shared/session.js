@@ -14,11 +14,11 @@ let locked = false;
 
 export function token() {
   const stored = sessionStorage.getItem(TOKEN);
-  return stored && sessionStorage.getItem(LOGOUT) === lastLogout() ? stored : null;
+  return stored && markIn(sessionStorage) === markIn(localStorage) ? stored : null;
 }
 
-function lastLogout() {
-  return localStorage.getItem(LOGOUT) ?? "";
+function markIn(storage) {
+  return storage.getItem(LOGOUT) ?? "";
 }
 
 export function user() {
@@ -46,12 +46,12 @@ export function unlock() {
   dispatchEvent(new Event("bellwether-login"));
 }
 
-/** Returns whether the page goes on. Another user gets a new page, without the data and requests of the previous one. */
+/** Returns whether the page goes on. Another user gets a new page, without the previous one's data and requests. */
 export function beginSession(name, newToken) {
   const isOther = owner !== null && owner !== name;
   if (isOther) lock();
   sessionStorage.setItem(USER, name);
-  sessionStorage.setItem(LOGOUT, lastLogout());
+  sessionStorage.setItem(LOGOUT, markIn(localStorage));
   setToken(newToken);
   if (isOther) {
     location.reload();
