@@ -16,13 +16,11 @@ export function makeWriteOnce() {
   const write = async () => {
     const node = target.value ? member(target.value) : (leader() ?? anyMember());
     if (!node) return setText(result, "No member answers.");
-    button.disabled = true;
     setText(result, `Waiting for ${node.name}…`);
     const path = `/key/watched?ack=${ack.value}&forward=true&timeout=2s`;
     // A paused member does not even answer that the time is over.
     const reply = await ask(node, path, { method: "PUT", timeoutMs: 4000, ...asJson(clock(Date.now())) });
     setText(result, describe(node.name, reply));
-    button.disabled = false;
   };
   const button = actionButton("Write once", write);
 
