@@ -128,7 +128,9 @@ function makePlayer(lesson, { steps, progress, exhibits, end, beginAgain }) {
     asked.askAt = performance.now() + LABEL_EVERY_MS;
     if (!reply.ok || waiting !== asked) return;
     setText(asked.button, reply.json.label);
+    const wasHidden = asked.addresses.hidden;
     asked.addresses.hidden = !endsHome(reply.json.label);
+    if (wasHidden && document.activeElement === asked.button) asked.addresses.scrollIntoView({ block: "nearest" });
   };
 
   const conclude = (text, button) => {

@@ -38,6 +38,6 @@ function describe(name, reply) {
     return `${name} ${how}. It is on the disk${acked.length === 1 ? "" : "s"} of ${acked.join(", ")}.`;
   }
   const reason = why(reply).replace(/\.$/, "");
-  if (reply.json?.outcome === "not_applied") return `${name} refused the write, and changed nothing. ${reason}.`;
-  return `${name} did not confirm the write, which may still take effect. ${reason}.`;
+  if (reply.json?.outcome === "not_applied") return `${name} refused the write, and changed nothing (${reason}).`;
+  return `${name} did not confirm the write, which may still take effect (${reason}).`;
 }
