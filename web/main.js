@@ -151,7 +151,10 @@ async function lookForLab() {
   if (location.hash.startsWith("#lab")) route();
 }
 
-document.getElementById("who").addEventListener("click", () => (user() ? logOut() : logIn(null)));
+document.getElementById("who").addEventListener("click", () => {
+  if (user()) logOut();
+  else logIn(null, { isRequired: isLocked() });
+});
 addEventListener("bellwether-locked", hideScreens);
 addEventListener("bellwether-login", showScreens);
 addEventListener("hashchange", route);

@@ -205,6 +205,7 @@ def test_an_outage_is_no_refusal_of_the_login_of_the_proxy(page, own, proxy):
     page.get_by_role("dialog").get_by_role("button", name="Cancel").click()
 
     page.unroute("**/v1/members")
+    press_button(page, "Log in")
     page.goto(f"http://{proxy}/#keys/a")
     expect(page.get_by_label("Value")).to_have_value("1")
 

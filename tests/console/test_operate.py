@@ -286,7 +286,7 @@ def test_the_command_for_a_new_member_stays_and_works_when_pasted(page, tmp_path
         shown = command.inner_text()
         answer(page, "Close")
 
-        row = page.get_by_role("row", name=f"new member at 127.0.0.1:{port}")
+        row = page.get_by_role("row", name=f"127.0.0.1-{port}")
         expect(row).to_contain_text("not started")
         press(row, "Start…")
         press(page, "Copy the command")

@@ -2,17 +2,7 @@
 
 import { showMember } from "../overview/details.js";
 import { actionButton, group, perform } from "../shared/action.js";
-import {
-  absenceOf,
-  anyMember,
-  hasStarted,
-  isReached,
-  leader,
-  members,
-  nameOf,
-  reached,
-  roleOf,
-} from "../shared/cluster.js";
+import { absenceOf, anyMember, isReached, leader, members, reached, roleOf } from "../shared/cluster.js";
 import { reportErrors } from "../shared/dialog.js";
 import { el, reconcile, scrollTable, setText } from "../shared/dom.js";
 import { downSince } from "../shared/health.js";
@@ -50,8 +40,7 @@ export function makeMembers() {
 }
 
 /** A dialog acts on the member's id, because a new member may take the name while the dialog is open. */
-function makeRow(node) {
-  const [name, id] = [nameOf(node), node.memberId];
+function makeRow({ name, memberId: id }) {
   const buttons = [
     actionButton("Start…", () => reportErrors(() => explainStart(id))),
     actionButton("Make leader…", () => lead(name)),
@@ -62,7 +51,7 @@ function makeRow(node) {
   return el(
     "tr",
     {},
-    el("th", { scope: "row" }, actionButton(name, () => showMember(node.name), "link")),
+    el("th", { scope: "row" }, actionButton(name, () => showMember(name), "link")),
     el("td"),
     el("td"),
     el("td", {}, el("code")),
@@ -74,15 +63,15 @@ function updateRow(row, node) {
   const [, role, version, address, actions] = row.children;
   const [start, makeLeader, letVote, ...removals] = actions.firstChild.children;
   const known = (leader() ?? anyMember())?.says.members.find(({ nodeId }) => nodeId === node.name);
-  const state = isReached(node) ? roleOf(node) : hasStarted(node) ? absenceOf(node) : "not started";
+  const state = isReached(node) ? roleOf(node) : node.started ? absenceOf(node) : "not started";
   const since = state === "unreachable" && downSince(node.name);
   setText(role, [!node.voter && state !== "learner" && "learner", state, since].filter(Boolean).join(", "));
   // While the page hears no member, the last known version stays.
   if (known) setText(version, known.version ?? "–");
   setText(address.firstChild, node.url);
   makeLeader.hidden = !node.voter || leader() === node || ["unreachable", "unknown"].includes(state);
-  start.hidden = hasStarted(node);
-  letVote.hidden = node.voter || !hasStarted(node);
+  start.hidden = node.started;
+  letVote.hidden = node.voter || !node.started;
   actions.firstChild.hidden = !knowsLeader();
   // That this page cannot hear a member is no reason to remove it, unless the leader misses it too.
   const isStateKnown = isReached(node) || (leader() !== null && absenceOf(node) === "unreachable");

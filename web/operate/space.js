@@ -9,22 +9,21 @@ import { makeList } from "./list.js";
 
 /** Prefixes that are listed, those with the most bytes first. */
 const MAX_PARTS = 20;
-/** A count is repeated after this time, or at once after a compaction. */
-const MAX_AGE_MS = 30_000;
+/** A count is repeated only after this many times its duration, so that a large store is not read all the time. */
+const REST_PER_MS = 50;
 
 export function makeSpace() {
   /** The prefix of the keys that are counted. */
   let prefix = "";
-  /** The last count, as {prefix, compacted, at, json}. */
+  /** The last count, as {prefix, json, dueAt}. */
   let known = null;
 
   const read = async () => {
-    const [node, wanted] = [anyMember(), prefix];
-    const compacted = node.says.compactedRevision;
-    if (known?.prefix !== wanted || known.compacted !== compacted || performance.now() - known.at > MAX_AGE_MS) {
+    const wanted = prefix;
+    if (known?.prefix !== wanted || performance.now() >= known.dueAt) {
       const query = new URLSearchParams({ prefix: wanted, consistency: "local" });
-      const { json } = expectOk(await ask(node, `/v1/usage?${query}`, { quiet: true }));
-      known = { prefix: wanted, compacted, at: performance.now(), json };
+      const { json, ms } = expectOk(await ask(anyMember(), `/v1/usage?${query}`, { quiet: true }));
+      known = { prefix: wanted, json, dueAt: performance.now() + ms * REST_PER_MS };
     }
     return sharesOf(known.json, wanted);
   };

@@ -1,6 +1,6 @@
 // Client activity: the busiest clients and prefixes, slow requests, and the locks that clients hold or wait for.
 
-import { anyMember, hasStarted, members, reached } from "../shared/cluster.js";
+import { anyMember, members, reached } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number, setText, visible } from "../shared/dom.js";
 import { ask, expectOk } from "../shared/http.js";
 import { keepCurrent } from "../shared/live.js";
@@ -21,7 +21,7 @@ const LOAD = { "Reads/s": "figure", "Writes/s": "figure", "Mean latency": "figur
 
 export function makeActivity() {
   const clients = makePanel("Busiest clients", "No client has sent a request recently.", { Client: "long", ...LOAD });
-  const prefixes = makePanel("Busiest prefixes", "No key was used recently.", { Prefix: "long", ...LOAD });
+  const prefixes = makePanel("Busiest folders", "No key was used recently.", { Prefix: "long", ...LOAD });
   const usage = makePanel("Connections by address", "No client is connected.", {
     Address: "long",
     Connections: "figure",
@@ -54,7 +54,7 @@ export function makeActivity() {
     const tops = replies.filter(({ ok }) => ok).map(({ node, json }) => ({ name: node.name, ...json }));
     if (tops.length === 0) expectOk(replies[0]);
 
-    const missing = members().filter((node) => hasStarted(node) && !tops.some(({ name }) => name === node.name));
+    const missing = members().filter((node) => node.started && !tops.some(({ name }) => name === node.name));
     const note = missing.length > 0 ? `The requests to ${missing.map(({ name }) => name).join(", ")} are missing.` : "";
     clients.show(clientRows(tops), note);
     prefixes.show(prefixRows(tops), note);

@@ -3,7 +3,7 @@
 import { makeFindingList } from "../cluster/findings.js";
 import { addressOf } from "../keys/address.js";
 import { folderOf } from "../keys/names.js";
-import { absenceOf, isReached, member, nameOf, roleOf } from "../shared/cluster.js";
+import { absenceOf, isReached, member, roleOf } from "../shared/cluster.js";
 import { clientCommand } from "../shared/command.js";
 import { askFirst } from "../shared/dialog.js";
 import { bytes, duration, el, millis, number, plural, visible } from "../shared/dom.js";
@@ -53,8 +53,7 @@ export function showMember(name) {
     fsync: millis(own?.fsync?.ms),
     "Last error": own?.lastFailure,
   };
-  const title = node ? nameOf(node) : name;
-  return show(title, fields, list.element, list.element.children.length === 0 && clientCommand("status"));
+  return show(name, fields, list.element, list.element.children.length === 0 && clientCommand("status"));
 }
 
 /** `tops` has the reply to /v1/top of each member. */

@@ -1,6 +1,6 @@
 // One row for each member. Its role comes from its events, and everything else from the diagnosis.
 
-import { absenceOf, hasStarted, isReached, members, nameOf, roleOf } from "../shared/cluster.js";
+import { absenceOf, isReached, members, roleOf } from "../shared/cluster.js";
 import { bytes, duration, el, millis, number } from "../shared/dom.js";
 import { downSince } from "../shared/health.js";
 import { showMember } from "./details.js";
@@ -46,7 +46,7 @@ function rowOf(node, { facts, findings }) {
     tone,
     open: () => showMember(node.name),
     cells: [
-      nameOf(node),
+      node.name,
       status,
       isReached(node) ? roleOf(node) : node.voter ? "voter" : "learner",
       own?.version ?? seen?.version ?? "–",
@@ -64,7 +64,7 @@ function rowOf(node, { facts, findings }) {
 /** Returns the text and its tone. Only the diagnosis can make a row red. */
 function statusOf(node, facts, finding) {
   const tone = finding && `is-${finding.severity}`;
-  if (!hasStarted(node)) return ["not started", tone];
+  if (!node.started) return ["not started", tone];
   if (!facts && !isReached(node)) return [downSince(node.name) ?? absenceOf(node), tone];
   if (facts?.notReady) return [`not ready: ${facts.notReady}`, tone ?? "is-warning"];
   if (finding) return [finding.cause.replaceAll("-", " "), tone];

@@ -43,15 +43,6 @@ export function member(name) {
   return nodes.get(name);
 }
 
-export function hasStarted({ name, memberId }) {
-  return name !== memberId;
-}
-
-/** The name for people. A member that has not started has none yet. */
-export function nameOf(node) {
-  return hasStarted(node) ? node.name : `new member at ${node.url.replace(/^\w+:\/\//, "")}`;
-}
-
 /** Whether the page hears this member now. */
 export function isReached(node) {
   return Boolean(node?.says) && node.isOpen && now() - node.heardAt < SILENT_AFTER_MS;
@@ -172,7 +163,8 @@ export function jump() {
 }
 
 function followMember(known) {
-  const node = { memberId: null, voter: true, isDirect: false, says: null, isOpen: false, heardAt: 0, ...known };
+  const unheard = { isDirect: false, says: null, isOpen: false, heardAt: 0 };
+  const node = { memberId: null, voter: true, started: true, ...unheard, ...known };
   /** The events that arrive before the first state, which has the name of the member. */
   let early = [];
   /** The last events that have a time, as text. */
@@ -240,12 +232,12 @@ function learnMembers(says) {
   // A member that has just started has no list yet.
   if (says.members.length === 0 || says.appliedIndex < newest) return;
   const current = new Set();
-  for (const { nodeId, memberId, url, voter } of says.members) {
+  for (const { nodeId, memberId, url, voter, started = true } of says.members) {
     const name = nodeId || memberId;
     current.add(name);
     const node = nodes.get(name);
-    if (node) Object.assign(node, { voter, memberId, url });
-    else followMember({ name, memberId, voter, url });
+    if (node) Object.assign(node, { voter, memberId, url, started });
+    else followMember({ name, memberId, voter, url, started });
   }
   for (const [name, node] of nodes) {
     // This page's own member stays: it can still say that it was removed.
