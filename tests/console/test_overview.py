@@ -123,8 +123,8 @@ def test_two_users_at_one_address_and_their_prefixes_have_rows_of_their_own(page
     for table, name, reads, writes in [
         ("Busiest clients", "127.0.0.1 (alice)", idle, busy),
         ("Busiest clients", "127.0.0.1 (bob)", busy, idle),
-        ("Busiest folders", "orders/", idle, busy),
-        ("Busiest folders", "stock/", busy, idle),
+        ("Busiest keys and folders", "orders/", idle, busy),
+        ("Busiest keys and folders", "stock/", busy, idle),
     ]:
         cells = page.get_by_role("region", name=table).get_by_role("row", name=name).get_by_role("cell")
         expect(cells).to_have_text([reads, writes, re.compile(" ms$")])

@@ -58,9 +58,10 @@ export function makeEditor(desk, { open, changed, leave }) {
     facts,
     warning.element,
     notice.element,
-    conflict.element,
     nameField,
     field.elements,
+    // Above the field, it would push the text away while the user types.
+    conflict.element,
     el("div", { class: "to-write" }, ttl.element),
     el("div", { class: "buttons" }, save, remove, download, saved),
   );
@@ -278,7 +279,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     // After a lost response, the conflict may be with the user's own earlier save.
     const conflicted = "This save has changed nothing, because the key was written meanwhile.";
     notice.show(isConflict ? conflicted : failure(reply, "The key", "saved"));
-    notice.element.scrollIntoView({ block: "nearest" });
+    (isConflict ? conflict : notice).element.scrollIntoView({ block: "nearest" });
   }
 
   async function load() {

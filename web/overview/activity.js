@@ -21,7 +21,7 @@ const LOAD = { "Reads/s": "figure", "Writes/s": "figure", "Mean latency": "figur
 
 export function makeActivity() {
   const clients = makePanel("Busiest clients", "No client has sent a request recently.", { Client: "long", ...LOAD });
-  const prefixes = makePanel("Busiest folders", "No key was used recently.", { Prefix: "long", ...LOAD });
+  const prefixes = makePanel("Busiest keys and folders", "No key was used.", { Prefix: "long", ...LOAD });
   const usage = makePanel("Connections by address", "No client is connected.", {
     Address: "long",
     Connections: "figure",
