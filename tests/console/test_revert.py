@@ -58,7 +58,7 @@ def test_a_folder_is_reverted_except_for_the_keys_that_are_named(page, cluster):
 @pytest.mark.expects("status of 400", "status of 410")
 def test_a_large_folder_is_reverted_to_a_local_time(page, cluster):
     page.context.new_cdp_session(page).send("Emulation.setTimezoneOverride", {"timezoneId": ZONE})
-    lines = "".join(f'{{"key":"{number}","value":1}}\n' for number in range(1200))
+    lines = "".join(f'{{"key":"{number}","value":1}}\n' for number in range(10_200))
     cluster.run("import", "--format", "jsonl", "--prefix", "large/", text=lines)
     # The lab writes all the time, so a recorded time is exact only to a second.
     second = int(time.time()) + 1
@@ -73,11 +73,11 @@ def test_a_large_folder_is_reverted_to_a_local_time(page, cluster):
         page.keyboard.press("Escape")
     local = datetime.datetime.fromtimestamp(second, zoneinfo.ZoneInfo(ZONE))
     dialog = preview(page, cluster, "large/", f"{local:%F %T}")
-    expect(dialog).to_contain_text("too much for one transaction, and takes 2")
-    expect(dialog).to_contain_text("and 1,000 more")
-    dialog.get_by_role("button", name="Revert 1,200 keys").click()
-    expect(page.get_by_text("1,200 of 1,200 keys reverted.")).to_be_visible()
-    assert cluster.run("ls", "large/", "--count", "--linearizable") == "1200\n"
+    expect(dialog).to_contain_text("too much for one transaction, and takes")
+    expect(dialog).to_contain_text("and 10,000 more")
+    dialog.get_by_role("button", name="Revert 10,200 keys").click()
+    expect(page.get_by_text("10,200 of 10,200 keys reverted.")).to_be_visible()
+    assert cluster.run("ls", "large/", "--count", "--linearizable") == "10200\n"
     cluster.run("del", "--prefix", "large/")
 
 

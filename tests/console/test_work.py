@@ -321,7 +321,7 @@ def test_an_import_writes_nothing_if_a_key_has_changed_since_its_preview(page, b
     assert (count(bob, "raced/"), bob.get("raced/k00299")) == (1, "theirs")
 
 
-@pytest.mark.expects("net::ERR_FAILED")
+@pytest.mark.expects("net::ERR_FAILED", "status of 422")
 def test_the_largest_import_may_have_happened_after_a_lost_response(page, bob):
     dialog = preview_import(page, bob, "largest/", numbered(10_000))
     expect(dialog).to_contain_text("Import 10,000 keys")

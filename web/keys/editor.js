@@ -111,13 +111,13 @@ export function makeEditor(desk, { open, changed, leave }) {
   }
 
   /** Makes a version the base of the text. Unless `keepsText`, it also replaces the text. */
-  function take(version, keepsText = false) {
+  function take(version, { keepsText = false, problem = "" } = {}) {
     stored = version;
-    isMissing = key !== null && version === null;
+    isMissing = key !== null && version === null && !problem;
     if (keepsText) field.rebase(version);
     else field.fill(version);
     conflict.hide();
-    notice.show(isMissing ? "This key does not exist. Save a value to create it." : "");
+    notice.show(isMissing ? "This key does not exist. Save a value to create it." : problem);
     draw();
   }
 
@@ -127,11 +127,11 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (theirs && key !== null && !headline) {
       if (!field.isEdited()) return take(theirs);
       // The user has typed on during a save.
-      if (theirs.revision === own.written) return take(theirs, true);
+      if (theirs.revision === own.written) return take(theirs, { keepsText: true });
       // The response to a save was lost, or a colleague has had the same idea.
       if (theirs.raw === field.value().raw) {
         setText(saved, "The key has this value now.");
-        return take(theirs, true);
+        return take(theirs, { keepsText: true });
       }
     }
     const text = headline || (await describeChange(desk, key ?? name.value, theirs));
@@ -175,11 +175,8 @@ export function makeEditor(desk, { open, changed, leave }) {
       if (own !== visit) return;
       element.inert = false;
       warning.show(reply?.warning);
-      take(reply?.stored ?? null);
-      if (!reply || hasResult(reply)) return;
-      isMissing = false;
-      notice.show(`Cannot read the key: ${why(reply)}`);
-      draw();
+      const problem = reply && !hasResult(reply) ? `Cannot read the key: ${why(reply)}` : "";
+      take(reply?.stored ?? null, { problem });
     });
   }
 

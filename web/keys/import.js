@@ -75,8 +75,9 @@ export async function importFile(file, folder, desk) {
     const reply = await txn(transaction(written, asText.checked), send);
     // A proxy or an older member has a lower limit.
     const advice = [400, 413].includes(reply.status) ? ". For a file that is too large, use `bellwether import`." : "";
-    if (!reply.ok) throw new Error(failure(reply, "The file", "imported") + advice);
-    if (!reply.json.succeeded) throw new Error(CHANGED_MEANWHILE);
+    // A member keeps only short answers for a repeated request, and only a success has a long one.
+    const hasSucceeded = reply.ok ? reply.json.succeeded : reply.json?.code === "answer-not-kept";
+    if (!hasSucceeded) throw new Error(reply.ok ? CHANGED_MEANWHILE : failure(reply, "The file", "imported") + advice);
     tell(`${plural(written.length, "key")} imported.`);
   };
   await askFirst({
