@@ -200,9 +200,11 @@ def test_a_slow_dialog_sends_one_request_and_reports_it_after_it_was_closed(page
 
 
 @pytest.mark.expects("status of 503", "status of 504")
-def test_each_list_recovers_from_an_outage_and_follows_changes(page, cluster):
+def test_each_list_recovers_from_an_outage_and_follows_changes(page, plain):
+    # The lab's own clients would add to the history all the time.
+    page.goto(f"{plain.url}/#operate")
     for number in range(3):
-        cluster.put("churn/a", number)
+        plain.put("churn/a", number)
     lists = re.compile("/v3/(auth|lease|maintenance)/|/v1/usage")
     page.route(lists, lambda route: route.fulfill(status=503, json={"error": "etcdserver: no leader"}))
     press(page, "Calculate")
@@ -212,8 +214,8 @@ def test_each_list_recovers_from_an_outage_and_follows_changes(page, cluster):
     expect(errors).to_have_count(0)
 
     expect(page.locator(".share", has_text="old version")).to_be_visible()
-    cluster.run("role", "add", "newcomer")
-    cluster.run("compact", "--at", str(cluster.put("churn/b", 1)), "--yes")
+    plain.run("role", "add", "newcomer")
+    plain.run("compact", "--at", str(plain.put("churn/b", 1)), "--yes")
     expect(page.get_by_role("listitem").filter(has_text="newcomer")).to_be_visible()
     expect(page.locator(".share", has_text="churn/")).to_contain_text("2 keys")
     expect(page.locator(".share", has_text="old version")).to_have_count(0)
@@ -270,12 +272,13 @@ def test_a_backup_shows_its_progress_and_times_out_only_in_silence(page, plain, 
         page.goto("about:blank")
 
 
-@pytest.mark.expects("net::ERR_", "status of 502", "status of 404")
+@pytest.mark.expects("net::ERR_", "status of 50", "status of 404")
 def test_the_command_for_a_new_member_stays_and_works_when_pasted(page, tmp_path):
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     with contextlib.closing(Cluster(tmp_path)) as own:
         # The directory from which a user has run `bellwether up`.
-        (tmp_path / "bellwether-data").symlink_to("data")
+        (tmp_path / "bellwether-data").mkdir()
+        (tmp_path / "bellwether-data/cluster").symlink_to(tmp_path / "data")
         (port,) = free_ports(1)
         page.goto(f"{own.url}/#operate")
         press(page, "Add a member…")

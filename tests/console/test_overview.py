@@ -126,7 +126,8 @@ def test_two_users_at_one_address_and_their_prefixes_have_rows_of_their_own(page
         ("Busiest keys and folders", "orders/", idle, busy),
         ("Busiest keys and folders", "stock/", busy, idle),
     ]:
-        cells = page.get_by_role("region", name=table).get_by_role("row", name=name).get_by_role("cell")
+        opener = page.get_by_role("button", name=name, exact=True)
+        cells = page.get_by_role("region", name=table).get_by_role("row").filter(has=opener).get_by_role("cell")
         expect(cells).to_have_text([reads, writes, re.compile(" ms$")])
 
 
