@@ -63,6 +63,7 @@ def test_violation(page, cluster):
         page.locator(".steps > li").nth(step).locator("button.primary").click()
     expect(page.locator(".bars .impossible")).to_be_visible()
     expect(page.locator(".question")).to_be_visible()
+    page.locator(".bars").first.evaluate("bars => bars.closest('.panel').scrollIntoView(false)")
     take(page, "violation")
 
 
