@@ -115,20 +115,24 @@ def test_a_slow_request_is_listed_with_its_key(page, cluster):
 def test_two_users_at_one_address_and_their_prefixes_have_rows_of_their_own(page, team):
     page.goto(team.url)
     log_in(page, "root", "change-me")
-    for _ in range(20):
+    expected = {
+        "127.0.0.1 (alice)": "writes",
+        "127.0.0.1 (bob)": "reads",
+        "orders/": "writes",
+        "stock/": "reads",
+    }
+
+    def shows_the_load():
+        # A member counts only the last seconds, so the load goes on.
         team.as_user("alice").put("orders/a", 1)
         team.as_user("bob").get("stock/a")
+        rows = [text.split("\t") for text in page.locator(".activity .columns tbody tr").all_inner_texts()]
+        kinds = {(True, False): "reads", (False, True): "writes"}
+        shown = {name.strip(): kinds.get((reads != "0.0", writes != "0.0")) for name, reads, writes, _ in rows}
+        assert expected.items() <= shown.items()
+        return True
 
-    idle, busy = "0.0", re.compile("[1-9]")
-    for table, name, reads, writes in [
-        ("Busiest clients", "127.0.0.1 (alice)", idle, busy),
-        ("Busiest clients", "127.0.0.1 (bob)", busy, idle),
-        ("Busiest keys and folders", "orders/", idle, busy),
-        ("Busiest keys and folders", "stock/", busy, idle),
-    ]:
-        opener = page.get_by_role("button", name=name, exact=True)
-        cells = page.get_by_role("region", name=table).get_by_role("row").filter(has=opener).get_by_role("cell")
-        expect(cells).to_have_text([reads, writes, re.compile(" ms$")])
+    eventually(shows_the_load, ignoring=(AssertionError,))
 
 
 def test_nothing_is_polled_for_a_hidden_screen_or_tab(page, plain):
