@@ -23,6 +23,7 @@ SUBJECTS = [
     Subject("Keys", "key increment", "[Write](http-api.md#write) and [Read](http-api.md#read)"),
     Subject("Transactions", "txn", "[Transactions](http-api.md#transactions)"),
     Subject("Ranges", "keys usage", "[Ranges and history](http-api.md#ranges-and-history)"),
+    Subject("Folders", "tree", "[Folders](http-api.md#folders)"),
     Subject("Changes", "changes watch", "[Watch](http-api.md#watch)"),
     Subject("History", "history revision revert compact", "[Earlier states](http-api.md#earlier-states)"),
     Subject("Leases", "leases", "[Leases](http-api.md#leases)"),
