@@ -184,14 +184,75 @@ def test_a_lost_save_that_has_happened_is_no_conflict(page, bob):
 
 
 @pytest.mark.expects("net::ERR_FAILED")
-def test_a_failed_read_after_a_save_keeps_the_text(page, bob):
-    field = edit(page, bob, "unread/a")
-    page.route("**/key/unread/a?consistency=*", lambda route: route.abort())
+@pytest.mark.parametrize("ack", ["quorum", "leader"])
+def test_a_save_builds_on_the_last_one_although_the_read_after_it_failed(page, bob, ack):
+    key = f"unread/{ack}"
+    field = edit(page, bob, key)
+    if ack == "leader":
+        # Only the response to such a write has no revision.
+        page.get_by_text("Request options").click()
+        page.get_by_label("Acknowledgement").select_option(ack)
+        page.get_by_label("write only if nobody else").uncheck()
+    page.route(f"**/key/{key}?consistency=*", lambda route: route.abort())
+    field.fill('"second"')
+    for times in (2, 3):
+        with page.expect_response(SAVE):
+            press_button(page, "Save")
+        expect(page.get_by_text("Saved.")).to_be_visible()
+        expect(field).to_have_value('"second"')
+        assert (bob.get(key), version(bob, key)) == ("second", times)
+    page.unroute(f"**/key/{key}?consistency=*")
+    expect(page.get_by_text("written 3 times")).to_be_visible()
+    expect(page.get_by_text("Cannot read the key again")).to_be_hidden()
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_a_time_to_live_stays_although_the_read_after_its_save_failed(page, bob):
+    edit(page, bob, "unread/ttl")
+    page.route("**/key/unread/ttl?consistency=*", lambda route: route.abort())
+    page.get_by_role("combobox", name="Time to live").select_option("set it to")
+    page.get_by_label("Seconds").fill("600")
+    for times in (2, 3, 4):
+        store(page, str(times))
+        expect(page.get_by_text(f"written {times} times")).to_be_visible()
+        expect(page.get_by_text("Saved.")).to_be_visible()
+        assert bob.ask("GET", "/key/unread/ttl")[1]["lease"]
+
+
+def begin_to_restore(page, key):
+    expect(page.get_by_role("heading", name=key)).to_be_visible()
+    page.get_by_text("History: 2 versions").click()
+    page.get_by_label("Value").fill('"mine"')
+    press_button(page, "Restore this version")
+    expect(page.get_by_role("dialog")).to_contain_text(f"{key} is not saved.")
+
+
+def test_a_restore_spares_a_value_that_was_saved_behind_its_dialog(page, bob):
+    bob.put("restored/a", "old")
+    field = edit(page, bob, "restored/a")
+    begin_to_restore(page, "restored/a")
+    bob.put("restored/a", "theirs")
+    expect(page.locator(".conflict")).to_be_visible()
+    answer(page, "Discard")
+    expect(page.get_by_text("This save has changed nothing")).to_be_visible()
+    expect(field).to_have_value('"mine"')
+    assert bob.get("restored/a") == "theirs"
+
+
+def test_a_restore_never_writes_a_key_that_was_opened_behind_its_dialog(page, bob):
+    for value in ("old", "new"):
+        bob.put("left/a", value)
+    field = edit(page, bob, "left/b")
+    row(page, "a").click()
+    begin_to_restore(page, "left/a")
+    page.go_back()
+    expect(page.locator("dialog")).to_have_count(2)
+    press_button(page.locator("dialog").last, "Discard")
+    expect(field).to_have_value('"first"')
+    answer(page, "Discard")
     store(page, '"second"')
-    expect(page.get_by_text("Cannot read the key again")).to_be_visible()
-    expect(field).to_have_value('"second"')
-    page.unroute("**/key/unread/a?consistency=*")
-    expect(page.get_by_text("written 2 times")).to_be_visible()
+    until(page, lambda: bob.get("left/b") == "second")
+    assert (version(bob, "left/a"), version(bob, "left/b")) == (2, 2)
 
 
 def test_a_slow_save_and_a_double_click_each_send_one_request(page, bob):
@@ -289,6 +350,22 @@ def test_delete_all_spares_a_folder_that_was_written_since_its_dialog(page, bob,
     expect(page.get_by_text(f"{keys} keys deleted.")).to_be_visible()
     assert (count(bob, prefix), count(bob, prefix[:-1])) == (0, 1)
     expect(page.locator(".changes .author").first).to_have_text("by alice")
+
+
+@pytest.mark.expects("net::ERR_FAILED")
+def test_delete_all_has_the_request_options_and_takes_effect_once(page, bob):
+    put_many(bob, "once/", 2)
+    visit(page, bob, "keys?prefix=once/")
+    page.get_by_text("Request options").click()
+    page.get_by_label("Acknowledgement").select_option("all")
+    lose_response(page, "**/v1/keys?*since=*&ack=all&*")
+    press_button(page, "Delete all…")
+    answer(page, "Delete 2 keys")
+    expect(page.get_by_role("alert")).to_contain_text("The folder may have been deleted")
+    bob.put("once/later", 1)
+    answer(page, "Delete 2 keys")
+    expect(page.get_by_text("2 keys deleted.")).to_be_visible()
+    assert (count(bob, "once/"), bob.get("once/later")) == (1, 1)
 
 
 def test_an_import_is_one_revision_that_one_undo_takes_back(page, bob):

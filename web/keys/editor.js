@@ -7,7 +7,7 @@
 import { actionButton } from "../shared/action.js";
 import { askFirst, tell } from "../shared/dialog.js";
 import { bytes, el, number, saveFile, setAttribute, setText, visible } from "../shared/dom.js";
-import { ask, failure, mayPass, why } from "../shared/http.js";
+import { ask, failure, mayPass, sameCluster, why } from "../shared/http.js";
 import { hasResult, makeWarning, read } from "../shared/read.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
 import { makeAttempts } from "./attempts.js";
@@ -15,6 +15,7 @@ import { describeChange, makeConflict } from "./conflict.js";
 import { makeHistory } from "./history.js";
 import { fitsInPath, keyPath } from "./requests.js";
 import { withBytes, withStored } from "./stored.js";
+import { sizeOf } from "./text.js";
 import { makeTimeToLive } from "./ttl.js";
 import { makeValueField } from "./value-field.js";
 
@@ -226,9 +227,12 @@ export function makeEditor(desk, { open, changed, leave }) {
 
   /** `value` was the key's value at `revision`. */
   async function restore(value, revision) {
+    // Behind the dialog, a refresh goes on, and the browser's Back can open another key.
+    const [own, base] = [visit, conflict.newest(stored)];
     if (field.isEdited() && !(await confirmDiscard())) return;
-    await whileBusy(async (own) => {
-      const [base, discarded] = [conflict.newest(stored), field.content()];
+    if (own !== visit) return;
+    await whileBusy(async () => {
+      const discarded = field.content();
       const exact = await withBytes(desk, key, value, { revision });
       if (own !== visit) return;
       if (!exact.ok) return notice.show(`The version was not restored: ${why(exact)}`);
@@ -244,7 +248,8 @@ export function makeEditor(desk, { open, changed, leave }) {
     // The member checks JSON, but it would drop the white space around it.
     const isJson = kind === "json" && body === body.trim();
     const type = { "Content-Type": isJson ? "application/json" : "application/octet-stream" };
-    const reply = await desk.request("PUT", target, { query: ttl.query(), body, ...guardedBy(base, type) });
+    const query = ttl.query();
+    const reply = await desk.request("PUT", target, { query, body, ...guardedBy(base, type) });
     if (reply.ok) changed();
     // The user has opened another key meanwhile.
     if (own !== visit) return reply.ok || tell(failure(reply, visible(target), "saved"), false);
@@ -256,11 +261,18 @@ export function makeEditor(desk, { open, changed, leave }) {
     field.release(content);
     ttl.reset();
     conflict.hide();
+    // The next save must build on this one, even if the read below fails.
+    const lease = query?.ttl === "keep" ? base?.lease : null;
+    const version = { lease, ...reply.json, kind, raw: body, size: sizeOf(body), cluster: sameCluster(reply) };
+    if (own.written) take(version, { keepsText: field.isEdited() });
+    else if (field.isEdited()) field.rebase(version);
+    else field.fill(version);
+
     // The member may be behind: it answers when it has this write.
     const current = await readKey({ min_revision: own.written ?? 0 });
     if (own !== visit) return;
     if (hasResult(current)) await meet(current.stored);
-    else notice.show(`Cannot read the key again: ${why(current)}`);
+    else if (!own.written) notice.show(`Cannot read the key again: ${why(current)}`);
     if (own !== visit) return;
     draw();
     setText(saved, field.isEdited() ? "Saved, without what you have typed since." : "Saved.");
