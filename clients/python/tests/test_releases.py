@@ -106,7 +106,7 @@ def test_the_permissions_for_the_folder_are_enough(secured):
     with Client(secured.endpoints, **login) as client:
         first = client.apply("backup", {"a": 1}).revision
         client.apply("backup", {"a": 2})
-        assert client.revert("backup/", first) and client.tree("backup").document == {"a": 1}
+        assert client.revert("backup", first) and client.tree("backup").document == {"a": 1}
         assert [version.user for version in client.history("backup/", prefix=True)] == ["alice"] * 3
         with pytest.raises(bellwether.AuthError):
             client.apply("other", {"a": 1})

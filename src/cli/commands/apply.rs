@@ -7,7 +7,7 @@ mod files;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bellwether_client::{ApplyOptions, Client, Error, Release, ReleasedKey, Value};
@@ -97,6 +97,15 @@ impl Apply {
         if !self.into.is_empty() && !self.into.ends_with('/') {
             self.into.push('/');
         }
+        // Unset variables, as in `config/$ENV/` and `$ENV/`.
+        if self.into.contains("//") {
+            return Err(
+                Failure::usage("a name in the folder of --into is empty").hint("is a variable not set?")
+            );
+        }
+        if self.paths.iter().any(|path| path == Path::new("/")) {
+            return Err(Failure::usage("a layer is the root directory").hint("is a variable not set?"));
+        }
         if self.check.as_ref().is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
             return Err(Failure::usage("--check is empty, so it would accept every version"));
         }
@@ -180,7 +189,7 @@ impl Apply {
             return self.print(plan, format!("nothing to change at revision {revision}"));
         }
         let counts = summary(plan, ["to add", "to change", "to delete"]);
-        self.print(plan, format!("{counts}; to release exactly this, use --since {revision}"))?;
+        self.print(plan, format!("{counts}; to release only onto this state, use --since {revision}"))?;
         match self.exit_code {
             true => Err(Failure::new(Exit::PreconditionFailed, "the folder differs from the files")),
             false => Ok(()),

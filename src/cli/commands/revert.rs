@@ -35,7 +35,8 @@ Examples:
   bellwether revert config/color            undo the last change, also a deletion
   bellwether history config/color           find the revision with the value
   bellwether revert config/color 7          write the value of revision 7 again
-  bellwether revert config/color --only 106 undo only that change, unless there is a later one
+  bellwether revert config/color --only 106
+                                            undo only that change, unless the key has another value by now
   bellwether revert --prefix config/ --only 106
                                             the same for all keys below config/
   bellwether revert --prefix config/ --at '10 minutes ago'
@@ -48,7 +49,7 @@ is written, and the exit code is 4. A key with a time to live keeps it, and a de
 
 With --prefix or --only, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
-somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 1000 changes or 1 MiB are one \
+somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 10,000 changes or 4 MiB are one \
 transaction (from a backup, 100 or 512 KiB), and the preview says if there are more.";
 
 #[derive(Debug, clap::Args)]

@@ -352,10 +352,9 @@ fn are_apart(one: &Option<String>, other: &Option<String>) -> bool {
 }
 
 fn forget_login(user: &mut Option<String>, password_file: &mut Option<PathBuf>) {
-    *password_file = None;
-    if user.take().is_some() {
+    if (user.take(), password_file.take()) != (None, None) {
         let advice = "the login in your variables is for another cluster; for this one, add --user and --password-file";
-        failure::advise(&[Exit::Authentication], advice);
+        failure::advise(&[Exit::Authentication, Exit::Usage], advice);
     }
 }
 

@@ -76,6 +76,16 @@ async fn a_refused_release_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_can_spare_what_its_user_has_not_seen() {
+    let node = Cluster::started(1, &[]).await;
+    let seen = revision(&release(&node, "app/", json!({"a": 1})).await);
+    node.put(0, "/key/app/b", "1").await.expect(200);
+    node.delete(0, &format!("/v1/keys?prefix=app/&since={seen}")).await.expect(412);
+    let deleted = node.delete(0, &format!("/v1/keys?prefix=app/&since={}", seen + 1)).await;
+    deleted.expect_json(200, json!({"deleted": 2, "revision": seen + 2}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_retry_does_not_overturn_an_undo() {
     let node = Cluster::started(1, &[]).await;
     release(&node, "app/", json!({"a": 1})).await;

@@ -65,13 +65,13 @@ async fn a_transaction_changes_all_or_nothing() {
 async fn a_wrong_transaction_says_what_is_wrong_and_changes_nothing() {
     let node = Cluster::started(1, &[]).await;
     let before = node.put(0, "/key/a", "1").await.expect(200).etag();
-    let many: Vec<Value> = (0..129).map(|i| json!({"put": format!("k{i}"), "value": 1})).collect();
+    let many: Vec<Value> = (0..10_001).map(|i| json!({"put": format!("k{i}"), "value": 1})).collect();
     for (body, says) in [
         (json!({"iff": []}), "`if`, `then`, `else`"),
         (json!({"then": [{"put": "a"}]}), "no value"),
         (json!({"then": [{"put": "a", "value": 1}, {"put": "a", "value": 2}]}), "only once"),
         (json!({"if": [{"key": "a", "version": 1, "exists": true}]}), "exactly one of"),
-        (json!({ "then": many }), "at most 128"),
+        (json!({ "then": many }), "at most 10000"),
     ] {
         let refused = txn(&node, 0, body).await.expect_json(400, json!({"outcome": "not_applied"}));
         assert!(refused.text().contains(says), "{says}: {}", refused.text());

@@ -43,11 +43,12 @@ async fn a_mistake_changes_nothing() {
     user.write("fifty.yaml", "pool: fifty\n");
     user.write("broken.yaml", "a: 1\nb: [\n");
     user.write("none.yaml", "pool: null\n");
+    user.write("commented.yaml", "a: 1\npool: # none\n#  size: 1\n");
     user.write("keys.jsonl", r#"{"key":"a","value":1}"#);
     user.write("dump.json", r#"[{"key":"a","flags":0,"value":"MQ=="}]"#);
     let check = r#"--check 'grep -q ": [0-9]" "$BELLWETHER_NEW_FILE" || exit 4'"#;
     user.run_ok(&format!(
-        "mkdir links; ln -s missing links/web; bellwether apply good.yaml --into app/ {check}"
+        "mkdir links empty; ln -s missing links/web; bellwether apply good.yaml --into app/ {check}"
     ))
     .await;
 
@@ -58,6 +59,10 @@ async fn a_mistake_changes_nothing() {
         ("good.yaml none.yaml --into app/".to_owned(), 2, "no keys"),
         ("good.yaml missing/ --into app/".to_owned(), 1, "missing/"),
         ("fifty.yaml links --into app/".to_owned(), 1, "links/web"),
+        ("good.yaml commented.yaml --into app/".to_owned(), 2, "line 2: \"pool\": it has no value"),
+        ("fifty.yaml empty --into app/".to_owned(), 2, "empty has no file"),
+        ("fifty.yaml $UNSET/ --into app/".to_owned(), 2, "root directory"),
+        ("fifty.yaml --into app/$UNSET/".to_owned(), 2, "is empty"),
         ("keys.jsonl --into app/".to_owned(), 2, "bellwether import"),
         ("dump.json --into app/".to_owned(), 2, "bellwether import"),
         ("good.yaml --into \"$UNSET/\"".to_owned(), 2, "--all"),

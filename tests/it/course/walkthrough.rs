@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Observer, ProxiedCluster, Request, Route, WAIT_TIMEOUT, eventually,
+    Cluster, LONGER_ELECTION_TIMEOUT, Observer, ProxiedCluster, Route, WAIT_TIMEOUT, eventually,
 };
 
 /// The order of leaders in the course chapter: the lowest name leads first, and then the next one.
@@ -118,8 +118,7 @@ async fn exercise_1() {
     assert!(refused.text().to_lowercase().contains("quorum"), "says why: {}", refused.text());
 
     cluster.get(1, "/key/kept?consistency=local").await.expect_json(200, json!({"value": 2}));
-    let linearizable = Request::get("/key/kept?timeout=2s");
-    cluster.ask(1, linearizable).await.expect(503);
+    cluster.get(1, "/key/kept").await.expect(503);
     cluster.get(1, "/readyz").await.expect(503);
     cluster.get(1, "/health").await.expect_json(503, json!({"health": "false", "reason": "RAFT NO LEADER"}));
     // A supervisor that restarted this node would not bring the majority back.

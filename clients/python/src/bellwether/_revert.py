@@ -11,7 +11,7 @@ from ._http import parse
 from ._keys import newest_revision
 from ._session import CLUSTER, REVISION, Call, Session, in_cluster
 from ._steps import Steps
-from ._values import Json, check_prefix, flags, key_of
+from ._values import Json, flags, folder_prefix, key_of
 
 
 @dataclass(frozen=True)
@@ -35,25 +35,25 @@ class RevertResult:
 
 def revert(
     session: Session,
-    prefix: str,
+    folder: str,
     revision: int | None = None,
     *,
     only: int | None = None,
     since: int | None = None,
     all: bool = False,
 ) -> Steps[RevertResult]:
-    """Gives the keys with this prefix their state at `revision`, or undoes the one revision `only`. Check the result.
+    """Gives the keys of a folder their state at `revision`, or undoes the one revision `only`. Check the result.
 
     A key that has changed after `only`, or after `since`, stays as it is and is among the result's `conflicts`. `since`
     is by default the revision at which the call begins. Locks and elections stay, too. `all` confirms that you mean the
-    empty prefix.
+    whole store.
 
     The undo of a release is one revision, but a larger revert has several parts. If it stops halfway,
     `OutcomeUnknownError` names the arguments that finish it.
     """
     if (revision is None) == (only is None) or (only is not None and since is not None):
         raise TypeError("revert takes either a revision, with an optional since, or only")
-    prefix, cluster = check_prefix(prefix), None
+    prefix, cluster = folder_prefix(folder), None
     if only is None and since is None:
         since, cluster = yield from newest_revision(session, prefix, "ordinary")
     # The node would take `only=True` for its flag.

@@ -8,7 +8,7 @@ from ._http import parse
 from ._keys import consistency, newest_revision, queue_of
 from ._session import REVISION, Call, Session, in_cluster
 from ._steps import Steps
-from ._values import Json, check_prefix, flags, key_of, segment, to_json, value_of
+from ._values import Json, flags, folder_prefix, key_of, segment, to_json, value_of
 
 # How often a release without `since` begins again if another one gets in between.
 ATTEMPTS = 8
@@ -83,7 +83,7 @@ def apply(
 
     # Without a revision, a retry could overwrite a release that has followed this one.
     for _ in range(ATTEMPTS):
-        revision, cluster = yield from newest_revision(session, _prefix(folder), "ordinary")
+        revision, cluster = yield from newest_revision(session, folder_prefix(folder), "ordinary")
         try:
             return (yield from _put(session, replace(call, headers=headers | in_cluster(cluster)), revision))
         except ConditionFailedError:
@@ -105,11 +105,5 @@ def _released_key(row: Json) -> ReleasedKey:
     return ReleasedKey(key_of(row), action, value_of(before), value_of(after))
 
 
-def _prefix(folder: str) -> str:
-    """A user who may read `app/` may not read `app`, which includes `apple`."""
-    folder = check_prefix(folder)
-    return folder and folder.removesuffix("/") + "/"
-
-
 def _path(folder: str) -> str:
-    return f"/v1/tree/{segment(_prefix(folder))}"
+    return f"/v1/tree/{segment(folder_prefix(folder))}"

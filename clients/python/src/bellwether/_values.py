@@ -48,6 +48,11 @@ def check_bytes(value: BytesLike) -> bytes:
     return bytes(value)
 
 
+def folder_prefix(folder: str) -> str:
+    """The folder `app` does not have the key `apple`."""
+    return folder if check_prefix(folder)[-1:] in ("", "/") else f"{folder}/"
+
+
 def check_prefix(prefix: str | None) -> str:
     """Callers without a type checker pass `None` for no prefix. Nothing else may stand for all keys."""
     if not isinstance(prefix, str | None):

@@ -3,6 +3,7 @@
 //! A node refuses requests that are not in the [`table`]. The dispatcher, the deadlines, the limits, the metrics,
 //! `/openapi.json` and `bellwether docs routes` all read that table, so a new route needs one entry there.
 
+mod failures;
 pub(crate) mod schema;
 mod table;
 

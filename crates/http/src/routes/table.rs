@@ -12,11 +12,12 @@
 //! requests are boxed; otherwise every request would carry the state of the longest handler. Routes that always
 //! forward take `FORWARD` only so that a client can add it to every write.
 
-use http::{Method, StatusCode};
+use http::Method;
 
 use super::RouteSpec;
+use super::failures::*;
 use super::params::*;
-use super::schema::{EVENTS, Failure, Schema, TEXT, any_object, json, rows, text, untyped};
+use super::schema::{EVENTS, Schema, TEXT, any_object, json, rows, text, untyped};
 use crate::handlers::cluster::{leader, members, resolve, snapshot, state_hash, upgrade};
 use crate::handlers::keys::{
     changes, compact, history, increment, many, one, revert, revision, tree, txn, usage, watch,
@@ -59,25 +60,6 @@ const OWN_LEASE: Param = LEASE.meaning("the lease that the `POST` returned");
 const QUEUE_WAIT: Param = WAIT.meaning("how long to wait for the holder, before the response is 409");
 const OLD_REVISION: Param = REVISION.meaning("the revision to go back to");
 const COMPARED_REVISION: Param = SINCE.meaning("the revision to compare with, by default the newest");
-
-const UNKNOWN_NAME: Failure = (StatusCode::NOT_FOUND, "Nothing has this name");
-const NO_KEY: Failure = (StatusCode::NOT_FOUND, "The key does not exist");
-const NO_KEY_TO_KEEP: Failure =
-    (StatusCode::NOT_FOUND, "The lease does not exist, or with `ttl=keep` the key does not");
-const NO_HISTORY: Failure = (StatusCode::NOT_FOUND, "The history contains no version of the key");
-const NO_LEASE: Failure = (StatusCode::NOT_FOUND, "The lease does not exist, or has expired");
-const NO_MEMBER: Failure = (StatusCode::NOT_FOUND, "No member has this name or id");
-const NOT_QUEUED: Failure = (StatusCode::NOT_FOUND, "The lease is neither the holder nor a waiter");
-const NO_INTEGER: Failure = (StatusCode::CONFLICT, "The value is not an integer, or the sum overflows");
-const HELD: Failure = (StatusCode::CONFLICT, "Another client is still the holder after `wait`");
-const LOST: Failure = (StatusCode::CONFLICT, "You are no longer the holder: stop the protected work");
-const CHANGE_REFUSED: Failure = (StatusCode::CONFLICT, "The membership change is refused: see `hint`");
-const NO_DOCUMENT: Failure = (StatusCode::CONFLICT, "A key is not text, or is also the parent of another");
-const NOT_RELEASED: Failure =
-    (StatusCode::CONFLICT, "The document names a key with a lease, or the folder keeps changing");
-const FOLDER_CHANGED: Failure = (StatusCode::PRECONDITION_FAILED, "The folder has changed after `since`");
-const FOLDER_TOO_LARGE: Failure = (StatusCode::PAYLOAD_TOO_LARGE, "The folder or its changes are too large");
-const TOO_OLD: Failure = (StatusCode::GONE, "The time is before the beginning of the history");
 
 /// A request of the lab. It has no limit, so that an overloaded node can be healed.
 const fn fault(about: &'static str) -> RequestPolicy {
@@ -219,10 +201,12 @@ routes! { |request, body, scrape|
         json::<history::HistoryReply<'_>>().fails(&[NO_HISTORY]),
         Box::pin(history::get(request)).await;
 
-    DeleteKeys: DELETE "/v1/keys" [PREFIX, START, END, ALL, ACK, FORWARD, REDIRECT, TIMEOUT],
+    DeleteKeys: DELETE "/v1/keys"
+        [PREFIX, START, END, ALL, SINCE.meaning("refuse if one of the keys was written after this revision"), ACK,
+         FORWARD, REDIRECT, TIMEOUT],
         write("deletes the keys of a range"),
         KEYED,
-        json::<many::DeleteReply>().example("?prefix=a", ""),
+        json::<many::DeleteReply>().fails(&[FOLDER_CHANGED]).example("?prefix=a", ""),
         Box::pin(many::delete(request)).await;
 
     Changes: GET "/v1/changes"
@@ -255,7 +239,7 @@ routes! { |request, body, scrape|
         [DRY_RUN, SINCE.meaning("refuse if the folder was changed after this revision"), RAW, ALL, ACK,
          FORWARD, REDIRECT, TIMEOUT],
         write("makes a folder equal to a document, in one revision"),
-        HARMLESS,
+        PLAIN,
         json::<tree::ReleaseReply<'_>>().takes(any_object()).fails(&[NOT_RELEASED, FOLDER_CHANGED, FOLDER_TOO_LARGE])
             .example("", r#"{"db":{"port":5432}}"#),
         Box::pin(tree::put(request, body)).await;

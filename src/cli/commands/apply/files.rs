@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use bellwether_formats::{self as formats, FileFormat, Layers, Objects};
+use bellwether_formats::{self as formats, Entry, FileFormat, Layers, Objects};
 
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
@@ -17,16 +17,32 @@ struct Reader<'a> {
     skipped: Vec<PathBuf>,
     /// The directories that are being read, so that a link to one of them is noticed.
     open: Vec<PathBuf>,
+    /// The files that have been read, and how many of them belong to earlier layers.
+    files: usize,
+    earlier_files: usize,
 }
 
 /// Each path is a layer. `format` is for the paths that are files, and `into` is the folder of the release.
 pub(super) fn merge(paths: &[PathBuf], format: Option<FileFormat>, into: &str) -> Result<String, Failure> {
-    let mut reader = Reader { layers: Layers::default(), into, skipped: Vec::new(), open: Vec::new() };
+    let mut reader = Reader {
+        layers: Layers::default(),
+        into,
+        skipped: Vec::new(),
+        open: Vec::new(),
+        files: 0,
+        earlier_files: 0,
+    };
     for path in paths {
         match path.is_dir() && path != Path::new("-") {
             true => reader.add_directory(path, "")?,
             false => reader.add_file(path, format.unwrap_or_else(|| FileFormat::of(path)), "")?,
         }
+        // Such as a submodule that was not checked out.
+        if reader.files == reader.earlier_files {
+            return Err(Failure::usage(format!("{} has no file of a known format", path.display()))
+                .hint("if this layer should change nothing, put an empty .yaml file in it"));
+        }
+        reader.earlier_files = reader.files;
         reader.layers.end_layer();
     }
 
@@ -102,12 +118,28 @@ impl Reader<'_> {
             entry.check_size(self.into.len() + folder.len()).map_err(|why| invalid(entry.describe(&why)))?;
         }
         if format == FileFormat::Yaml {
+            if let Some(entry) = first_without_value(&text, &entries).filter(|_| self.earlier_files > 0) {
+                return Err(invalid(
+                    entry.describe("it has no value, which would remove it from the earlier layers"),
+                )
+                .hint("write null if you mean that, or else remove the line"));
+            }
             formats::notes_on_yaml(&text, None)
                 .iter()
                 .for_each(|note| output::note(format_args!("note: {name}: {note}")));
         }
+        self.files += 1;
         self.layers.add(&name, format, folder, entries).map_err(Failure::usage)
     }
+}
+
+/// Finds a line such as `db:`, which YAML reads as null. It is what remains if all fields of `db` are commented out.
+fn first_without_value<'a>(yaml: &str, entries: &'a [Entry]) -> Option<&'a Entry> {
+    let lines: Vec<&str> = yaml.lines().collect();
+    let ends_at_colon =
+        |line: &&str| line.split(" #").next().is_some_and(|code| code.trim_end().ends_with(':'));
+    let mut nulls = entries.iter().filter(|entry| entry.value.as_bytes() == b"null");
+    nulls.find(|entry| entry.line.and_then(|line| lines.get(line - 1)).is_some_and(ends_at_colon))
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {

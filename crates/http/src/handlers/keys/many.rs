@@ -6,13 +6,15 @@ use serde::Serialize;
 use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::rows::{DEFAULT_ROWS, Row};
-use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION};
+use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION, SINCE};
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::limits::MAX_KEY_BYTES;
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
-use bellwether_node::session::ops::{Delete, KeyRange, RangeQuery};
+use bellwether_node::session::ops::{
+    Compare, Comparison, Delete, KeyRange, RangeQuery, Txn, TxnOp, TxnReply, With,
+};
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct KeysHead {
@@ -98,6 +100,32 @@ impl Write for DeleteKeys {
     }
 }
 
+/// Has no result if a key of the range was written after the revision.
+struct DeleteUnchanged(KeyRange, Revision);
+
+impl Write for DeleteUnchanged {
+    type Result = Option<DeleteReply>;
+
+    async fn submit(self, writer: &Writer<'_>) -> Result<WriteOutcome<Option<DeleteReply>>> {
+        let Self(range, since) = self;
+        let with = With::ModRevision(i64::try_from(since.saturating_add(1)).unwrap_or(i64::MAX));
+        let compares = vec![Compare { range: range.clone(), comparison: Comparison::Less, with }];
+        let txn = Txn {
+            compares,
+            success: vec![TxnOp::Delete(Delete { range, prev_kv: false })],
+            failure: Vec::new(),
+        };
+
+        let done = WriteOutcome::applied(writer.session().txn(txn, writer.options).await?, |it| it.revision)?;
+        Ok(done.map(|done| match &done.replies[..] {
+            [TxnReply::Deleted(it)] => {
+                Some(DeleteReply { success: true, deleted: it.deleted, revision: done.revision })
+            }
+            _ => None,
+        }))
+    }
+}
+
 pub(crate) async fn delete(request: &Request<'_>) -> ApiResult {
     let range = range::of(&request.query)?;
     if (range == KeyRange::default()) != request.query.flag(ALL) {
@@ -105,6 +133,10 @@ pub(crate) async fn delete(request: &Request<'_>) -> ApiResult {
         return Err(ApiError::invalid("which keys?").with_hint(hint));
     }
 
-    let written = request.write(DeleteKeys(range)).await?;
-    Ok(written.reply(&written.result))
+    let Some(since) = request.query.number(SINCE) else {
+        let written = request.write(DeleteKeys(range)).await?;
+        return Ok(written.reply(&written.result));
+    };
+    let written = request.write(DeleteUnchanged(range, since)).await?;
+    Ok(written.reply(written.result.as_ref().ok_or_else(|| ApiError::folder_changed("a key"))?))
 }
