@@ -1,11 +1,15 @@
 // Downloads a backup, and compacts the history.
 
 import { actionButton, group, perform } from "../shared/action.js";
-import { anyMember, newestRevision } from "../shared/cluster.js";
+import { anyMember, member, newestRevision } from "../shared/cluster.js";
 import { clientCommand } from "../shared/command.js";
 import { bytes, el, saveFile, setText } from "../shared/dom.js";
-import { ask, expectOk } from "../shared/http.js";
+import { homeName } from "../shared/feed.js";
+import { ask, expectOk, HOME, routeTo } from "../shared/http.js";
+import { isLeaderless } from "../shared/read.js";
+import { token } from "../shared/session.js";
 
+const PATH = "/v1/snapshot";
 /** A member measures a large store before it sends the first byte. */
 const SILENCE_MS = 60_000;
 /** The words of `bellwether snapshot save`. */
@@ -31,6 +35,23 @@ export function makeBackup(then) {
 /** The result stays in `state`, because the user may have looked away during a long download. */
 async function download(state) {
   const name = `bellwether-${new Date().toISOString().slice(0, 10)}.db`;
+  // A link takes no memory, but it cannot send a token, and only the page's own origin may name the file.
+  if (!token() && routeTo(anyMember()).base === HOME) return followLink(state, name);
+
+  const keepPage = (event) => event.preventDefault();
+  addEventListener("beforeunload", keepPage);
+  await fetchAndSave(state, name).finally(() => removeEventListener("beforeunload", keepPage));
+}
+
+/** The page sees nothing of this response, so the warning comes from what the member has reported. */
+function followLink(state, name) {
+  el("a", { href: HOME + PATH, download: name }).click();
+  state.replaceChildren(el("p", {}, `Look for ${name} in the downloads of your browser.`));
+  const source = member(homeName()) ?? anyMember();
+  if (source && isLeaderless(source)) state.append(el("p", { class: "notice" }, POSSIBLY_STALE));
+}
+
+async function fetchAndSave(state, name) {
   const bar = el("progress", { "aria-label": "Backup" });
   // A screen reader must not read out each step.
   const amount = el("p", { "aria-hidden": "true" }, "Waiting for the member…");
@@ -42,7 +63,7 @@ async function download(state) {
   };
 
   try {
-    const { blob, headers } = expectOk(await ask(anyMember(), "/v1/snapshot", { onProgress, timeoutMs: SILENCE_MS }));
+    const { blob, headers } = expectOk(await ask(anyMember(), PATH, { onProgress, timeoutMs: SILENCE_MS }));
     // A browser that has had no room for a blob says so only when the blob is read.
     await blob.slice(-1).arrayBuffer();
     saveFile(name, blob);
