@@ -12,16 +12,18 @@ export function showJoinCommand(members, memberId, replaces) {
   const url = members.find((one) => one.memberId === memberId).peerUrl;
   // If the only member is replaced, the new one has nobody else to join.
   const staying = members.filter((one) => one.memberId !== replaces || members.length <= 2);
-  const { port, protocol } = new URL(url);
+  const { hostname, port, protocol } = new URL(url);
   const words = ["bellwether", "serve", "--join", staying.map(({ peerUrl }) => peerUrl).join(",")];
   words.push("--advertise-url", url, "--port", port || (protocol === "https:" ? "443" : "80"));
+  // Without a secret, a node listens only on loopback, where the members would not reach it.
+  const listen = isLoopback(url) ? [] : ["--listen", hostname.startsWith("[") ? "::" : "0.0.0.0"];
 
   const { flag, label, path, hint } = fileFor(url);
   const command = makeCommand();
   const input = el("input", { type: "text", value: path, spellcheck: "false", oninput: () => write() });
   const write = () => {
-    const file = input.value ? [flag, input.value] : [];
-    setText(command.firstChild, [...words, ...file].map(shellWord).join(" "));
+    const rest = input.value ? [flag, input.value] : listen;
+    setText(command.firstChild, [...words, ...rest].map(shellWord).join(" "));
   };
   write();
   const field = el("div", { class: "field" }, el("label", { class: "field" }, label, input), el("small", {}, hint));
