@@ -11,7 +11,7 @@ import threading
 import pytest
 from forwarder import Forwarder
 from playwright.sync_api import expect
-from support import BELLWETHER, Cluster, answer, hold, lose_response, until
+from support import BELLWETHER, LOGIN_REQUEST, Cluster, answer, hold, log_in, lose_response, until
 from support import press_button as press
 from test_reads import isolate, url_of
 from testkit import eventually, free_ports
@@ -71,6 +71,8 @@ def test_a_backup_is_downloaded(page, cluster, tmp_path):
     with page.expect_download() as download:
         press(page, "Download a backup")
     assert re.fullmatch(r"bellwether-.+\.db", download.value.suggested_filename)
+    # The browser streams a link to its disk, but holds a blob.
+    assert download.value.url == f"{cluster.url}/v1/snapshot"
     file = tmp_path / "backup.db"
     download.value.save_as(file)
     assert file.read_bytes()[16:20] == BOLT_MAGIC
@@ -221,6 +223,34 @@ def test_each_list_recovers_from_an_outage_and_follows_changes(page, plain):
     expect(page.locator(".share", has_text="old version")).to_have_count(0)
 
 
+@pytest.mark.expects("status of 500")
+@pytest.mark.parametrize("fails", [False, True], ids=["succeeds", "fails"])
+@pytest.mark.parametrize("path", ["/v1/usage", "/v3/lease/leases"], ids=["space", "leases"])
+def test_a_costly_list_rests_in_proportion_to_its_last_read(page, plain, path, fails):
+    page.clock.install()
+    page.goto(f"{plain.url}/#operate")
+    press(page, "Calculate")
+    expect(page.get_by_text("No leases.")).to_be_visible()
+    reads, polls = [], []
+
+    def take_long(route):
+        reads.append(route)
+        page.clock.run_for(2000)
+        route.fulfill(**({"status": 500, "json": {"error": "too much"}} if fails else {"response": route.fetch()}))
+
+    page.route(re.compile(path), take_long)
+    with page.expect_response(re.compile(path)):
+        press(page, "Refresh")
+    page.on("request", lambda request: request.url.endswith("/alarm") and polls.append(request))
+    until(page, lambda: polls)
+    before = len(reads)
+    until(page, lambda: len(polls) == 3)
+    assert len(reads) == before
+    page.clock.fast_forward(600_000)
+    until(page, lambda: len(reads) > before)
+    page.unroute_all(behavior="wait")
+
+
 @pytest.mark.expects("status of 503", "status of 504")
 def test_a_backup_without_a_leader_has_the_warning_of_the_command(page, cluster):
     name = cluster.follower()
@@ -228,28 +258,36 @@ def test_a_backup_without_a_leader_has_the_warning_of_the_command(page, cluster)
     expect(page.get_by_text("No alarms.")).to_be_visible()
     backup = page.locator(".backup")
     press(page, "Download a backup")
-    expect(backup).to_contain_text("at revision")
+    expect(backup).to_contain_text("in the downloads of your browser")
     expect(backup).not_to_contain_text("Warning")
 
     isolate(cluster, name)
-    eventually(lambda: not cluster.states()[name]["ready"])
+    expect(page.locator("#banner")).to_be_visible()
+    eventually(lambda: not cluster.states()[name]["leaderId"])
+    expect(page.get_by_role("row", name=name)).not_to_contain_text("follower")
     with page.expect_download():
         press(page, "Download a backup")
     expect(backup).to_contain_text("may lack writes that were acknowledged")
 
 
+def is_kept_open(page):
+    return page.evaluate("!dispatchEvent(new Event('beforeunload', {cancelable: true}))")
+
+
+@pytest.mark.expects(LOGIN_REQUEST, "status of 400")
 @pytest.mark.parametrize("ends", [True, False], ids=["slow", "silent"])
-def test_a_backup_shows_its_progress_and_times_out_only_in_silence(page, plain, tmp_path, ends):
-    plain.put("bulk", random.randbytes(900_000))
+def test_a_backup_shows_its_progress_and_times_out_only_in_silence(page, team, tmp_path, ends):
+    team.put("bulk", random.randbytes(900_000))
     parts = threading.Semaphore(0)
 
     def trickle(request, _):
         if b"/v1/snapshot" in request:
             parts.acquire()
 
-    with contextlib.closing(Forwarder(plain.port, on_response=trickle)) as tunnel:
+    with contextlib.closing(Forwarder(team.port, on_response=trickle)) as tunnel:
         page.clock.install()
         page.goto(f"{tunnel.url}/#operate")
+        log_in(page, "alice", "rabbit")
         expect(page.get_by_text("No alarms.")).to_be_visible()
         press(page, "Download a backup")
         progress = page.locator(".backup p")
@@ -260,15 +298,17 @@ def test_a_backup_shows_its_progress_and_times_out_only_in_silence(page, plain, 
             expect(progress).to_have_text(re.compile(r"B of \d"))
             page.clock.fast_forward(40_000)
 
+        assert is_kept_open(page)
         if ends:
             with page.expect_download() as download:
                 parts.release(10_000)
             download.value.save_as(tmp_path / "backup.db")
-            plain.run("snapshot", "status", str(tmp_path / "backup.db"))
+            team.as_user(None).run("snapshot", "status", str(tmp_path / "backup.db"))
         else:
             page.clock.fast_forward(40_000)
             expect(progress).to_contain_text("The backup failed: Timed out")
             parts.release(10_000)
+        assert not is_kept_open(page)
         page.goto("about:blank")
 
 
@@ -303,3 +343,17 @@ def test_the_command_for_a_new_member_stays_and_works_when_pasted(page, tmp_path
                 page.goto("about:blank")
             finally:
                 node.kill()
+
+
+@pytest.mark.parametrize(("host", "listen"), [("node-4", "0.0.0.0"), ("[2001:db8::4]", "::"), ("localhost", None)])
+def test_a_new_member_without_a_secret_listens_where_the_others_reach_it(page, host, listen):
+    # The cluster never hears of this member, so it does not try to reach it.
+    added = {"memberId": "4", "members": [{"memberId": "4", "peerUrl": f"http://{host}:4000"}]}
+    page.route("**/v1/members?url=*", lambda route: route.fulfill(json=added))
+    press(page, "Add a member…")
+    answer(page, "Add", **{"URL of the new member": f"http://{host}:4000"})
+    command = page.get_by_role("dialog").locator("code")
+    expect(command).to_contain_text("--port 4000 --cluster-secret-file")
+    expect(command).not_to_contain_text("--listen")
+    page.get_by_label("File with the cluster's secret").fill("")
+    assert command.inner_text().endswith(f"--port 4000 --listen {listen}" if listen else "--port 4000")

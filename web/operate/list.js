@@ -6,8 +6,9 @@ import { keepCurrent } from "../shared/live.js";
 /**
  * `read()` resolves to {items, note}, or throws. `makeRow(item)` draws an item, and `update(row, item)` the parts that
  * `keyOf(item)` leaves out. A row stays while its key does, so that a poll moves neither the focus nor a selection.
+ * The other options are those of keepCurrent().
  */
-export function makeList({ read, makeRow, keyOf = (item) => JSON.stringify(item), update, empty, isAllowed }) {
+export function makeList({ read, makeRow, keyOf = (item) => JSON.stringify(item), update, empty, ...polling }) {
   const rows = el("ul", { class: "rows" });
   const state = el("p", { class: "quiet" });
   const element = el("div", {}, rows, state);
@@ -19,5 +20,5 @@ export function makeList({ read, makeRow, keyOf = (item) => JSON.stringify(item)
     const { items, note = "" } = await read();
     show(items, items.length > 0 ? note : empty);
   };
-  return { element, rows, load: keepCurrent(element, { refresh, explain: (text) => show([], text), isAllowed }) };
+  return { element, rows, load: keepCurrent(element, { refresh, explain: (text) => show([], text), ...polling }) };
 }

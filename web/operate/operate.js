@@ -16,6 +16,8 @@ import { makeUsers } from "./users.js";
 const MAX_LEASES = 50;
 /** The keys of a lease that are named. */
 const MAX_NAMED = 5;
+/** Many leases, or leases with many keys, are read again only after this many times the duration of the last read. */
+const REST_PER_MS = 20;
 const ALARMS = { NOSPACE: "not enough free space", CORRUPT: "its data differs from that of the others" };
 
 export function makeOperateScreen(section) {
@@ -84,6 +86,7 @@ function makeLeases() {
     update: (row, { TTL = 0, grantedTTL }) =>
       setText(row.children[1], `${duration(Number(TTL))} of ${duration(Number(grantedTTL))} left,`),
     empty: "No leases.",
+    restPerMs: REST_PER_MS,
   });
   const explanation = "When a lease expires, its keys are deleted. Clients renew their leases to keep the keys.";
   list.rows.classList.add("leases");

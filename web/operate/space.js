@@ -15,35 +15,25 @@ const REST_PER_MS = 50;
 export function makeSpace() {
   /** The prefix of the keys that are counted. */
   let prefix = "";
-  /** The last count, as {prefix, json, dueAt}. */
-  let known = null;
 
   const read = async () => {
     const wanted = prefix;
-    if (known?.prefix !== wanted || performance.now() >= known.dueAt) {
-      const query = new URLSearchParams({ prefix: wanted, consistency: "local" });
-      const { json, ms } = expectOk(await ask(anyMember(), `/v1/usage?${query}`, { quiet: true }));
-      known = { prefix: wanted, json, dueAt: performance.now() + ms * REST_PER_MS };
-    }
-    return sharesOf(known.json, wanted);
+    const query = new URLSearchParams({ prefix: wanted, consistency: "local" });
+    return sharesOf(expectOk(await ask(anyMember(), `/v1/usage?${query}`, { quiet: true })).json, wanted);
   };
   const makeRow = (share) => makeShare(share, count);
-  const list = makeList({ read, makeRow, empty: "No keys.", isAllowed: () => mayReadAll("") });
+  const list = makeList({ read, makeRow, empty: "No keys.", isAllowed: () => mayReadAll(""), restPerMs: REST_PER_MS });
   list.element.hidden = true;
 
   const place = el("code");
   const toTop = actionButton("Back to all keys", () => count(""));
   const back = el("div", { class: "title-row", hidden: true }, place, toTop);
-  const load = () => {
-    known = null;
-    return list.load();
-  };
   const count = (wanted) => {
     prefix = wanted;
     place.textContent = visible(prefix);
     back.hidden = prefix === "";
     list.element.hidden = false;
-    return load();
+    return list.load();
   };
 
   const element = group(
@@ -54,7 +44,7 @@ export function makeSpace() {
     list.element,
   );
   element.classList.add("for-reader-of-all");
-  return { element, load };
+  return { element, load: list.load };
 }
 
 function sharesOf({ parts, bytes: current, history }, counted) {
