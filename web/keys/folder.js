@@ -2,12 +2,11 @@
 // The file is that of `bellwether export --output jsonl`: a line for each key, with its value as it was stored.
 
 import { actionButton } from "../shared/action.js";
-import { leader } from "../shared/cluster.js";
 import { askFirst, reportErrors, tell } from "../shared/dialog.js";
 import { el, plural, saveFile, visible } from "../shared/dom.js";
-import { prefixRange } from "../shared/etcd.js";
-import { ask, call, expectOk, failure, nextPage, sameCluster, why } from "../shared/http.js";
+import { ask, expectOk, failure, nextPage, sameCluster, why } from "../shared/http.js";
 import { atLeast, read } from "../shared/read.js";
+import { makeAttempts } from "./attempts.js";
 import { importFile } from "./import.js";
 import { folderOf } from "./names.js";
 import { revertAll } from "./revert.js";
@@ -102,19 +101,14 @@ async function deleteAll(prefix, desk, then) {
   const { count, revision } = counted.json;
   if (count === 0) return tell("Nothing to delete.");
 
-  // Only etcd's transactions can compare a whole prefix. A key that was created meanwhile fails this, too.
-  const range = prefixRange(prefix);
-  const compare = [{ ...range, target: "MOD", result: "LESS", mod_revision: revision + 1 }];
+  // A key that was created meanwhile fails the condition, too.
+  const query = new URLSearchParams({ prefix, since: revision, ...desk.writeOptions() });
+  const send = makeAttempts();
   const submit = async () => {
-    // etcd's calls do not check that the revision is one of this cluster.
-    expectOk(await ask(desk.node(), path, { headers: sameCluster(counted) }), "Cannot count the keys again");
-    // A learner may refuse etcd's writes.
-    const node = desk.node().voter === false ? leader() : desk.node();
-    const reply = await call(node, "/v3/kv/txn", { compare, success: [{ request_delete_range: range }] });
+    const reply = await send(desk.node(), `/v1/keys?${query}`, { method: "DELETE", headers: sameCluster(counted) });
     then();
-    if (!reply.ok) throw new Error(failure(reply, "The folder", "deleted"));
-    if (!reply.json.succeeded) throw new Error(WRITTEN_MEANWHILE);
-    const deleted = Number(reply.json.responses[0].response_delete_range.deleted ?? 0);
+    if (!reply.ok) throw new Error(reply.status === 412 ? WRITTEN_MEANWHILE : failure(reply, "The folder", "deleted"));
+    const { deleted } = reply.json;
     tell(deleted === count ? `${plural(count, "key")} deleted.` : "All keys are deleted. Some were already gone.");
   };
   await askFirst({
