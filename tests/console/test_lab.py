@@ -182,7 +182,7 @@ def test_a_single_write_goes_to_either_side_of_a_partition(page, cluster):
     press(page, f"Isolate {alone}")
     expect(page.locator(".verdict:visible")).to_contain_text(f"{alone} knows no leader")
     for name, result in [
-        (alone, "refused the write, and changed nothing"),
+        (alone, "was not made"),
         (other, f"forwarded the write to {leader}"),
         (leader, "acknowledged the write"),
     ]:

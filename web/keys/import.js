@@ -5,7 +5,7 @@
 import { clientCommand } from "../shared/command.js";
 import { askFirst, tell } from "../shared/dialog.js";
 import { bytes, el, number, plural, visible } from "../shared/dom.js";
-import { ask, expectOk, failure, sameCluster } from "../shared/http.js";
+import { ask, asJson, expectOk, failure, sameCluster } from "../shared/http.js";
 import { makeAttempts } from "./attempts.js";
 import { fieldsOf, readFile, readRow } from "./import-file.js";
 import { rawItems, sizeOf } from "./text.js";
@@ -22,7 +22,6 @@ const EXCERPT = 60;
 const CONTEXT = 15;
 /** Older exports have the queue entries of locks and elections, without their leases. */
 const QUEUE_ENTRY = /^(locks|elections)\/.*\/[0-9a-f]{12,16}$/;
-const JSON_TYPE = { "Content-Type": "application/json" };
 const CHANGED_MEANWHILE =
   "Nothing was imported, because one of these keys was written after the preview. Close it, and import the file again to see the new differences.";
 
@@ -31,7 +30,8 @@ export async function importFile(file, folder, desk) {
   let cluster = {};
   const txn = (body, send = ask) => {
     const path = `/v1/txn?${new URLSearchParams(desk.writeOptions())}`;
-    return send(desk.node(), path, { method: "POST", body, headers: { ...JSON_TYPE, ...cluster } });
+    // The body is text already, because parsing would round long numbers.
+    return send(desk.node(), path, { method: "POST", body, headers: { ...asJson().headers, ...cluster } });
   };
   const readKeys = async (keys) => {
     const reply = expectOk(await txn(JSON.stringify({ then: keys.map((key) => ({ get: key })) })));

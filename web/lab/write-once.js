@@ -3,7 +3,7 @@
 import { actionButton } from "../shared/action.js";
 import { anyMember, leader, member, members } from "../shared/cluster.js";
 import { clock, el, reconcile, setText } from "../shared/dom.js";
-import { ask, asJson, why } from "../shared/http.js";
+import { ask, asJson, failure } from "../shared/http.js";
 
 const ACKS = ["quorum", "all", "leader"];
 
@@ -32,12 +32,8 @@ export function makeWriteOnce() {
 }
 
 function describe(name, reply) {
-  if (reply.ok) {
-    const { leaderId, acked } = reply.json;
-    const how = leaderId === name ? "acknowledged the write" : `forwarded the write to ${leaderId}`;
-    return `${name} ${how}. It is on the disk${acked.length === 1 ? "" : "s"} of ${acked.join(", ")}.`;
-  }
-  const reason = why(reply).replace(/\.$/, "");
-  if (reply.json?.outcome === "not_applied") return `${name} refused the write, and changed nothing (${reason}).`;
-  return `${name} did not confirm the write, which may still take effect (${reason}).`;
+  if (!reply.ok) return failure(reply, `The write at ${name}`, "made");
+  const { leaderId, acked } = reply.json;
+  const how = leaderId === name ? "acknowledged the write" : `forwarded the write to ${leaderId}`;
+  return `${name} ${how}. It is on the disk${acked.length === 1 ? "" : "s"} of ${acked.join(", ")}.`;
 }
