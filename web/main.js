@@ -5,7 +5,7 @@ import { anyMember, contactProblem, isLab, isReached, members, on, start } from 
 import { el, setAttribute, setText, visible } from "./shared/dom.js";
 import { originStatus } from "./shared/feed.js";
 import { clusterName, health, VERDICTS, watchHealth } from "./shared/health.js";
-import { ask, hasProxyLogin, logIn } from "./shared/http.js";
+import { ask, hasProxyLogin, logIn, needsPassword } from "./shared/http.js";
 import { makeClusterScreen, makeSharedPanels } from "./cluster/screen.js";
 import { makeKeysScreen } from "./keys/keys.js";
 import { shorten } from "./keys/names.js";
@@ -132,7 +132,7 @@ function showBanner() {
 
 function showUser() {
   const button = document.getElementById("who");
-  button.hidden = !user() && !hasProxyLogin() && !isLocked();
+  button.hidden = !user() && !hasProxyLogin() && !needsPassword() && !isLocked();
   setText(button, user() ? `${shorten([user()])[0]}: log out` : "Log in");
 }
 

@@ -5,7 +5,8 @@ import time
 
 import pytest
 from playwright.sync_api import expect
-from support import LOGIN_REQUEST, Cluster, answer, log_in, press_button, until
+from support import LOGIN_REQUEST, Cluster, answer, hold, log_in, press_button, until
+from test_work import choose_file
 
 pytestmark = pytest.mark.expects(LOGIN_REQUEST, "status of 400")
 TOKEN = "sessionStorage.getItem('bellwether.token')"
@@ -54,6 +55,24 @@ def test_a_login_that_has_ended_shows_nothing_but_keeps_a_draft_for_its_user(pag
     press_button(page, "Save")
     expect(page.get_by_text("Saved.")).to_be_visible()
     assert team.get("vault/key") == "classified draft"
+
+
+@pytest.mark.parametrize(("user", "value"), [("fay", "new"), ("gus", "classified")], ids=["dialog", "message"])
+def test_a_response_after_the_end_of_a_login_shows_nothing(page, team, user, value):
+    team.add_user(user, "root")
+    open_secret(page, team, user)
+    held = hold(page, "**/v1/txn?*")
+    choose_file(page, {"key": value})
+    until(page, lambda: held)
+    response = held[0].fetch()
+    team.run("user", "passwd", user, text="hare")
+    expect(page.get_by_role("dialog", name="Log in")).to_be_visible()
+    with page.expect_request_finished(lambda request: "/v1/txn" in request.url):
+        held.release(response)
+
+    answer(page, "Cancel")
+    expect_nothing(page)
+    assert page.locator("dialog, .note").all_inner_texts() == []
 
 
 def test_a_logout_ends_the_login_of_every_tab(page, team):

@@ -3,9 +3,9 @@
 // that the page teaches the interface.
 
 import { anyMember, isReached, member, members, roleOf } from "../shared/cluster.js";
-import { makeCommand } from "../shared/command.js";
+import { curlLine, makeCommand } from "../shared/command.js";
 import { el, millis, reconcile, setText } from "../shared/dom.js";
-import { ask, curlLine, why } from "../shared/http.js";
+import { ask, why } from "../shared/http.js";
 import { read } from "../shared/read.js";
 
 const SHOWN_REPLIES = 5;

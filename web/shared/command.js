@@ -24,6 +24,19 @@ export function clientCommand(...words) {
   return makeCommand(["bellwether", ...words, ...flags].map(shellWord).join(" "));
 }
 
+/** The `curl` command that does the same as ask(). */
+export function curlLine(node, path, { method = "GET", headers = {}, body } = {}) {
+  const route = routeTo(node);
+  const words = ["curl"];
+  if (user()) words.push("-u", user());
+  if (method !== "GET") words.push("-X", method);
+  for (const [name, value] of Object.entries({ ...headers, ...route.headers })) words.push("-H", `${name}: ${value}`);
+  // Long values belong into a file, and so do those that are not text.
+  const isInline = typeof body === "string" && body.length <= 2000;
+  if (body !== undefined) words.push(...(isInline ? ["--data-raw", body] : ["--data-binary", "@value"]));
+  return [...words, route.base + path].map(shellWord).join(" ");
+}
+
 async function copyText(element) {
   try {
     await navigator.clipboard.writeText(element.textContent);

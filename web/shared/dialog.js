@@ -1,6 +1,7 @@
 // Dialogs that ask before an action, and messages that report its result.
 
 import { el, setAttribute, setText } from "./dom.js";
+import { isLocked } from "./session.js";
 
 /**
  * Opens a dialog and resolves to its fields' values, or to null if the user cancels.
@@ -9,8 +10,11 @@ import { el, setAttribute, setText } from "./dom.js";
  *
  * With `submit(values)`, the dialog stays open while that runs, and resolves to its result. If it throws, the dialog
  * shows the error and keeps its input, so that the user can correct it or try again.
+ *
+ * A response can arrive after the session has ended. Any dialog without `isLogin` then counts as cancelled.
  */
-export async function askFirst({ title, text, detail, button, danger = false, fields = [], submit = (it) => it }) {
+export async function askFirst({ title, text, detail, button, danger, isLogin, fields = [], submit = (it) => it }) {
+  if (isLocked() && !isLogin) return null;
   let result = null;
   /** The submission that is on its way. */
   let pending = null;
@@ -97,6 +101,7 @@ function makeField({ name, label, type = "text", value = "", options, hint, requ
 
 /** Shows a message at the bottom of the page. An error stays until the user closes it. */
 export function tell(text, isGood = true) {
+  if (isLocked()) return;
   const close = el("button", { type: "button", "aria-label": "Dismiss", onclick: () => note.remove() }, "×");
   const note = el("div", { class: isGood ? "note" : "note bad" }, el("p", {}, text), close);
   const notes = document.getElementById("notes");

@@ -21,6 +21,8 @@ const MAYBE_WRONG = "the user or the password is wrong, or this member is starti
 
 /** etcd's calls refuse a token from before a change of the password with status 400 and this text. */
 const OLD_TOKEN = "etcdserver: revision of auth store is old";
+/** etcd's calls say this to a login by certificate, which they do not accept in JSON. */
+const NO_USER = "etcdserver: user name is empty";
 
 /** One login dialog at a time, however many requests were refused. */
 let login = null;
@@ -28,9 +30,15 @@ let login = null;
 let declined = false;
 /** Whether the members accept a login that a proxy adds. Null until the page has tried it. */
 let isProxyAccepted = null;
+/** Whether a call was refused for lack of a login with a password. */
+let isPasswordMissed = false;
 
 export function hasProxyLogin() {
   return isProxyAccepted === true;
+}
+
+export function needsPassword() {
+  return isPasswordMissed;
 }
 
 /** The header with the login. At the page's own origin, the browser may need `Authorization` for a proxy. */
@@ -113,6 +121,7 @@ async function send(node, path, options) {
     if (onProgress && head.ok) return { ...head, blob: await readBlob(response, restartAlarm, onProgress) };
     const text = await response.text();
     const json = parse(text);
+    isPasswordMissed ||= !head.ok && json?.error === NO_USER;
     return { ...head, text, json, ...(!head.ok && json?.error === OLD_TOKEN && { status: 401 }) };
   } catch {
     const text = silence.signal.aborted ? "Timed out" : "No answer from the member";
@@ -226,6 +235,7 @@ async function askForLogin(node, isRequired) {
 
   const isLoggedIn = await askFirst({
     title: "Log in",
+    isLogin: true,
     text: lastUser() ? "Your login has ended. Log in again to continue." : "This cluster requires authentication.",
     button: "Log in",
     fields: [
@@ -255,21 +265,7 @@ export function why({ status, json, text }) {
   const refusal = [hint, said].find((one) => one?.startsWith("pages of "));
   if (status === 403 && refusal) return `Permission denied: ${refusal}.`;
   if (status === 403) return user() ? `Permission denied for user ${user()}.` : "Permission denied.";
+  if (words === NO_USER) return "this needs a login with a password, not a certificate. Choose Log in.";
   if (status === 401) return "Authentication required: log in first.";
   return !hint ? said : hint.toLowerCase().startsWith(said.toLowerCase()) ? hint : `${said}: ${hint}`;
-}
-
-/** The `curl` command that does the same, for any POSIX shell. */
-export function curlLine(node, path, { method = "GET", headers = {}, body } = {}) {
-  const quote = (text) => `'${text.replaceAll("'", `'\\''`)}'`;
-  const route = routeTo(node);
-  const parts = ["curl"];
-  if (user()) parts.push("-u", quote(user()));
-  if (method !== "GET") parts.push("-X", method);
-  for (const [name, value] of Object.entries({ ...headers, ...route.headers })) {
-    parts.push("-H", quote(`${name}: ${value}`));
-  }
-  // Long values belong into a file.
-  if (body !== undefined) parts.push(body.length > 2000 ? "--data-binary @value" : `--data-raw ${quote(body)}`);
-  return [...parts, quote(route.base + path)].join(" ");
 }
