@@ -240,9 +240,10 @@ def test_a_restore_spares_a_value_that_was_saved_behind_its_dialog(page, bob):
 
 
 def test_a_restore_never_writes_a_key_that_was_opened_behind_its_dialog(page, bob):
+    # Both keys exist at the revision that is restored.
+    field = edit(page, bob, "left/b")
     for value in ("old", "new"):
         bob.put("left/a", value)
-    field = edit(page, bob, "left/b")
     row(page, "a").click()
     begin_to_restore(page, "left/a")
     page.go_back()
