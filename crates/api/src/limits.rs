@@ -26,7 +26,7 @@ use bellwether_node::config::Config;
 /// The largest request body in bytes: a value and the white space around it.
 pub const MAX_BODY_BYTES: usize = MAX_VALUE_BYTES + MAX_VALUE_BYTES / 2;
 /// The largest body of a transaction or a folder: a release, and the JSON around its keys.
-pub const MAX_RELEASE_BODY_BYTES: usize = 2 * MAX_RELEASE_BYTES;
+pub const MAX_RELEASE_BODY_BYTES: usize = 8 << 20;
 /// The minimum TTL of a lease, in seconds. etcd derives the same minimum from its default election timeout.
 pub const MIN_TTL_S: i64 = 2;
 /// The maximum TTL of a lease, in seconds, as in etcd: nearly three centuries.

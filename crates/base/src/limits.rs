@@ -14,5 +14,6 @@ pub const MAX_ROWS: u64 = 10_000;
 /// The keys that one release writes or deletes, so that all of 5,000 keys can get other names. It is also the limit of
 /// the conditions, puts and deletions of `/v1/txn`.
 pub const MAX_RELEASE_KEYS: usize = 10_000;
-/// The bytes of those keys, with their old and new values. The old ones count so that the undo fits, too.
-pub const MAX_RELEASE_BYTES: usize = 4 << 20;
+/// The bytes of those keys, with their old and new values. The old ones count so that the undo fits, too. The events
+/// of one revision then also stay below the 4 MiB that gRPC's clients accept by default.
+pub const MAX_RELEASE_BYTES: usize = 3 << 20;

@@ -53,7 +53,7 @@ A mistake in the file is found before anything is written. Keys that have their 
 an import that was interrupted can be started again. If somebody changes a key at the same time, the key stays as \
 it is, and the exit code is 4. At its end, an import prints the command that undoes it.
 
-All changes get one revision, unless they are more than 10,000, or have more than 4 MiB with the values that they \
+All changes get one revision, unless they are more than 10,000, or have more than 3 MiB with the values that they \
 replace. A larger import writes 128 keys at a time.
 
 A value that you have not edited since an export keeps its bytes, and a key with plain text gets plain text again. \

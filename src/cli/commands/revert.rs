@@ -49,7 +49,7 @@ is written, and the exit code is 4. A key with a time to live keeps it, and a de
 
 With --prefix or --only, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
-somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 10,000 changes or 4 MiB are one \
+somebody changes it after the preview or after the revisions of --only; in the second case, the exit code is 4. Up to 10,000 changes or 3 MiB are one \
 transaction (from a backup, 100 or 512 KiB), and the preview says if there are more.";
 
 #[derive(Debug, clap::Args)]

@@ -91,7 +91,7 @@ impl Run {
                 variables = match child::run_until_outdated(job, &mut signals, next).await? {
                     End::Exited(0) => return Ok(()),
                     End::Exited(code) => return Err(Failure::passed(code)),
-                    End::Stopped(next) => next,
+                    End::Stopped(next) => self.newest_variables(&client, &mut keys).await.unwrap_or(next),
                 };
             }
         })
@@ -103,6 +103,18 @@ impl Run {
             keys.read(client, Call::List(folder.clone())).await?;
         }
         Ok(keys)
+    }
+
+    /// The program may have taken seconds to stop, in which a bad release was undone. It is down, so this does not wait
+    /// for the cluster.
+    async fn newest_variables(&self, client: &Client, keys: &mut Keys) -> Option<Variables> {
+        let newest = tokio::time::timeout(Duration::from_millis(500), self.read(client, keys.revision))
+            .await
+            .ok()?
+            .ok()?;
+        let variables = Variables::of(&self.folders, &newest).ok()?;
+        *keys = newest;
+        Some(variables)
     }
 
     /// Waits for variables that the program should get instead of `present`. No error ends this wait, because that

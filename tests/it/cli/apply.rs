@@ -63,6 +63,7 @@ async fn a_mistake_changes_nothing() {
         ("fifty.yaml empty --into app/".to_owned(), 2, "empty has no file"),
         ("fifty.yaml $UNSET/ --into app/".to_owned(), 2, "root directory"),
         ("fifty.yaml --into app/$UNSET/".to_owned(), 2, "is empty"),
+        ("fifty.yaml <(false) --format yaml --into app/".to_owned(), 2, "it is empty"),
         ("keys.jsonl --into app/".to_owned(), 2, "bellwether import"),
         ("dump.json --into app/".to_owned(), 2, "bellwether import"),
         ("good.yaml --into \"$UNSET/\"".to_owned(), 2, "--all"),

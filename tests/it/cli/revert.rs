@@ -368,7 +368,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let (client, options) =
         (client(&cluster), WriteOptions { timeout: WAIT_TIMEOUT, ..WriteOptions::default() });
     let value = Value::bytes(vec![0xff; 1 << 20]);
-    for key in ["p/1", "p/2", "p/3", "p/b"] {
+    for key in ["p/1", "p/2", "p/b"] {
         client.put(key, value.clone(), &options).await.expect("written");
     }
     let at = revision(&cluster).await;
@@ -377,7 +377,7 @@ async fn large_values_are_reverted_across_the_death_of_the_leader() {
     let mut preview = client.preview_revert("p/", at, None);
     preview.next().await.expect("a part");
     let mut revert = preview.confirm();
-    assert_eq!(revert.next().await.expect("written").map(|part| part.len()), Some(3));
+    assert_eq!(revert.next().await.expect("written").map(|part| part.len()), Some(2));
     cluster.kill9(cluster.wait_leader().await);
     let part = revert.next().await.expect("written").expect("a second part");
     assert_eq!((part[0].key.as_str(), part[0].action), (Some("p/b"), RevertAction::Restore));

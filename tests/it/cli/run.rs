@@ -172,3 +172,17 @@ async fn a_local_run_needs_no_quorum() {
     user.node.kill9(2);
     assert_eq!(user.run_ok("bellwether run one/ --local -- printenv A").await.out, "1\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_that_is_replaced_during_the_stop_never_starts() {
+    let user = User::new().await;
+    user.run_ok("bellwether put one/a 1; touch busy").await;
+    let _server = start_server(&user, "one/ --watch");
+    wait_until(&user, "log", "start 1").await;
+
+    user.put("one/a", "2").await;
+    wait_until(&user, "log", "term").await;
+    user.run_ok("bellwether put one/a 3; rm busy").await;
+    wait_until(&user, "log", "start 3").await;
+    assert_eq!(user.read("log"), "start 1 none\nterm\nstart 3 none\n");
+}

@@ -136,7 +136,7 @@ impl ApiError {
 
     pub fn too_large() -> Self {
         let hint = format!(
-            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body, or {MAX_RELEASE_BODY_BYTES} for a transaction or a folder"
+            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body, or up to {MAX_RELEASE_BODY_BYTES} for a transaction or a folder, if the node has the memory"
         );
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
     }

@@ -10,8 +10,9 @@ use http_body_util::BodyExt;
 use crate::reply::error::ApiError;
 use crate::reply::memory::{Budget, Reservation};
 use bellwether_api::RequestBody;
+use bellwether_api::limits::MAX_BODY_BYTES;
 
-/// The time for a whole body. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
+/// The time for a body, and again for each further 1.5 MiB that it declares. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
 /// concurrent requests that other clients could use.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,10 +56,12 @@ async fn read_within(
         return Err(ApiError::compressed());
     }
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
-    if declared.and_then(|value| value.parse::<usize>().ok()).is_some_and(|bytes| bytes > max_bytes) {
+    let declared = declared.and_then(|value| value.parse::<usize>().ok()).unwrap_or(0);
+    if declared > max_bytes {
         // Refused before the client sends the body. With `Expect: 100-continue`, the client never sends it.
         return Err(ApiError::too_large());
     }
+    let timeout = timeout * u32::try_from(declared.div_ceil(MAX_BODY_BYTES).max(1)).expect("a few");
     let collecting = tokio::time::timeout(timeout, collect(body, bodies, max_bytes));
     collecting.await.unwrap_or_else(|_| Err(ApiError::slow_body()))
 }
@@ -98,7 +101,6 @@ mod tests {
     use axum::body::Body;
 
     use super::*;
-    use bellwether_api::limits::MAX_BODY_BYTES;
 
     async fn read(
         headers: &HeaderMap,

@@ -154,7 +154,10 @@ impl<'a> Request<'a> {
         &self,
         body: impl RequestBody,
     ) -> Result<(Bytes, Reservation), ApiError> {
-        body::read(self.headers, body, &self.shared.bodies, MAX_RELEASE_BODY_BYTES).await
+        // On its way through the log and the store, a release takes several times the memory of its body.
+        let max_bytes =
+            (self.session.config().memory.body_bytes / 2).clamp(MAX_BODY_BYTES, MAX_RELEASE_BODY_BYTES);
+        body::read(self.headers, body, &self.shared.bodies, max_bytes).await
     }
 
     pub(crate) fn long_reads(&self) -> &'a LongReadQueue {

@@ -103,6 +103,9 @@ impl Reader<'_> {
 
         let bytes =
             if is_stdin { read_stdin() } else { fs::read(path) }.map_err(cannot("read", name.as_ref()))?;
+        if bytes.is_empty() && (is_stdin || !path.is_file()) {
+            return Err(invalid("it is empty".to_owned()).hint("has the command that writes it failed?"));
+        }
         let text = formats::decode(&bytes).map_err(invalid)?;
         if format == FileFormat::Json && formats::dumps::read(&text, drop).is_some() {
             return Err(invalid("this is a dump of another store".to_owned()).hint(NO_DUMPS));

@@ -137,12 +137,13 @@ pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
 }
 
 fn is_undo(request: &Request<'_>) -> bool {
-    request.query.text(ONLY).is_some_and(|only| only != "false")
+    request.query.text(ONLY).is_some_and(|only| !["false", "0"].contains(&only))
 }
 
 /// The N of `only=N`.
 fn undone_revision(request: &Request<'_>) -> Result<Option<Revision>, ApiError> {
-    let Some(only) = request.query.text(ONLY).filter(|only| !["", "true", "false"].contains(only)) else {
+    let Some(only) = request.query.text(ONLY).filter(|only| !["", "true", "false", "1", "0"].contains(only))
+    else {
         return Ok(None);
     };
     // The first revision is the empty store.

@@ -3,6 +3,8 @@
 //! Example: `{"if":[{"key":"a","revision":4}],"then":[{"put":"a","value":1}],"else":[{"get":"a"}]}` replaces `a`
 //! only if it was last written at revision 4, and otherwise reads it.
 
+mod items;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,7 @@ use crate::request::query::seconds_to_live;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_RELEASE_KEYS, MAX_TXN_OPS};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_TXN_OPS};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
@@ -35,11 +37,11 @@ use bellwether_node::session::ops::{
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TxnBody<'a> {
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "items::read")]
     r#if: Vec<Condition<'a>>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "items::read")]
     then: Vec<Operation<'a>>,
-    #[serde(borrow, default)]
+    #[serde(borrow, default, deserialize_with = "items::read")]
     r#else: Vec<Operation<'a>>,
 }
 
@@ -227,12 +229,6 @@ impl<'a> TxnBody<'a> {
 
     fn check_size(&self) -> Result<(), ApiError> {
         let branches = [&self.then, &self.r#else];
-        if branches.map(Vec::len).into_iter().chain([self.r#if.len()]).any(|count| count > MAX_RELEASE_KEYS) {
-            return Err(ApiError::invalid(format!(
-                "a transaction has at most {MAX_RELEASE_KEYS} conditions, and as many operations in each branch"
-            )));
-        }
-
         // The request's size says nothing about the cost of these.
         let values = self.r#if.iter().filter(|condition| condition.value.is_some()).count();
         let long = |branch: &Vec<Operation<'_>>| {
@@ -563,6 +559,7 @@ mod tests {
             (r#"{"then":[{"put":"a","value":1},{"put":"a","value":2}]}"#, "only once"),
             (r#"{"then":[{"put":"ab","value":1},{"deletePrefix":"a"}]}"#, "only once"),
             (&many, "at most 128"),
+            (&format!(r#"{{"then":[{}]}}"#, ["{}"; 10_001].join(",")), "at most 10000"),
             ("[", "Invalid JSON"),
         ] {
             let error = txn(body).expect_err(body);

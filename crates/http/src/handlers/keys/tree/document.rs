@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::{Deserializer, MapAccess, Visitor};
+use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::reply::error::ApiError;
@@ -141,7 +141,12 @@ fn fields_of(object: &RawValue) -> Result<Vec<(String, &RawValue)>, ApiError> {
         }
 
         fn visit_map<A: MapAccess<'a>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-            std::iter::from_fn(|| fields.next_entry().transpose()).collect()
+            // One more than a folder may have is enough for the refusal. The others would only take memory.
+            let first = std::iter::from_fn(|| fields.next_entry().transpose())
+                .take(MAX_RELEASE_KEYS + 1)
+                .collect::<Result<_, _>>()?;
+            while fields.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
+            Ok(first)
         }
     }
 
