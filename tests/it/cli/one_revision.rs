@@ -72,7 +72,7 @@ async fn an_import_is_one_revision_up_to_the_limit_of_its_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_values_that_an_import_replaces_or_deletes_count_for_its_limit() {
     let user = User::new().await;
-    let long = |letter: &str| letter.repeat(900_000);
+    let long = |letter: &str| letter.repeat(700_000);
     assert_eq!(import(&user, file_of(0..4, &long("a")), "").await.0, 1);
     assert_eq!(import(&user, file_of(0..4, &long("b")), "").await.0, 4);
     assert_eq!(import(&user, file_of(4..6, &long("c")), "--delete").await.0, 2);
