@@ -412,13 +412,16 @@ def test_the_largest_import_may_have_happened_after_a_lost_response(page, bob):
     assert version(bob, "largest/k00000") == 1
 
 
-@pytest.mark.parametrize(("keys", "size"), [(10_001, 1), (5, 900_000)], ids=["keys", "bytes"])
+@pytest.mark.parametrize(("keys", "size"), [(10_001, 1), (4, 790_000)], ids=["keys", "bytes"])
 def test_a_file_that_does_not_fit_is_refused_with_a_command_that_imports_it(
     page, bob, tmp_path, monkeypatch, keys, size
 ):
     prefix, content = f"too large {keys}/", numbered(keys, "x" * size)
     dialog = preview_import(page, bob, prefix, content)
     expect(dialog).to_contain_text("too large for the console")
+    expect(dialog).to_contain_text("up to 10,000 keys and 3 MiB")
+    if size > 1:
+        expect(dialog).to_contain_text("needs 4 keys and 3.1 MiB")
     assert bob.run("ls", prefix, "--count") == "0\n"
 
     program, *words = shlex.split(dialog.locator("code").inner_text())

@@ -4,16 +4,17 @@
 
 import { clientCommand } from "../shared/command.js";
 import { askFirst, tell } from "../shared/dialog.js";
-import { bytes, el, number, plural, visible } from "../shared/dom.js";
+import { el, number, plural, visible } from "../shared/dom.js";
 import { ask, asJson, expectOk, failure, sameCluster } from "../shared/http.js";
 import { makeAttempts } from "./attempts.js";
 import { fieldsOf, readFile, readRow } from "./import-file.js";
 import { rawItems, sizeOf } from "./text.js";
 import { oldAndNew } from "./version-parts.js";
 
+const MIB = 1024 * 1024;
 /** The limits of a transaction: its puts, the bytes of its body, and its reads. */
 const MAX_PUTS = 10_000;
-const MAX_BYTES = 4 * 1024 * 1024;
+const MAX_BYTES = 3 * MIB;
 const MAX_READS = 128;
 /** The changes in a preview, and the characters of each value. */
 const SHOWN = 200;
@@ -93,11 +94,16 @@ function refuse(file, folder, count, size) {
   return askFirst({
     title: `${visible(file.name)} is too large for the console`,
     text: [
-      `Nothing was imported. The console writes one transaction, of up to ${number(MAX_PUTS)} keys and ${bytes(MAX_BYTES)}, but this file needs ${plural(count, "key")} and ${bytes(size)}.`,
+      `Nothing was imported. The console writes one transaction, of up to ${number(MAX_PUTS)} keys and ${mebibytes(MAX_BYTES)}, but this file needs ${plural(count, "key")} and ${mebibytes(size)}.`,
       "This command imports it in several transactions:",
     ],
     detail: clientCommand("import", `./${file.name}`, ...(folder ? ["--into", folder] : [])),
   });
+}
+
+/** Rounded up, so that a size above the limit never looks like the limit. */
+function mebibytes(size) {
+  return `${Math.ceil((size / MIB) * 10) / 10} MiB`;
 }
 
 /** Gives each entry its present row. {"db":{"port":1}} stands for the key db/port, unless the key db has an object. */
