@@ -235,8 +235,29 @@ def test_a_restore_spares_a_value_that_was_saved_behind_its_dialog(page, bob):
     expect(page.locator(".conflict")).to_be_visible()
     answer(page, "Discard")
     expect(page.get_by_text("This save has changed nothing")).to_be_visible()
-    expect(field).to_have_value('"mine"')
+    expect(field).to_have_value('"old"')
+    expect(page.locator(".conflict .diff span")).to_have_text(['- "theirs"', '+ "old"'])
     assert bob.get("restored/a") == "theirs"
+    press_button(page, "Save anyway")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert bob.get("restored/a") == "old"
+
+
+@pytest.mark.parametrize("old", [b' {"a":1}\n', b"\xff\x00", b"long " * 5000], ids=["padded", "binary", "cut"])
+def test_a_refused_restore_is_saved_anyway_with_its_exact_bytes(page, bob, old):
+    key = f"refused/{len(old)}"
+    bob.put(key, old)
+    edit(page, bob, key)
+    page.get_by_text("History: 2 versions").click()
+    held = hold(page, SAVE)
+    press_button(page, "Restore this version")
+    until(page, lambda: held)
+    bob.put(key, "theirs")
+    held.release()
+    expect(page.get_by_text("This save has changed nothing")).to_be_visible()
+    press_button(page, "Save anyway")
+    expect(page.get_by_text("Saved.")).to_be_visible()
+    assert stored_bytes(bob, key) == old
 
 
 def test_a_restore_never_writes_a_key_that_was_opened_behind_its_dialog(page, bob):

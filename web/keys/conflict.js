@@ -24,8 +24,8 @@ export async function describeChange(desk, key, theirs) {
   return `This key was ${verb}${author}${when}${theirs ? `, in revision ${theirs.revision}` : ""}.`;
 }
 
-/** `textOf()` returns what the user has typed. `overwrite(theirs)` gets the stored value that is shown, or null. */
-export function makeConflict(textOf, { overwrite, load }) {
+/** `mine()` returns what a save would store. `overwrite(theirs)` gets the stored value that is shown, or null. */
+export function makeConflict(mine, { overwrite, load }) {
   let theirs = null;
   const headline = el("p", { role: "status" });
   const difference = el("div");
@@ -44,7 +44,7 @@ export function makeConflict(textOf, { overwrite, load }) {
   const update = () => {
     difference.hidden = theirs === null;
     if (element.hidden || theirs === null) return difference.replaceChildren();
-    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, { shown: textOf() });
+    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, mine());
     difference.replaceChildren(el("small", {}, "Saving replaces the current value (-) with yours (+):"), lines);
   };
   return {

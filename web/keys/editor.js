@@ -45,7 +45,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   const nameField = el("label", { class: "field" }, "Key", name);
   const save = el("button", { type: "submit", class: "primary to-write" }, "Save");
   const field = makeValueField((isPartial) => (save.disabled = isPartial));
-  const conflict = makeConflict(() => field.content().text, { overwrite: store, load });
+  const conflict = makeConflict(field.compared, { overwrite: store, load });
   const ttl = makeTimeToLive(desk.node);
   const remove = actionButton("Delete", drop, "danger to-write");
   const download = actionButton("Download", () => saveFile(key.split("/").at(-1) || "value", new Blob([stored.raw])));
@@ -236,7 +236,11 @@ export function makeEditor(desk, { open, changed, leave }) {
       const exact = await withBytes(desk, key, value, { revision });
       if (own !== visit) return;
       if (!exact.ok) return notice.show(`The version was not restored: ${why(exact)}`);
-      await write(own, exact.value, base, discarded);
+      if (field.content().text !== discarded.text) return write(own, exact.value, base, discarded);
+      // If the write is refused, the conflict and the next save are about this version.
+      field.fill(exact.value, { isEdit: true });
+      conflict.update();
+      await write(own, exact.value, base);
     });
   }
 

@@ -15,6 +15,8 @@ export function makeValueField(onLimit) {
   let stored = null;
   /** The content that holds nothing to lose. */
   let clean = { text: "", isPlain: false };
+  /** Whether `stored` is an earlier version that is not saved again yet. */
+  let isProposed = false;
   let isReader = false;
 
   const field = el("textarea", { rows: 10, spellcheck: "false", "aria-label": "Value", oninput: offerQuotes });
@@ -25,7 +27,7 @@ export function makeValueField(onLimit) {
   const showAll = el("button", { type: "button", onclick: () => (fill(stored, true), field.focus()) }, "Show all");
 
   const content = () => ({ text: field.value, isPlain: plain.checked });
-  const isEdited = () => field.value !== clean.text || (stored !== null && plain.checked !== clean.isPlain);
+  const isTyped = () => field.value !== clean.text || (stored !== null && plain.checked !== clean.isPlain);
 
   function fill(value, isWhole = false) {
     const text = value ? toText(value) : "";
@@ -66,20 +68,31 @@ export function makeValueField(onLimit) {
   return {
     elements: [field, cut, plainField, quotes],
     content,
-    isEdited,
-    /** Replaces the text, whether or not it is edited. */
-    fill: (value) => fill(value),
+    isEdited: () => isProposed || isTyped(),
+    /** What a save would store, for compare(). The field may have only a part of it. */
+    compared: () => (cut.hidden ? { shown: field.value } : { kind: stored.kind, shown: toText(stored) }),
+    /** Replaces the text, whether or not it is edited. With `isEdit`, the new text counts as unsaved. */
+    fill(value, { isEdit = false } = {}) {
+      isProposed = isEdit;
+      fill(value);
+    },
     /** Declares a content() to be saved or given up. Whatever the user has typed since then is still an edit. */
-    release: (given = content()) => (clean = given),
+    release(given = content()) {
+      isProposed = false;
+      clean = given;
+    },
     /** Keeps the text, as an edit of another value. */
     rebase(value) {
+      isProposed = false;
+      // A part of a value is no edit of it.
+      if (!cut.hidden) return fill(value);
       stored = value;
       clean = { text: toText(value), isPlain: value.kind === "text" };
     },
     /** The value to store, as {kind, raw}. */
     value() {
       const kind = plain.checked ? "text" : "json";
-      return stored && !isEdited() ? stored : { kind, raw: fromText(field.value, kind, stored) };
+      return stored && !isTyped() ? stored : { kind, raw: fromText(field.value, kind, stored) };
     },
     /** Returns a message about the first mistake, and moves the cursor there. Null if the text can be stored. */
     findMistake() {
