@@ -85,6 +85,21 @@ def test_a_conflict_names_its_author_shows_the_difference_and_is_saved_anyway(pa
     assert bob.get("conflict/a") == "mine"
 
 
+def test_a_conflict_in_a_long_value_shows_both_changes_on_a_laptop(page, bob):
+    text = "\n".join(f"line {number:02}" for number in range(1, 41))
+    bob.put("conflict/long", text.encode())
+    page.set_viewport_size({"width": 1366, "height": 650})
+    visit(page, bob, "keys/conflict/long")
+    expect(page.get_by_label("Value")).to_have_value(text)
+    page.get_by_label("Value").fill(text.replace("line 03", "mine"))
+    bob.put("conflict/long", text.replace("line 30", "theirs").encode())
+    press_button(page, "Save")
+    conflict = page.locator(".conflict")
+    expect(conflict).to_contain_text("in 2 places")
+    for line in ("+ mine", "- theirs", "+ line 30"):
+        expect(conflict.get_by_text(line)).to_be_in_viewport(ratio=0.9)
+
+
 def test_a_draft_outlives_the_deletion_of_its_key(page, bob):
     bob.run("put", "gone/a", "1", "--ttl", "1h")
     visit(page, bob, "keys/gone/a")

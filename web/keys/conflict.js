@@ -1,7 +1,7 @@
 // Shows that somebody else has written the open key: who it was, and what a save would do to their value.
 
 import { actionButton } from "../shared/action.js";
-import { el, moment, setText, visible } from "../shared/dom.js";
+import { el, moment, plural, setText, visible } from "../shared/dom.js";
 import { ask } from "../shared/http.js";
 import { POLLED } from "../shared/poll.js";
 import { atLeast } from "../shared/read.js";
@@ -44,8 +44,12 @@ export function makeConflict(mine, { overwrite, load }) {
   const update = () => {
     difference.hidden = theirs === null;
     if (element.hidden || theirs === null) return difference.replaceChildren();
-    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, mine());
-    difference.replaceChildren(el("small", {}, "Saving replaces the current value (-) with yours (+):"), lines);
+    // The box is low, and unchanged lines would push the colleague's change below its edge.
+    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, mine(), 0);
+    const isChanged = (line) => line?.matches(".added, .removed");
+    const places = [...lines.children].filter((line) => isChanged(line) && !isChanged(line.nextElementSibling)).length;
+    const where = places > 1 ? `, in ${plural(places, "place")}` : "";
+    difference.replaceChildren(el("small", {}, `Saving replaces the current value (-) with yours (+)${where}:`), lines);
   };
   return {
     element,

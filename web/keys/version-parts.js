@@ -29,14 +29,14 @@ export function oldAndNew(from, to) {
 }
 
 /** The lines in which two values of valueOf() differ. `before` may be missing. */
-export function compare(before, after) {
+export function compare(before, after, context = CONTEXT) {
   const isBinary = after.kind === "binary" || before?.kind === "binary";
   if (isBinary || after.shown.length + (before?.shown.length ?? 0) > MAX_COMPARED) {
     return el("p", { class: "quiet" }, "Not shown: the value is too long, or not text.");
   }
   const lines = before ? difference(before.shown, after.shown) : after.shown.split("\n").map((line) => ["+", line]);
   const isNear = (index) =>
-    lines.slice(Math.max(0, index - CONTEXT), index + CONTEXT + 1).some(([sign]) => sign !== " ");
+    lines.slice(Math.max(0, index - context), index + context + 1).some(([sign]) => sign !== " ");
   const shown = lines.map((line, index) => (isNear(index) ? line : null));
   const names = { "+": "added", "-": "removed", " ": "same" };
   return el(
