@@ -100,6 +100,34 @@ def test_a_conflict_in_a_long_value_shows_both_changes_on_a_laptop(page, bob):
         expect(conflict.get_by_text(line)).to_be_in_viewport(ratio=0.9)
 
 
+@pytest.mark.parametrize("later", ["put", "del", "own"])
+def test_saved_goes_with_the_value_that_was_saved(page, bob, later):
+    key = f"outdated/{later}"
+    edit(page, bob, key)
+    store(page, "2")
+    expect(page.locator(".saved")).to_have_text("Saved.")
+    if later == "put":
+        bob.put(key, 3)
+    elif later == "del":
+        bob.run("del", key)
+    else:
+        press_button(page, "Delete")
+        answer(page, "Delete")
+    expect(page.locator(".saved")).to_have_text("")
+
+
+def test_a_save_that_is_overwritten_before_its_response_says_so(page, bob):
+    field = edit(page, bob, "overtaken/a")
+    held = hold(page, SAVE)
+    store(page, "2")
+    until(page, lambda: held)
+    response = held[0].fetch()
+    bob.put("overtaken/a", 3)
+    held.release(response)
+    expect(page.locator(".saved")).to_have_text("Saved, but the key has changed again since.")
+    expect(field).to_have_value("3")
+
+
 def test_a_draft_outlives_the_deletion_of_its_key(page, bob):
     bob.run("put", "gone/a", "1", "--ttl", "1h")
     visit(page, bob, "keys/gone/a")
@@ -124,6 +152,7 @@ def test_a_new_key_that_a_colleague_creates_first_is_a_conflict(page, bob, kept)
     answer(page, "Cancel")
     store(page, "2")
     expect(page.locator(".conflict")).to_contain_text("created by bob")
+    expect(page.get_by_text("because the key exists already")).to_be_visible()
     if kept == 1:
         press_button(page, "Load the current value")
         answer(page, "Discard")

@@ -125,6 +125,7 @@ export function makeEditor(desk, { open, changed, leave }) {
   /** Shows the version that a read has found, without losing an edit. `headline` explains a certain conflict. */
   async function meet(theirs, headline = "") {
     const [own, base] = [visit, stored];
+    if (!own.isBusy && theirs?.raw !== field.value().raw) setText(saved, "");
     if (theirs && key !== null && !headline) {
       if (!field.isEdited()) return take(theirs);
       // The user has typed on during a save.
@@ -257,7 +258,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (reply.ok) changed();
     // The user has opened another key meanwhile.
     if (own !== visit) return reply.ok || tell(failure(reply, visible(target), "saved"), false);
-    if (!reply.ok) return showRefusal(own, reply);
+    if (!reply.ok) return showRefusal(own, reply, base);
 
     if (key === null) adopt(target);
     // With ack=leader, the revision of the write is not known yet.
@@ -279,18 +280,21 @@ export function makeEditor(desk, { open, changed, leave }) {
     else if (!own.written) notice.show(`Cannot read the key again: ${why(current)}`);
     if (own !== visit) return;
     draw();
-    setText(saved, field.isEdited() ? "Saved, without what you have typed since." : "Saved.");
+    const isOvertaken = own.written && hasResult(current) && current.stored?.revision !== own.written;
+    const outcome = isOvertaken ? "Saved, but the key has changed again since." : "Saved.";
+    setText(saved, field.isEdited() ? "Saved, without what you have typed since." : outcome);
     keepFocus();
   }
 
-  async function showRefusal(own, reply) {
+  async function showRefusal(own, reply, base) {
     const isConflict = reply.status === 412;
     const current = isConflict && (await readKey({ min_revision: reply.json?.currentRevision ?? 0 }));
     if (own === visit && isConflict && hasResult(current)) await meet(current.stored);
     if (own !== visit) return;
     setText(saved, "");
     // After a lost response, the conflict may be with the user's own earlier save.
-    const conflicted = "This save has changed nothing, because the key was written meanwhile.";
+    const reason = key === null && base === null ? "exists already" : "was written meanwhile";
+    const conflicted = `This save has changed nothing, because the key ${reason}.`;
     notice.show(isConflict ? conflicted : failure(reply, "The key", "saved"));
     (isConflict ? conflict : notice).element.scrollIntoView({ block: "nearest" });
   }
@@ -334,6 +338,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     changed();
     if (own !== visit) return;
     own.written = reply.json.revision;
+    setText(saved, "");
     leave();
     if (field.isEdited()) await meet(null);
     else take(null);
