@@ -115,3 +115,19 @@ def test_a_long_preview_counts_and_shows_its_deletions_first(page, cluster):
     dialog = preview(page, cluster, "hides/", at)
     expect(dialog).to_contain_text("251 to restore, 0 to change, 1 to delete")
     expect(dialog.locator(".diff span").first).to_have_text('- hides/zzz "later"')
+
+
+def test_a_preview_shows_the_whole_difference_where_the_excerpts_leave_some_out(page, cluster):
+    def rules(port, allow):
+        return [{"port": port}, *({"name": f"unchanged rule {number}"} for number in range(20)), {"allow": allow}]
+
+    cluster.put("whole/short", 1)
+    at = cluster.put("whole/rules", rules(100, "office"))
+    cluster.put("whole/short", 2)
+    cluster.put("whole/rules", rules(200, "public"))
+    dialog = preview(page, cluster, "whole/", at)
+    expect(dialog).to_contain_text("(and more)")
+    whole = dialog.locator(".diff .diff")
+    expect(whole).to_have_count(1)
+    expect(whole.locator(".removed")).to_have_text(['- "port": 200', '- "allow": "public"'])
+    expect(whole.locator(".added")).to_have_text(['+ "port": 100', '+ "allow": "office"'])

@@ -4,7 +4,9 @@
 import { askFirst, reportErrors, tell } from "../shared/dialog.js";
 import { el, number, plural, timestamp, visible } from "../shared/dom.js";
 import { ask, expectOk, failure, isInDoubt, sameCluster } from "../shared/http.js";
-import { oldAndNew } from "./version-parts.js";
+import { toText } from "./layout.js";
+import { isJson } from "./text.js";
+import { compare, oldAndNew } from "./version-parts.js";
 
 /** The deletions in a preview, and likewise its other changes. More would make the dialog slow. */
 const SHOWN = 200;
@@ -149,12 +151,23 @@ function report(text, { staying }) {
 
 /** A line for each of the changes, which are the first of `total`. */
 function lines(changes, total = changes.length, more) {
-  const shown = changes.map(({ action, key, from, to }) => {
+  const shown = changes.flatMap(({ action, key, from, to, fromValue, toValue }) => {
     const [sign, kind] = SIGNS[action] ?? ["!", "warning"];
     const rest = STAYS[action] ? `stays: ${STAYS[action]}` : oldAndNew(from, to);
-    return el("span", { class: kind }, visible(`${sign} ${key}  `), rest);
+    const line = el("span", { class: kind }, visible(`${sign} ${key}  `), rest);
+    return action === "change" && to.endsWith("(and more)") ? [line, wholeDifference(fromValue, toValue)] : line;
   });
   return total > changes.length ? [...shown, el("span", {}, `and ${number(total - changes.length)} ${more}`)] : shown;
+}
+
+/** A large reply, and one of an older member, lacks whole values. */
+function wholeDifference(from, to) {
+  if (!from || !to) return el("p", { class: "quiet" }, "The rest is not shown: the preview lacks the whole values.");
+  const [before, after] = [from, to].map(({ value: raw, encoding }) => {
+    const kind = encoding === "base64" ? "binary" : isJson(raw) ? "json" : "text";
+    return { kind, shown: toText({ kind, raw }) };
+  });
+  return compare(before, after);
 }
 
 function list(children) {
