@@ -92,6 +92,18 @@ def test_a_logout_ends_the_login_of_every_tab(page, team):
         assert tab.evaluate(TOKEN) is None
 
 
+def test_another_user_gets_a_new_page_although_a_draft_has_stopped_the_logout(page, team):
+    open_secret(page, team)
+    # Unlike `page`, this tab answers every question of the browser with Stay.
+    tab = duplicate(page)
+    tab.on("dialog", lambda dialog: dialog.dismiss())
+    tab.get_by_label("Value").press_sequentially("1")
+    press_button(tab, "alice: log out")
+    log_in(tab, "bob", "rabbit")
+    expect(tab.get_by_role("button", name="bob: log out")).to_be_visible()
+    expect(tab.get_by_label("Value")).to_have_value('"classified"')
+
+
 @pytest.mark.expects("net::ERR_", "status of 503")
 def test_a_login_outlives_its_first_token_and_a_restart(page, tmp_path):
     with contextlib.closing(Cluster(tmp_path, "--", "--auth-token-ttl", str(TOKEN_SECONDS), nodes=1)) as own:

@@ -10,6 +10,7 @@ import { bytes, el, number, saveFile, setAttribute, setText, visible } from "../
 import { ask, failure, mayPass, sameCluster, why } from "../shared/http.js";
 import { hasResult, makeWarning, read } from "../shared/read.js";
 import { mayWrite, mayWriteSome } from "../shared/rights.js";
+import { isHandedOver } from "../shared/session.js";
 import { makeAttempts } from "./attempts.js";
 import { describeChange, makeConflict } from "./conflict.js";
 import { makeHistory } from "./history.js";
@@ -357,7 +358,8 @@ export function makeEditor(desk, { open, changed, leave }) {
   // A member can be faster than the two clicks of a double click.
   save.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
   addEventListener("bellwether-rights", draw);
-  addEventListener("beforeunload", (event) => isEdited() && event.preventDefault());
+  // Another user must not see the edit, and so has nothing to stay for.
+  addEventListener("beforeunload", (event) => isEdited() && !isHandedOver() && event.preventDefault());
 
   return {
     element,

@@ -29,6 +29,11 @@ export function lastUser() {
   return owner;
 }
 
+/** Whether another user has logged in, so that the page is about to reload. */
+export function isHandedOver() {
+  return user() !== null && user() !== owner;
+}
+
 /** Whether the screens are hidden until the next login. They keep what the user has typed. */
 export function isLocked() {
   return locked;
