@@ -263,6 +263,18 @@ def test_a_time_to_live_stays_although_the_read_after_its_save_failed(page, bob)
         assert bob.ask("GET", "/key/unread/ttl")[1]["lease"]
 
 
+def test_several_changes_of_the_url_ask_once_and_lead_to_the_last(page, bob):
+    bob.put("moved/c", "last")
+    field = edit(page, bob, "moved/a")
+    field.fill('"mine"')
+    for name in "bc":
+        change = "hash => new Promise((done) => { onhashchange = () => done(); location.hash = hash; })"
+        page.evaluate(change, f"keys/moved/{name}")
+    expect(page.locator("dialog")).to_have_count(1)
+    answer(page, "Discard")
+    expect(field).to_have_value('"last"')
+
+
 def begin_to_restore(page, key):
     expect(page.get_by_role("heading", name=key)).to_be_visible()
     page.get_by_text("History: 2 versions").click()

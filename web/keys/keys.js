@@ -19,6 +19,8 @@ export function makeKeysScreen(section) {
   let place = { key: undefined, prefix: "", isFlat: false, search: "" };
   /** Whether the place was reached by typing a prefix or a search. */
   let wasTyped = false;
+  /** Whether a change of the URL waits for the user's answer, which then holds for later changes, too. */
+  let isAsking = false;
 
   const show = (wanted) => {
     // Opening a folder must not discard what the user has typed into the editor.
@@ -111,10 +113,16 @@ export function makeKeysScreen(section) {
     async open() {
       desk.update();
       wasTyped = false;
-      const wanted = readAddress(location.hash);
+      if (isAsking) return;
+      let staysAtEdit = editor.wouldLose(readAddress(location.hash).key);
       // The tab of this screen names no key, and leads back to the edit.
-      const staysAtEdit = editor.wouldLose(wanted.key) && (location.hash === "#keys" || !(await editor.confirmDiscard()));
-      if (staysAtEdit) history.replaceState(null, "", addressOf(place));
+      if (staysAtEdit && location.hash !== "#keys") {
+        isAsking = true;
+        staysAtEdit = !(await editor.confirmDiscard());
+        isAsking = false;
+      }
+      const wanted = readAddress(location.hash);
+      if (staysAtEdit && !section.hidden) history.replaceState(null, "", addressOf(place));
       const shown = staysAtEdit || show(wanted);
       findReadable();
       refresh();
