@@ -122,7 +122,7 @@ def test_no_work_is_lost_with_tls_behind_a_proxy(page, with_tls, tmp_path):
     choose_file(page, numbered(3, "x" * 500_000))
     answer(page, "Import 3 keys")
     refusal = "The file was not imported: the server answered with status 413. For a file that is too large, use"
-    expect(page.get_by_role("alert")).to_have_text(f"{refusal} `bellwether import`.")
+    expect(page.get_by_role("alert")).to_have_text(f'{refusal} "bellwether import".')
     answer(page, "Close")
     choose_file(page, numbered(300))
     answer(page, "Import 300 keys")

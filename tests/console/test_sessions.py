@@ -156,3 +156,25 @@ def test_a_user_is_offered_each_folder_and_a_new_role_takes_effect(page, team):
     expect(page.get_by_text("Users and roles")).to_be_hidden()
     team.run("user", "grant-role", "erin", "root")
     expect(page.get_by_text("Authentication is on.")).to_be_visible()
+
+
+def test_root_is_not_offered_what_authentication_forbids(page, team):
+    page.goto(f"{team.url}/#operate")
+    log_in(page, "alice", "rabbit")
+    root = page.get_by_role("listitem").filter(has_text="keeps the role root while authentication is on")
+    expect(root.get_by_role("button", name="Password…")).to_be_visible()
+    for name in ("Revoke the role root", "Delete…"):
+        expect(root.get_by_role("button", name=name)).to_have_count(0)
+    expect(page.get_by_role("button", name="Revoke the role root from bob")).to_be_visible()
+
+
+def test_the_dialog_for_a_new_member_names_its_condition_and_shows_no_backticks(page, team):
+    refusal = {"error": "refused", "hint": "run `bellwether doctor`"}
+    page.route("**/v1/members?url=*", lambda route: route.fulfill(status=400, json=refusal))
+    page.goto(f"{team.url}/#operate")
+    log_in(page, "alice", "rabbit")
+    press_button(page, "Add a member…")
+    expect(page.get_by_role("dialog")).to_contain_text("removed before needs an empty data directory")
+    answer(page, "Add", **{"URL of the new member": team.url})
+    expect(page.get_by_role("alert")).to_contain_text('run "bellwether doctor"')
+    assert "`" not in page.locator("body").text_content()

@@ -18,7 +18,7 @@ export function makeFindings() {
     const more = others.length > 0 ? ` (${others.length} more)` : "";
     setAttribute(element, "class", `findings ${worst?.severity ?? ""}`);
     setText(title, worst ? heading(worst) + more : report.headline);
-    setText(lead, worst?.evidence ?? report.summary);
+    setProse(lead, worst?.evidence ?? report.summary);
     setText(summary, report.summary);
     list.show(report.findings);
   };

@@ -16,7 +16,7 @@ import { rawItems, rawMember } from "./text.js";
 /** The most keys that one request may have. */
 const PAGE = 10_000;
 const WRITTEN_MEANWHILE =
-  "Nothing was deleted, because a key with this prefix was written after this dialog opened. Close it, and look at the recent changes. To delete keys that keep changing, use `bellwether del --prefix`.";
+  'Nothing was deleted, because a key with this prefix was written after this dialog opened. Close it, and look at the recent changes. To delete keys that keep changing, use "bellwether del --prefix".';
 
 /** `prefixOf()` returns the prefix that is shown, and `then()` shows the keys again. */
 export function makeFolderButtons(desk, prefixOf, then) {

@@ -54,10 +54,10 @@ function rowsOfDump(dump) {
 
   const rows = dump.kvs ?? [];
   if (dump.more || (rows.length === 0 && "count" in dump)) {
-    throw new Error("this dump of etcd is incomplete; repeat `etcdctl get` without --limit and --count-only");
+    throw new Error('this dump of etcd is incomplete; repeat "etcdctl get" without --limit and --count-only');
   }
   if (rows.length > 0 && rows.every(({ value }) => !value)) {
-    throw new Error("this dump of etcd has no values; repeat `etcdctl get` without --keys-only");
+    throw new Error('this dump of etcd has no values; repeat "etcdctl get" without --keys-only');
   }
   return rows;
 }

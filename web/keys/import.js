@@ -75,7 +75,7 @@ export async function importFile(file, folder, desk) {
     const written = changes(asText.checked);
     const reply = await txn(transaction(written, asText.checked), send);
     // A proxy or an older member has a lower limit.
-    const advice = [400, 413].includes(reply.status) ? ". For a file that is too large, use `bellwether import`." : "";
+    const advice = [400, 413].includes(reply.status) ? '. For a file that is too large, use "bellwether import".' : "";
     // A member keeps only short answers for a repeated request, and only a success has a long one.
     const hasSucceeded = reply.ok ? reply.json.succeeded : reply.json?.code === "answer-not-kept";
     if (!hasSucceeded) throw new Error(reply.ok ? CHANGED_MEANWHILE : failure(reply, "The file", "imported") + advice);

@@ -55,7 +55,7 @@ export async function healEverything(otherwise = "") {
 
 async function repairAll(lesson) {
   if (reached().length === 0) {
-    const text = "No member answers. Start one with `bellwether node start` in a terminal.";
+    const text = 'No member answers. Start one with "bellwether node start" in a terminal.';
     return { isWhole: false, hasRepaired: false, text };
   }
   const done = await runAll();

@@ -37,7 +37,7 @@ function fileFor(url) {
     return { flag: "--config", label: "Settings file", path: "/etc/bellwether/node.toml", hint };
   }
   const [path, advice] = isLoopback(url)
-    ? ["bellwether-data/cluster/secret", "`bellwether up` keeps it in its data directory."]
+    ? ["bellwether-data/cluster/secret", '"bellwether up" keeps it in its data directory.']
     : ["/etc/bellwether/secret", "Copy it from a member first."];
   const hint = `${advice} Leave this empty if the members have no secret.`;
   return { flag: "--cluster-secret-file", label: "File with the cluster's secret", path, hint };

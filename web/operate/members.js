@@ -10,7 +10,7 @@ import { ask, expectOk } from "../shared/http.js";
 import { showJoinCommand } from "./join.js";
 
 const NO_LEADER =
-  "Without a leader, the membership cannot change. Start the missing members, or use `bellwether recover` if their " +
+  'Without a leader, the membership cannot change. Start the missing members, or use "bellwether recover" if their ' +
   "data is lost for good.";
 
 const knowsLeader = () => reached().some(({ says }) => says.leaderId);
@@ -135,9 +135,10 @@ function add(old) {
   return perform(
     {
       title: replaces ? `Replace ${replaces}` : "Add a member",
-      text: replaces
-        ? `The new member first copies the data. Then it replaces ${replaces}.`
-        : "The new member first copies the data. Then it becomes a voter.",
+      text: [
+        `The new member first copies the data. Then it ${replaces ? `replaces ${replaces}` : "becomes a voter"}.`,
+        "A member that was removed before needs an empty data directory.",
+      ],
       button: replaces ? "Replace" : "Add",
       fields: [
         { name: "url", label: "URL of the new member", type: "url", placeholder: "http://node-4:4000" },

@@ -24,7 +24,7 @@ export function makeUsers() {
 
     const [allUsers, allRoles] = await Promise.all([readAll("user", "name"), readAll("role", "role")]);
     const known = allRoles.map(({ name }) => name);
-    reconcile(users, allUsers, (one) => JSON.stringify([one, known]), (one) => makeUser(one, known, change));
+    reconcile(users, allUsers, (one) => JSON.stringify([one, known, enabled]), (one) => makeUser(one, known, enabled, change));
     reconcile(roles, allRoles, (one) => JSON.stringify(one), (one) => makeRole(one, change));
     const off = "Authentication is off: every client has all permissions. Turn it on with: bellwether auth enable";
     setText(state, enabled ? "Authentication is on." : off);
@@ -97,7 +97,9 @@ function makeTag(text, label, remove) {
   return el("span", { class: "tag" }, text, button);
 }
 
-function makeUser({ name, roles }, known, change) {
+function makeUser({ name, roles }, known, isEnabled, change) {
+  // The members would refuse with "invalid auth management".
+  const isNeeded = isEnabled && name === "root";
   const password = () =>
     change(
       {
@@ -151,10 +153,14 @@ function makeUser({ name, roles }, known, change) {
     "li",
     {},
     el("b", {}, visible(name)),
-    roles.map((role) => makeTag(visible(role), `Revoke the role ${role} from ${name}`, () => revoke(role))),
+    roles.map((role) =>
+      isNeeded && role === "root"
+        ? " keeps the role root while authentication is on"
+        : makeTag(visible(role), `Revoke the role ${role} from ${name}`, () => revoke(role)),
+    ),
     free.length > 0 && actionButton("Grant a role…", grant),
     actionButton("Password…", password),
-    actionButton("Delete…", remove, "danger"),
+    !isNeeded && actionButton("Delete…", remove, "danger"),
   );
 }
 

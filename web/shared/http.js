@@ -267,5 +267,7 @@ export function why({ status, json, text }) {
   if (status === 403) return user() ? `Permission denied for user ${user()}.` : "Permission denied.";
   if (words === NO_USER) return "this needs a login with a password, not a certificate. Choose Log in.";
   if (status === 401) return "Authentication required: log in first.";
-  return !hint ? said : hint.toLowerCase().startsWith(said.toLowerCase()) ? hint : `${said}: ${hint}`;
+  const whole = !hint ? said : hint.toLowerCase().startsWith(said.toLowerCase()) ? hint : `${said}: ${hint}`;
+  // Members mark commands and names as in Markdown.
+  return whole.replace(/(?<=^|\s)`([^`]+)`/g, '"$1"');
 }
