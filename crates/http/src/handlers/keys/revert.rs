@@ -55,7 +55,7 @@ pub(crate) struct RevertRow<'a> {
     /// The key's lease at `revision`.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
-    /// In a preview, the whole value at `since`. After 4 MiB of values in a reply, read the others at their revision.
+    /// In a preview, the whole value at `since`. After 3 MiB of values in a reply, read the others at their revision.
     #[serde(skip_serializing_if = "Option::is_none")]
     from_value: Option<WholeValue<'a>>,
     /// Likewise, the whole value at `revision`.
