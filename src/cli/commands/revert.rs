@@ -36,7 +36,7 @@ Examples:
   bellwether history config/color           find the revision with the value
   bellwether revert config/color 7          write the value of revision 7 again
   bellwether revert config/color --only 106
-                                            undo only that change, unless the key has another value by now
+                                            undo only that change, if the key still has its value
   bellwether revert --prefix config/ --only 106
                                             the same for all keys below config/
   bellwether revert --prefix config/ --at '10 minutes ago'
