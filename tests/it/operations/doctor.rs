@@ -305,7 +305,7 @@ async fn a_heavy_client() {
     let port = cluster.port(others(leader)[0]);
     let poll = |_| async move {
         let mut connection = Session::open(port, None).await.expect("it listens");
-        while connection.send(Request::get("/key/polled/a")).await.is_ok() {}
+        while connection.send(Request::get("/key/polled/a?consistency=local")).await.is_ok() {}
     };
     let _load: JoinSet<()> = (0..8).map(poll).collect();
     // The severity depends on the CPU time that the machine has left.
