@@ -42,7 +42,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 const EXAMPLES: &str = "\
 Examples:
   bellwether import config.yaml --into config/ --dry-run      show what would change
-  bellwether import config.yaml --into config/ --delete       also remove other keys, as `apply` does
+  bellwether import config.yaml --into config/ --delete       remove other keys, like `apply`
   bellwether import app.toml --into app/ --raw                store strings as plain text
   bellwether import --etcd http://old:2379 registry/          copy from etcd, and follow its changes
 
