@@ -97,8 +97,8 @@ fn object(json: Option<&str>) -> Option<Object<'_>> {
     serde_json::from_str(json?).ok()
 }
 
-/// Valid JSON without the white space between its parts. Otherwise the first difference could be an indentation.
-fn compact(json: &str) -> Vec<u8> {
+/// Valid JSON without the white space between its parts.
+pub fn compact(json: &str) -> Vec<u8> {
     let mut compact = Vec::with_capacity(json.len());
     let mut is_in_string = false;
     let mut bytes = json.bytes();

@@ -393,6 +393,6 @@ pub(crate) fn unexpected_reply(response: &Response<Bytes>, why: impl Display) ->
 }
 
 /// Reads a number from a header, also if it is in quotes as in an entity tag.
-fn header_number(headers: &HeaderMap, name: &str) -> Option<u64> {
+pub(crate) fn header_number(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.trim_start_matches("W/").trim_matches('"').parse().ok()
 }

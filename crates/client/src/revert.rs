@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use http::Method;
 use serde::Deserialize;
-use serde_json::value::RawValue;
 
 use crate::reply::{Cluster, found, parse, unexpected_reply};
 use crate::requests::{Read, Repeat, Write};
 use crate::target::Target;
-use crate::value::Encoding;
+use crate::value::{Encoding, WholeValue};
 use crate::{Client, Error, Key, LeaseId, ReadOptions, Value, rows};
 
 /// The time for one part of a revert. It is longer than any election, and a node may read from a slow disk.
@@ -134,19 +133,13 @@ struct DifferenceRow {
     from_lease: Option<LeaseId>,
 }
 
-#[derive(Deserialize)]
-struct WholeValue {
-    value: Box<RawValue>,
-    encoding: Option<Encoding>,
-}
-
 fn compared(
     whole: Option<WholeValue>,
     excerpt: Option<String>,
     revision: u64,
 ) -> Result<Option<ComparedValue>, String> {
     Ok(match whole {
-        Some(whole) => Some(ComparedValue::Whole(Value::from_fields(&whole.value, whole.encoding)?)),
+        Some(whole) => Some(ComparedValue::Whole(whole.read()?)),
         None => excerpt.map(|excerpt| ComparedValue::Excerpt { excerpt, revision }),
     })
 }

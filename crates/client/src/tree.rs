@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::options::DEFAULT_TIMEOUT;
-use crate::reply::{found, parse, unexpected_reply};
+use crate::reply::{found, header_number, parse, unexpected_reply};
 use crate::requests::{Repeat, Write};
 use crate::rows;
 use crate::target::Target;
-use crate::value::Encoding;
+use crate::value::{Encoding, WholeValue};
 use crate::{Client, Error, Key, KeyRange, ReadOptions, Value};
 
 /// How often a release without `since` begins again if another one gets in between.
@@ -72,20 +72,13 @@ struct ReleaseBody {
 struct Row {
     key: String,
     key_encoding: Option<Encoding>,
-    before: Option<Side>,
-    after: Option<Side>,
-}
-
-#[derive(Deserialize)]
-struct Side {
-    value: Box<RawValue>,
-    encoding: Option<Encoding>,
+    before: Option<WholeValue>,
+    after: Option<WholeValue>,
 }
 
 impl Row {
     fn read(self) -> Result<ReleasedKey, String> {
-        let value =
-            |side: Option<Side>| side.map(|it| Value::from_fields(&it.value, it.encoding)).transpose();
+        let value = |side: Option<WholeValue>| side.map(WholeValue::read).transpose();
         Ok(ReleasedKey {
             key: rows::key(self.key, self.key_encoding)?,
             before: value(self.before)?,
@@ -104,9 +97,8 @@ impl Client {
     pub async fn tree(&self, folder: &str, options: &ReadOptions) -> Result<Tree, Error> {
         let response = found(self.read(self.read_of(target_of(folder)?, options)).await?)?;
         let document: Box<RawValue> = parse(&response)?;
-        let revision =
-            response.headers().get("x-bellwether-revision").and_then(|it| it.to_str().ok()?.parse().ok());
-        let revision = revision.ok_or_else(|| unexpected_reply(&response, "it has no revision"))?;
+        let revision = header_number(response.headers(), "x-bellwether-revision")
+            .ok_or_else(|| unexpected_reply(&response, "it has no revision"))?;
         Ok(Tree { document: Value::Json(document.get().to_owned()), revision })
     }
 

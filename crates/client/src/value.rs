@@ -113,6 +113,19 @@ pub(crate) enum Encoding {
     Base64,
 }
 
+/// One side of a change, in the reply to a release or a revert.
+#[derive(Deserialize)]
+pub(crate) struct WholeValue {
+    value: Box<RawValue>,
+    encoding: Option<Encoding>,
+}
+
+impl WholeValue {
+    pub(crate) fn read(self) -> Result<Value, String> {
+        Value::from_fields(&self.value, self.encoding)
+    }
+}
+
 pub(crate) fn decode(text: &str) -> Result<Bytes, String> {
     BASE64_STANDARD.decode(text).map(Bytes::from).map_err(|error| error.to_string())
 }

@@ -12,6 +12,14 @@ use tempfile::{Builder, NamedTempFile};
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 
+/// An empty command is what remains of `--check "$VALIDATOR"` if the variable is not set.
+pub(crate) fn refuse_empty(check: Option<&OsString>) -> Result<(), Failure> {
+    if check.is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
+        return Err(Failure::usage("--check is empty, so it would accept every version"));
+    }
+    Ok(())
+}
+
 /// Runs `check` in a shell. It gets the version in a file, and on standard input.
 pub(crate) async fn run(
     check: &OsString,

@@ -17,6 +17,7 @@ use serde::Serialize;
 use crate::cli::child::{Signals, check};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::ranges::check_scope;
+use crate::cli::connect::reads::folder_prefix;
 use crate::cli::connect::revisions::{Revisions, note_undo};
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
@@ -94,9 +95,7 @@ pub(crate) struct Apply {
 impl Apply {
     pub(crate) fn run(mut self) -> Result<(), Failure> {
         check_scope(&self.into, self.all)?;
-        if !self.into.is_empty() && !self.into.ends_with('/') {
-            self.into.push('/');
-        }
+        self.into = folder_prefix(&self.into);
         // Unset variables, as in `config/$ENV/` and `$ENV/`.
         if self.into.contains("//") {
             return Err(
@@ -106,9 +105,7 @@ impl Apply {
         if self.paths.iter().any(|path| path == Path::new("/")) {
             return Err(Failure::usage("a layer is the root directory").hint("is a variable not set?"));
         }
-        if self.check.as_ref().is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
-            return Err(Failure::usage("--check is empty, so it would accept every version"));
-        }
+        check::refuse_empty(self.check.as_ref())?;
         let document = files::merge(&self.paths, self.format, &self.into)?;
         let client = self.endpoints.client()?;
 

@@ -97,9 +97,7 @@ impl Template {
         if self.debounce.is_set() && !self.watch {
             return Err(Failure::usage("--debounce needs --watch"));
         }
-        if self.check.as_ref().is_some_and(|check| check.to_string_lossy().trim().is_empty()) {
-            return Err(Failure::usage("--check is empty, so it would accept every version"));
-        }
+        check::refuse_empty(self.check.as_ref())?;
         let client = self.local.client(&self.endpoints)?;
         let source = render::read(&self.template).map_err(cannot("read", &self.template))?;
         let renderer = Renderer { file: self.template.clone(), source };

@@ -204,9 +204,10 @@ impl Endpoints {
     }
 
     pub(crate) fn access(&self) -> Result<Access, Failure> {
-        suggestions::set_connection_flags(&self.flags());
+        let flags = self.flags();
+        suggestions::set_connection_flags(&flags);
         let cluster = self.choose(&default_endpoints())?;
-        child::inherit(Parent::new(&cluster, self.flags()).variables(&cluster.unused_variables));
+        child::inherit(Parent::new(&cluster, flags).variables(&cluster.unused_variables));
         Access::to(cluster)
     }
 
@@ -312,8 +313,8 @@ impl Endpoints {
 
         // Without nodes of its own, the login of the variables is for the default context. Certificates give nothing
         // away, and a node that is just joining needs them, too.
-        let owner = theirs.clone().or_else(|| Context::find_default().ok()??.nodes());
-        if are_apart(&ours, &owner) {
+        let owner = || theirs.clone().or_else(|| Context::find_default().ok()??.nodes());
+        if ours.is_some() && are_apart(&ours, &owner()) {
             forget_login(&mut variables.login, &mut variables.password_file);
         }
 

@@ -71,20 +71,6 @@ fn depth(json: &[u8]) -> usize {
     deepest
 }
 
-/// Valid JSON without the white space between its tokens.
-pub(crate) fn without_white_space(json: &[u8]) -> Vec<u8> {
-    let (mut compact, mut bytes) = (Vec::with_capacity(json.len()), json.iter());
-    while let Some(byte) = bytes.next() {
-        compact.extend((!byte.is_ascii_whitespace()).then_some(byte));
-        if *byte == b'"' {
-            let rest = bytes.as_slice();
-            skip_string(&mut bytes);
-            compact.extend(&rest[..rest.len() - bytes.len()]);
-        }
-    }
-    compact
-}
-
 fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
     while let Some(byte) = bytes.next() {
         match byte {

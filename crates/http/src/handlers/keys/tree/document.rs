@@ -1,6 +1,6 @@
 //! Converts between the keys of a folder and one JSON document: the key `db/port` is the field `port` of the field `db`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use crate::reply::error::ApiError;
 use crate::reply::value::{self, Encoding, ShownValue};
 use crate::reply::write_json;
+use bellwether_base::diff::compact;
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_RELEASE_KEYS};
 use bellwether_base::text::truncated;
 use bellwether_node::session::ops::KeyValue;
@@ -62,7 +63,7 @@ pub(super) fn keys(
 
     let (mut keys, mut objects) = (BTreeMap::new(), vec![(prefix.to_owned(), document)]);
     while let Some((prefix, object)) = objects.pop() {
-        let mut names = BTreeMap::new();
+        let mut names = BTreeSet::new();
         for (name, value) in fields_of(object)? {
             let key = format!("{prefix}{name}");
             if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
@@ -75,7 +76,7 @@ pub(super) fn keys(
             }
             let twice =
                 || ApiError::invalid(format!("the document has the key {} twice", shown(key.as_bytes())));
-            if names.insert(name, ()).is_some() {
+            if !names.insert(name) {
                 return Err(twice());
             }
 
@@ -102,7 +103,7 @@ fn wanted(value: &RawValue, is_raw: bool) -> Result<Wanted, ApiError> {
     let stored = value::stored(value, if is_text { Encoding::Text } else { Encoding::Json })?;
     // Programs lay an array out in different ways, which would look like changes.
     Ok(match value.get().starts_with(['[', '{']) {
-        true => Wanted { value: value::without_white_space(&stored).into(), as_sent: Some(stored) },
+        true => Wanted { value: compact(value.get()).into(), as_sent: Some(stored) },
         false => Wanted { value: stored, as_sent: None },
     })
 }
