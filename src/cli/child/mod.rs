@@ -37,7 +37,7 @@ use crate::cli::ui::output;
 pub(crate) const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
-/// The same before a restart, in which a server finishes its requests. Docker waits as long.
+/// The time between SIGTERM and SIGKILL before a restart, in which a server finishes its requests. Docker waits as long.
 const RESTART_GRACE: Duration = Duration::from_secs(10);
 /// Even after its lease has expired, a command gets a moment to handle SIGTERM.
 const MIN_GRACE: Duration = Duration::from_millis(200);

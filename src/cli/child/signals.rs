@@ -35,7 +35,7 @@ pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
     /// The first signal that asked this process to end.
     end: Option<Signal>,
-    /// The same without SIGHUP, after which a daemon goes on.
+    /// The first such signal other than SIGHUP, after which a daemon goes on.
     final_end: Option<Signal>,
 }
 

@@ -78,7 +78,7 @@ async fn forward(request: Request, requests: &mpsc::UnboundedSender<ControlReque
     response.await.unwrap_or_else(|_| Err(gone()))
 }
 
-/// Whether an `up` runs in `dir`. One that was killed leaves its socket behind.
+/// Whether an `up` runs in `dir`. The socket alone does not tell, because a killed `up` leaves it behind.
 pub(crate) fn is_running(dir: &Path) -> bool {
     std::os::unix::net::UnixStream::connect(dir.join(SOCKET)).is_ok()
 }

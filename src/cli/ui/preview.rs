@@ -104,7 +104,7 @@ fn in_one_line(text: &str) -> Option<String> {
     (!text.contains('\n')).then(|| format!("{}{PLAIN_TEXT}", output::cell(text)))
 }
 
-/// Nobody can review bytes that are not text. Their excerpts say what they leave out.
+/// Bytes that are not text cannot be reviewed, so they get excerpts, which say what they leave out.
 fn binary_excerpts(values: [Option<&[u8]>; 2]) -> [Option<String>; 2] {
     let excerpts = match values {
         [Some(from), Some(to)] if from != to => text::excerpts(from, to).map(Some),

@@ -73,8 +73,8 @@ def apply(
     equals the document. `dry_run` only returns the changes, and the revision for `since`. `raw` stores strings as plain
     text. `all` confirms that you mean the folder `""` or `"/"`.
 
-    After a lost response, the retry writes only if the folder has the values that it had before. If it has neither
-    those nor the document's, `OutcomeUnknownError` is raised.
+    After a lost response, the retry writes only if the folder has not changed meanwhile. If it has, and differs
+    from the document, `OutcomeUnknownError` is raised.
     """
     params, headers = flags(dry_run=dry_run, raw=raw, all=all), {"Content-Type": "application/json"}
     call = Call("PUT", _path(folder), params, to_json(document), headers, "harmless" if dry_run else "conditional")

@@ -12,8 +12,8 @@ use crate::reply::memory::{Budget, Reservation};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_BODY_BYTES;
 
-/// The time for a body, and again for each further 1.5 MiB that it declares. 1.5 MiB in 10 s is 150 KB/s. A slower client would hold a slot in the limit of
-/// concurrent requests that other clients could use.
+/// The time for a body, and again for each further 1.5 MiB that it declares. 1.5 MiB in 10 s is 150 KB/s.
+/// A slower client would hold a slot in the limit of concurrent requests that other clients could use.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.

@@ -319,7 +319,7 @@ impl<'a> Cluster<'a> {
             // `bellwether serve` would otherwise find a way around a link that is cut.
             ("BELLWETHER_PEER_IDS", names.join(",")),
             ("BELLWETHER_ELECTION", election.as_str().to_owned()),
-            // The stages look at each node's own copy with a plain read, as the chapter does.
+            // The stages look at each node's own copy with a plain read, as the course chapter does.
             ("BELLWETHER_CONSISTENCY", "local".to_owned()),
         ];
         let texts = texts.into_iter().chain(api.peers(&peers)).map(|(name, text)| (name, text.into()));

@@ -37,7 +37,7 @@ pub struct ReleaseQuery {
 
 pub struct Wanted {
     pub value: Bytes,
-    /// The same value in another spelling, which a key may keep.
+    /// The value with the white space that the client sent. A key that has this spelling keeps it.
     pub as_sent: Option<Bytes>,
 }
 

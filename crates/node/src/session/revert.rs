@@ -34,8 +34,8 @@ use super::ops::{
 };
 use super::{ReadOptions, Session, WriteOptions, Written};
 
-/// The differences in a part after the first, and the bytes of their keys and values: as much as a full batch of other writes,
-/// so that a revert delays them no more than they delay each other. The first part holds a whole release.
+/// The differences in a part after the first, and the bytes of their keys and values: as much as a full batch of other
+/// writes, so that a revert delays them no more than they delay each other. The first part holds a whole release.
 const PART_KEYS: usize = 1000;
 const PART_BYTES: usize = 1 << 20;
 /// A part also ends after comparing this many keys or bytes, because more would take longer than a second.

@@ -18,9 +18,9 @@ const OVERHEAD_BYTES: usize = 10;
 /// The names in a note about a restart.
 const SHOWN_NAMES: usize = 5;
 
-/// With these, whoever may write a key could run their own code on every machine that reads it. A name that ends with
-/// `*` stands for all that begin with it. `ENV` and most of `LD_*` are common settings of programs, and load nothing
-/// into a service.
+/// These variables would let a user who may write a key run code on every machine that reads it. A name that ends
+/// with `*` stands for all that begin with it. `ENV` and most of `LD_*` are common settings of programs, and load
+/// nothing into a service.
 const CHOOSE_CODE: &str = "\
     PATH HOME SHELL XDG_CONFIG_HOME EDITOR VISUAL PAGER \
     LD_PRELOAD LD_LIBRARY_PATH LD_AUDIT LD_ORIGIN_PATH DYLD_* GCONV_PATH GLIBC_TUNABLES \

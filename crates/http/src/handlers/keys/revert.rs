@@ -172,8 +172,7 @@ async fn parse_query(request: &Request<'_>) -> Result<RevertQuery, ApiError> {
 }
 
 impl<'a> RevertReply<'a> {
-    /// Adds whole values to the rows of this part. Only the old values limit a part, so the present ones may be far
-    /// more than a reply should hold.
+    /// Adds whole values to the rows of this part, as far as the reply has room for them.
     fn with_values(mut self, part: &'a RevertPart) -> Self {
         let mut room = MAX_RELEASE_BYTES;
         let mut whole = |kv: &'a Option<KeyValue>| {
