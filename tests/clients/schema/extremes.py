@@ -58,7 +58,7 @@ QUERIES: dict[str, dict[str, str]] = {
     "Changes": {"since": "1"},
     "Compact": {"revision": "2"},
     "DeleteKeys": {"prefix": KEY},
-    "GrantLease": {"ttl": "60000"},
+    "GrantLease": {"ttl": "60s"},
     "PreviewRevert": {"prefix": KEY, "revision": "2"},
     "Resolve": {"keep": "node-1"},
     "Revert": {"prefix": KEY, "revision": "1", "since": "2"},
@@ -74,6 +74,7 @@ ACTIONS = [{"put": KEY, "lease": LEASE, **value} for value in VALUES] + [
 LINK = {"delayMs": 1, "cut": False, "loss": 0.5, "duplicate": 0.5, "reorder": 0.5}
 BODIES: dict[str, list[Any]] = {
     "PutKey": [1],
+    "Release": [{"db": {"host": "a", "ports": [1]}}],
     "Campaign": [1],
     "Proclaim": [1],
     "Txn": [
