@@ -283,6 +283,10 @@ impl Transport {
             Authorization::Token(token) => token.header(),
         });
         request.headers_mut().extend(credentials.map(|credentials| (header::AUTHORIZATION, credentials)));
+        // etcd's gateway otherwise ignores a certificate, which may be the only login.
+        if request.uri().path().starts_with("/v3/") {
+            request.headers_mut().insert("x-bellwether-client", HeaderValue::from_static("1"));
+        }
         if let Some(member) = &self.member {
             request.headers_mut().insert("x-bellwether-member", member.clone());
         }

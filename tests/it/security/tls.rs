@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Certs, Cluster, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, WAIT_TIMEOUT, bellwether, eventually,
-    exclusive, wait_count,
+    Certs, Cluster, LONGER_ELECTION_TIMEOUT, Raw, Request, Session, WAIT_TIMEOUT, bare_command, bellwether,
+    eventually, exclusive, wait_count,
 };
 
 /// The protocols of HTTP/1.1 clients and of etcd's clients.
@@ -474,6 +474,52 @@ async fn a_certificate_authenticates_a_user_but_not_through_the_gateway() {
     let range = || Request::post("/v3/kv/range", json!({"key": "YQ=="}).to_string());
     let refused = range().send_over(cluster.port(0), Some(&root)).await.expect("an answer");
     assert!(refused.expect(400).text().contains("user name is empty"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_certificate_is_the_login_of_commands_that_call_the_gateway() {
+    let certs = Certs::make().with("TRUSTED_CA_FILE", "ca.crt");
+    certs.issue(&["--client", "alice"]);
+    let dir = certs.dir().to_owned();
+    let cluster = Cluster::new(1, &[("CLIENT_CERT_AUTH", "true")]).with_tls(certs, Some("root"));
+    cluster.start_all().await;
+    cluster.wait_leader().await;
+    let run_as = |user: &str, line: &str| {
+        let login =
+            format!("--cacert ca.crt --cert {user}.crt --key {user}.key --endpoint {}", cluster.url(0));
+        let words = line.split(' ').chain(login.split(' '));
+        bare_command().current_dir(&dir).args(words).output().expect("it runs")
+    };
+    let as_root = |line: &str| {
+        let output = run_as("root", line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    change(&cluster, "user/add", json!({"name": "root", "options": {"no_password": true}})).await;
+    change(&cluster, "user/grant", json!({"user": "root", "role": "root"})).await;
+    change(&cluster, "enable", json!({})).await;
+
+    as_root("user add alice --no-password");
+    as_root("role add readers");
+    as_root("role grant-permission readers read app/ --prefix");
+    as_root("user grant-role alice readers");
+    assert!(as_root("user get alice").contains("readers"));
+    as_root("auth status");
+    as_root("alarm list");
+
+    as_root("put app/a 1");
+    as_root("snapshot save backup.db");
+    as_root("del --prefix app/ --compact --yes");
+    as_root("revert --prefix app/ --from backup.db --yes");
+    assert_eq!(as_root("get app/a"), "1\n");
+
+    // The certificate gives no more than its user's permissions.
+    for line in ["user add mallory --no-password", "del --prefix app/ --compact --yes"] {
+        let refusal = String::from_utf8(run_as("alice", line).stderr).expect("text");
+        assert!(refusal.to_lowercase().contains("permission"), "{line}: {refusal}");
+    }
+    assert_eq!(as_root("get app/a"), "1\n");
+    assert!(!as_root("user list").contains("mallory"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

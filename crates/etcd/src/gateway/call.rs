@@ -25,6 +25,9 @@ use bellwether_base::env::net::Remote;
 const METADATA_PREFIX: &str = "grpc-metadata-";
 /// Headers that become metadata without that prefix.
 const METADATA: [HeaderName; 2] = [header::AUTHORIZATION, GRPC_TIMEOUT];
+/// Our commands send this header, because their login must count as on our own routes. A page of another origin cannot
+/// send it, since no preflight allows it.
+const OUR_CLIENT: HeaderName = HeaderName::from_static("x-bellwether-client");
 
 /// The error of a failed call, in the gateway's form.
 #[derive(Debug)]
@@ -142,10 +145,11 @@ pub(super) async fn call(
 ) -> Result<Response<Body>, Failure> {
     let mut request = grpc_request(&method, requests);
     request.headers_mut().extend(metadata(&parts.headers));
-    // A certificate does not identify a user in the gateway, as in etcd, so it is not passed on. A user
-    // without a certificate is one whose login the member that relays this request has checked.
+    // For etcd's clients, a certificate identifies no user in the gateway, as in etcd. A user without a certificate is
+    // one whose login the member that relays this request has checked.
     if let Some(remote) = parts.extensions.get::<Arc<Remote>>() {
-        let user = remote.user.clone().filter(|_| remote.certificate.is_none());
+        let is_ours = parts.headers.contains_key(OUR_CLIENT);
+        let user = remote.user.clone().filter(|_| is_ours || remote.certificate.is_none());
         let remote = Remote { user, is_outsider: remote.is_outsider, ..Remote::new(remote.address) };
         request.extensions_mut().insert(Arc::new(remote));
     }
