@@ -29,6 +29,7 @@ pub(crate) fn world(disk: &FakeDisk) -> World {
         disk: Arc::new(disk.boot()),
         etcd: None,
         clock: Arc::new(SystemClock),
+        usable_memory: || None,
         workers: Workers::Tasks { delay: || Duration::ZERO },
         threads: Threads::default(),
         security: Security::default(),

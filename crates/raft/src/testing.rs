@@ -95,6 +95,7 @@ pub(crate) async fn start_on(
         disk: Arc::new(disk.boot()),
         etcd: None,
         clock: Arc::new(SystemClock),
+        usable_memory: || None,
         workers,
         threads: Threads::default(),
         security: Security::default(),

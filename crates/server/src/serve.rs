@@ -495,6 +495,7 @@ mod tests {
             disk: Arc::new(SlowDisk(FakeDisk::new(), Mutex::new(held))),
             etcd: None,
             clock: Arc::new(SystemClock),
+            usable_memory: || None,
             workers: Workers::Threads,
             threads: Threads::default(),
             security: Security::default(),

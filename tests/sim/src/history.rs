@@ -226,6 +226,9 @@ fn execute(
     }
     let simulated = cluster.sim.elapsed();
     workload.coordination.kinds().into_iter().for_each(|kind| tally.add(kind));
+    if plan.is_short_of_memory && trace::compacted_by_leaders() > 0 {
+        tally.add("compaction for memory");
+    }
     let mut fired = tally.counts();
     fired.extend(lab.injected());
     *stats.borrow_mut() = FinalStats { fired, disk: cluster.disk_stats(), files: cluster.files(), simulated };

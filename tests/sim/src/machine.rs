@@ -26,6 +26,8 @@ const LOG_SEGMENT_BYTES: u64 = 64 * 1024;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 150;
 const LOG_KEEP_ENTRIES: u64 = 50;
 const SCRUB_INTERVAL_MS: u64 = 1000;
+/// A node keeps 32 MiB for itself, and gives a seventh of the rest to the history: here about a hundred revisions.
+const LITTLE_MEMORY_BYTES: u64 = (32 << 20) + 7 * 2048;
 /// The log format of the version to which a history upgrades.
 const NEXT_FORMAT: u32 = bellwether_base::proto::BATCH_FORMAT + 1;
 
@@ -41,6 +43,7 @@ pub struct Machine {
     pub terminate: RefCell<Arc<Notify>>,
     starts_at: Duration,
     config: Config,
+    usable_memory: fn() -> Option<u64>,
     /// True if the machine next boots without a node, and so only refuses connections.
     pub boots_idle: Cell<bool>,
     /// True once the node acts as the next version.
@@ -111,6 +114,7 @@ impl Machine {
             terminate: RefCell::default(),
             starts_at: plan.starts[node],
             config: config(node, plan),
+            usable_memory: if plan.is_short_of_memory { || Some(LITTLE_MEMORY_BYTES) } else { || None },
             // An operator adds only nodes with the newest version.
             is_upgraded: Cell::new(plan.upgrades && node >= plan.initial_members()),
             boots_idle: Cell::default(),
@@ -166,6 +170,7 @@ impl Machine {
             disk: Arc::new(disk.boot()),
             etcd: None,
             clock: Arc::new(self.clock.clone()),
+            usable_memory: self.usable_memory,
             workers: Workers::Tasks { delay: self.sync_delay.get() },
             threads: Threads::default(),
             security: Security::default(),

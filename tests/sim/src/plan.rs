@@ -195,6 +195,8 @@ pub struct Plan {
     pub environment: Environment,
     /// The size of each node's first disk, if that is limited.
     pub disk_bytes: Option<u64>,
+    /// True if the nodes can spare so little memory for their history that the leader keeps compacting it.
+    pub is_short_of_memory: bool,
     pub syncs: SyncTimes,
     pub faults: Vec<(Duration, Fault)>,
     pub power_cut: Option<PowerCut>,
@@ -330,6 +332,7 @@ pub fn campaign(seed: u64, length: Duration) -> Plan {
         add_disk_faults(&mut plan, &mut rng);
     }
     plan.priorities = draw_priorities(&mut rng, plan.nodes());
+    plan.is_short_of_memory = rng.random_bool(0.3);
     plan.must_recover()
 }
 

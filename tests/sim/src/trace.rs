@@ -3,7 +3,7 @@
 //!
 //! The nodes' own log is the richest source, so a `tracing` layer turns each of its lines into an event.
 //! Clients, faults and the network add their own events. This layer also notices which node reports that it
-//! became the leader, or that it joins the cluster, which a periodic check could miss.
+//! became the leader, that it joins the cluster, or that it compacts, which a periodic check could miss.
 //!
 //! All state in this module belongs to one thread, because each history runs in its own thread.
 
@@ -30,6 +30,8 @@ const HOST_SPAN: &str = "node";
 const LEADER_WORDS: &str = "Became LEADER for term ";
 /// The beginning of the message with which a node logs that a leader has accepted it (`membership/join`).
 const JOIN_WORDS: &str = "this directory is empty: ";
+/// The words before the revision at which a leader compacts by itself (`maintenance/compaction`).
+const COMPACTION_WORDS: &str = "proposing a compaction at revision ";
 
 struct Trace {
     hash: u64,
@@ -44,6 +46,8 @@ struct Trace {
     leaders: Leaders,
     /// See [`take_joining`].
     joining: BTreeSet<String>,
+    /// See [`compacted_by_leaders`].
+    compacted: u64,
 }
 
 /// The leaders of each term.
@@ -79,8 +83,8 @@ thread_local! {
 
 impl Trace {
     fn new(file: Option<std::io::BufWriter<std::fs::File>>) -> Self {
-        let (host, logs, leaders, joining) = Default::default();
-        Self { hash: HASH_START, events: 0, at_ms: 0, host, file, logs, leaders, joining }
+        let (host, logs, leaders, joining, compacted) = Default::default();
+        Self { hash: HASH_START, events: 0, at_ms: 0, host, file, logs, leaders, joining, compacted }
     }
 
     fn add(&mut self, what: &str) {
@@ -126,6 +130,11 @@ pub fn leaders() -> Leaders {
 /// The nodes that a leader has accepted as new members since the last call.
 pub fn take_joining() -> BTreeSet<String> {
     TRACE.with_borrow_mut(|trace| std::mem::take(&mut trace.joining))
+}
+
+/// The highest revision at which a leader has proposed a compaction that no client had asked for, or 0.
+pub fn compacted_by_leaders() -> u64 {
+    TRACE.with_borrow(|trace| trace.compacted)
 }
 
 pub fn end() -> Fingerprint {
@@ -222,6 +231,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for TraceLayer {
             if text.message.starts_with(JOIN_WORDS) {
                 let host = trace.host.clone();
                 trace.joining.insert(host);
+            }
+            if let Some(revision) = text.message.strip_prefix(COMPACTION_WORDS) {
+                trace.compacted = trace.compacted.max(revision.parse().expect("a revision"));
             }
             trace.add(&line);
         });

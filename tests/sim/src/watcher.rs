@@ -80,7 +80,8 @@ impl Watches {
 
     /// A description of each violation.
     pub fn verdict(&self, facts: &Facts) -> Vec<String> {
-        let checked = check_watches(&self.told.borrow(), self.compacted.get());
+        let compacted = self.compacted.get().max(trace::compacted_by_leaders());
+        let checked = check_watches(&self.told.borrow(), compacted);
         let broken = checked.err().map(|broken| broken.to_string());
         broken.into_iter().chain(self.find_omission(facts)).chain(self.late.take()).collect()
     }

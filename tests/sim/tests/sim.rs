@@ -115,6 +115,7 @@ fn random_faults_leave_a_linearizable_history_and_a_whole_cluster() {
         "join interrupted",
         "permission revoked",
         "compaction",
+        "compaction for memory",
         "database rotted",
         "other file rotted",
         "read failed",

@@ -1,4 +1,4 @@
-//! The outside world behind replaceable interfaces: network, disk, wall clock, threads and randomness.
+//! The outside world behind replaceable interfaces: network, disk, wall clock, memory, threads and randomness.
 //!
 //! A node is a restartable async function of its configuration and a [`World`], and touches nothing else.
 //! [`World::real`] builds the real world, and `tests/sim` builds simulated ones. Monotonic time is
@@ -65,6 +65,8 @@ pub struct World {
     /// The data directory of a stopped etcd, whose data this node takes over. It is only read.
     pub etcd: Option<Arc<dyn Disk>>,
     pub clock: Arc<dyn Clock>,
+    /// The bytes of memory that the node may use now, if that is known.
+    pub usable_memory: fn() -> Option<u64>,
     pub workers: Workers,
     pub threads: Threads,
     pub security: Security,
@@ -95,6 +97,7 @@ impl World {
             disk: Arc::new(disk::RealDisk::open(data_dir)?),
             etcd: None,
             clock: Arc::new(clock::SystemClock),
+            usable_memory: process::usable_memory,
             workers: Workers::Threads,
             threads: Threads::start(serving_threads)?,
             security: Security::default(),

@@ -257,7 +257,12 @@ impl Node {
         let (log, store) = (log.clone(), store.clone());
         let workers = world.workers.clone();
         let space = Arc::new(DiskSpace { config, disk, workers, log, store, consensus, health });
-        tasks.spawn(compaction::memory::limit(space.clone(), writes.clone(), lease.clone()));
+        tasks.spawn(compaction::memory::limit(
+            space.clone(),
+            writes.clone(),
+            lease.clone(),
+            world.usable_memory,
+        ));
         tasks.spawn(compaction::compact(space.clone(), writes.clone(), lease));
         tasks.spawn(space.clone().limit_log());
         tasks.spawn(space.clone().release_space());

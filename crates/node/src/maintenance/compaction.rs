@@ -242,6 +242,7 @@ pub(crate) async fn compact(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: L
 }
 
 async fn propose(writes: &Writes, config: &Config, revision: Revision) {
+    tracing::debug!("proposing a compaction at revision {revision}");
     let compact = Op::Compact(Compact { revision });
     if let Err(error) = writes.submit_as_leader(compact, config.request_timeout).await {
         tracing::debug!(%error, "the compaction failed; it will be tried again");

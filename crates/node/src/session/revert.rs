@@ -148,7 +148,7 @@ impl Session {
     ) -> Result<()> {
         let (crate::Shared { store, config, world, reads, .. }, target) = (self.node(), query.target);
         let now_ms = reads.lease_clock_ms(timeout).await?;
-        let forecast = Forecast::of_revert(store, config, &world.workers, &query.range, target, now_ms, pace);
+        let forecast = Forecast::of_revert(store, config, world, &query.range, target, now_ms, pace);
         let Some(mut forecast) = forecast.await else { return Ok(()) };
 
         // Only the real parts tell what is written: values may be equal, and leases may have ended.

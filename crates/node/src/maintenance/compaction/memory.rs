@@ -19,7 +19,6 @@ use crate::config::{Config, Memory};
 use crate::lease_clock::LeaseClock;
 use crate::maintenance::disk::DiskSpace;
 use crate::writes::Writes;
-use bellwether_base::env::{Workers, process};
 use bellwether_base::size::size;
 use bellwether_base::types::{Revision, Role};
 use bellwether_store::IndexMemory;
@@ -86,20 +85,24 @@ impl Excess {
     }
 }
 
-fn has_budget(config: &Config, workers: &Workers) -> bool {
-    // A simulated node must not look at the real machine.
-    Retention::new(config).is_default && matches!(workers, Workers::Threads)
+fn has_budget(config: &Config) -> bool {
+    Retention::new(config).is_default
 }
 
 /// Keeps the index within its budget. The leader compacts, and every node hurries its own sweep.
-pub(crate) async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: LeaseClock) {
-    let DiskSpace { config, store, consensus, workers, .. } = &*space;
-    if !has_budget(config, workers) {
+pub(crate) async fn limit(
+    space: Arc<DiskSpace>,
+    writes: Arc<Writes>,
+    clock: LeaseClock,
+    usable_memory: fn() -> Option<u64>,
+) {
+    let DiskSpace { config, store, consensus, .. } = &*space;
+    if !has_budget(config) {
         return;
     }
 
     let mut ticks = consensus.ticks(CHECK_INTERVAL);
-    let (mut limit_bytes, mut read_at) = (process::usable_memory(), Instant::now());
+    let (mut limit_bytes, mut read_at) = (usable_memory(), Instant::now());
     let mut logged: Option<(Goal, Instant)> = None;
     loop {
         ticks.tick().await;
@@ -109,7 +112,7 @@ pub(crate) async fn limit(space: Arc<DiskSpace>, writes: Arc<Writes>, clock: Lea
 
         // A container's limit can change while the node runs.
         if index.history_bytes > SMALL_HISTORY_BYTES && read_at.elapsed() >= POLL_INTERVAL {
-            limit_bytes = process::usable_memory();
+            limit_bytes = usable_memory();
             read_at = Instant::now();
         }
         let excess = limit_bytes.and_then(|limit_bytes| Excess::of(index, limit_bytes));

@@ -302,6 +302,7 @@ mod tests {
             disk: Arc::new(disk.boot()),
             etcd: None,
             clock: Arc::new(clock::SystemClock),
+            usable_memory: || None,
             workers: Workers::Tasks { delay: || Duration::ZERO },
             threads: Threads::default(),
         };

@@ -7,7 +7,7 @@
 
 use super::{Excess, History, has_budget};
 use crate::config::Config;
-use bellwether_base::env::{Workers, process};
+use bellwether_base::env::World;
 use bellwether_base::types::Revision;
 use bellwether_store::{IndexMemory, KeyRange, Pace, Store, Times, written_bytes};
 
@@ -30,13 +30,13 @@ impl<'a> Forecast<'a> {
     pub(crate) async fn of_revert(
         store: &'a Store,
         config: &Config,
-        workers: &Workers,
+        world: &World,
         range: &KeyRange,
         target: Revision,
         now_ms: u64,
         pace: &impl Pace,
     ) -> Option<Self> {
-        let limit_bytes = has_budget(config, workers).then(process::usable_memory).flatten()?;
+        let limit_bytes = has_budget(config).then(world.usable_memory).flatten()?;
         let index = store.index_memory();
         let has_room = |bytes| {
             Excess::of(IndexMemory { history_bytes: index.history_bytes + bytes, ..index }, limit_bytes)
