@@ -95,6 +95,47 @@ fn a_delayed_follower_is_stale_only_for_local_reads() {
     });
 }
 
+/// The heartbeats that each follower answers while the node `at` serves 100 reads, the larger number first.
+fn heartbeats_during_reads(cluster: &Cluster, leader: usize, at: usize) -> [u64; 2] {
+    let answered = || {
+        let page = cluster.get(leader, "/metrics").expect(200).text();
+        others(leader).map(|follower| {
+            let member = cluster.status(follower).expect("a status")["memberId"].clone();
+            let name = format!("etcd_network_peer_round_trip_time_seconds_count{{To={member}}} ");
+            let count = page.lines().find_map(|line| line.strip_prefix(&name)?.parse::<u64>().ok());
+            count.unwrap_or_else(|| panic!("no {name} in {page}"))
+        })
+    };
+
+    let before = answered();
+    for _ in 0..100 {
+        cluster.get(at, "/key/a").expect(200);
+    }
+    let after = answered();
+
+    let [first, second] = [0, 1].map(|i| after[i] - before[i]);
+    [first.max(second), first.min(second)]
+}
+
+/// A read needs a majority's word that the leader still leads (thesis, 6.4). Of three nodes, the leader and one follower
+/// are a majority, and a follower that asks for a read index is that one.
+#[test]
+fn a_leader_asks_only_one_follower_to_confirm_a_read() {
+    // Few heartbeats are then sent for their own sake.
+    Scenario::new(3).with("--election-timeout-ms=10000").run(|cluster| {
+        let leader = cluster.wait_leader();
+        cluster.ask_until(leader, Request::put("/key/a?ack=all", "1"), 200);
+        // The first read asks both, to find the quicker one.
+        cluster.get(leader, "/key/a").expect(200);
+
+        let [asked, spared] = heartbeats_during_reads(cluster, leader, leader);
+        assert!(asked >= 100 && spared < 20, "reads at the leader: {asked} and {spared} heartbeats");
+
+        let [most, _] = heartbeats_during_reads(cluster, leader, others(leader)[0]);
+        assert!(most < 20, "reads at a follower: {most} heartbeats");
+    });
+}
+
 /// Exercise 2 with the delay on every node: a write has the delay once, and not again for its response.
 #[test]
 fn a_delay_of_every_node_is_added_to_a_write_once() {
