@@ -34,7 +34,7 @@ jobs:
           - {name: network, steps: network distant}
           - {name: clients, steps: clients recipes python schema conformance browser lessons}
           - {name: containers, steps: containers kubelet}
-          - {name: hosts, steps: hosts}
+          - {name: hosts, steps: hosts newest-ansible}
           - {name: upgrade, steps: upgrade}
           - {name: platforms, steps: platforms}
           - {name: packages, steps: packages chart collection wheel}

@@ -1,5 +1,6 @@
 """The directory of secrets, with the real OpenSSL, ansible-vault's library and git."""
 
+import json
 import shutil
 import subprocess
 
@@ -7,6 +8,7 @@ import pytest
 from ansible.parsing.vault import VaultLib, VaultSecret, is_encrypted
 from bellwether_check_variables import ROLE
 from bellwether_prepare_secrets import Certificate, Directory, Node, Refusal, alt_name, is_secret, prepare
+from plays import ansible_playbook
 
 PASSWORDS = [("team", VaultSecret(b"one")), ("ca", VaultSecret(b"two"))]
 A = Node("a", ["IP:192.0.2.1"])
@@ -156,6 +158,23 @@ def test_a_renewal_and_a_new_node_leave_everything_encrypted(path):
     assert (path / "b.key").read_text().startswith("$ANSIBLE_VAULT;1.2;AES256;team\n")
     assert taken_by_git(path) == {file.name for file in path.iterdir()}
     assert run(path, A, B) == []
+
+
+def test_the_plugin_encrypts_with_the_password_of_the_run(path, tmp_path):
+    """It finds that password, its arguments and the check mode under private names of Ansible."""
+    encrypt(path, *(file.name for file in path.glob("[!.]*")))
+    (tmp_path / "password").write_text("one")
+    hosts = {"b": {"url": "", "certificate": ""}}
+    arguments = {"directory": str(path), "is_new": False, "names": {"b": ["b"]}, "hosts": hosts}
+    play = {"hosts": "localhost", "gather_facts": False, "tasks": [{"bellwether_prepare_secrets": arguments}]}
+    (tmp_path / "site.yml").write_text(json.dumps([play]))
+
+    for flags, is_written in [(["--check"], False), ([], True)]:
+        code, output = ansible_playbook(tmp_path, f"--vault-id=team@{tmp_path}/password", tmp_path / "site.yml", *flags)
+        assert (code, (path / "b.key").exists()) == (0, is_written), output
+        assert "changed=1" in output
+        assert "DEPRECATION" not in output
+    assert b"PRIVATE KEY" in VaultLib(PASSWORDS).decrypt((path / "b.key").read_bytes())
 
 
 def test_one_encrypted_file_encrypts_all_secrets_of_a_first_run(tmp_path):

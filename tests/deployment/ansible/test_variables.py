@@ -1,14 +1,11 @@
 """The check of the variables, through ansible-playbook. It comes before the first connection to a host."""
 
 import json
-import os
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 import yaml
 from bellwether_check_variables import ROLE, intended_name, read_options
+from plays import ansible_playbook
 
 DEFAULTS = yaml.safe_load((ROLE / "defaults/main.yml").read_text())
 
@@ -22,21 +19,7 @@ def check(tmp_path, variables, of_play=None):
     (tmp_path / "site.yml").write_text("- import_playbook: imported/playbook.yml")
     (tmp_path / "imported/playbook.yml").write_text(json.dumps([play]))
     (tmp_path / "production/inventory.yml").write_text(json.dumps({"all": {"hosts": {"node": DEFAULTS | variables}}}))
-    settings = {"ANSIBLE_HOME": str(tmp_path), "ANSIBLE_ACTION_PLUGINS": str(ROLE / "action_plugins")}
-    done = subprocess.run(
-        [
-            Path(sys.executable).with_name("ansible-playbook"),
-            "-i",
-            tmp_path / "production/inventory.yml",
-            tmp_path / "site.yml",
-        ],
-        env=os.environ | settings | {"LC_ALL": "C.UTF-8"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return done.returncode, done.stdout + done.stderr
+    return ansible_playbook(tmp_path, "-i", tmp_path / "production/inventory.yml", tmp_path / "site.yml")
 
 
 def test_the_specification_has_the_role_s_defaults():
