@@ -204,7 +204,7 @@ impl Resume {
                 "not all present keys were handled; to continue, watch with --initial again".to_owned()
             }
             // Scripts take the revision from this line, so it keeps the older spelling of the flag.
-            Resume::From(revision) => format!("to continue, watch with --from {revision}"),
+            Resume::From(revision) => format!("to continue, watch with --start-revision {revision}"),
         }
     }
 }
