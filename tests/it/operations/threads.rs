@@ -62,6 +62,23 @@ async fn a_core_that_hangs_fails_the_liveness_check() {
     check().await.expect(200);
 }
 
+/// The last attempt of a read that waits for a leader has hardly any time, so it must need no other thread.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_without_a_leader_names_that_cause_however_late_the_core_is() {
+    let cluster = Cluster::started(3, &[("LAB", "true")]).await;
+    cluster.wait_leader().await;
+    cluster.kill9(1);
+    cluster.kill9(2);
+    cluster.wait_status(0, |status| status["leaderId"].is_null()).await;
+
+    let stall = Request::post("/v1/lab/stall", json!({"thread": "core", "ms": STALL_MS}).to_string());
+    let stalled = tokio::spawn(stall.timeout(WAIT_TIMEOUT).send(cluster.port(0)));
+    cluster.wait_logged(0, "Lab: a thread computes").await;
+    let refused = cluster.get(0, "/key/a?timeout=100ms").await.expect(503).text();
+    assert!(refused.contains("no leader is known"), "{refused}");
+    stalled.await.expect("no panic").expect("answered").expect(200);
+}
+
 /// Limit of keys in one etcd transaction.
 const KEYS_AT_ONCE: usize = 128;
 const KEYS: usize = 50_000;

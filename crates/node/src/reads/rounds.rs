@@ -38,6 +38,12 @@ pub(crate) enum ReadFailure {
     NoQuorum(String),
 }
 
+impl ReadFailure {
+    fn no_leader() -> Self {
+        Self::NoQuorum("no leader is known".to_owned())
+    }
+}
+
 /// The leader's response to a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadIndex {
@@ -95,6 +101,11 @@ impl ClusterReads {
 
     /// Returns the read index for a read that begins now.
     pub(super) async fn read_index(&self) -> ReadOutcome {
+        // A round would say the same, but perhaps after the deadline of a read that has long waited for a leader.
+        if self.consensus.leadership() == Leadership::Unknown {
+            return Err(ReadFailure::no_leader());
+        }
+
         let stopping = || ReadFailure::NoQuorum("this node is stopping".to_owned());
         let (asker, answer) = answer_channel();
         self.queue.send(asker).map_err(|_| stopping())?;
@@ -189,7 +200,7 @@ async fn ask_leader(consensus: &Consensus, clock: &LeaseClock) -> ReadOutcome {
             return read.ok_or(ReadFailure::NoQuorum(reply.refused));
         }
         if leadership == Leadership::Unknown {
-            return Err(ReadFailure::NoQuorum("no leader is known".to_owned()));
+            return Err(ReadFailure::no_leader());
         }
 
         match consensus.confirm_leadership().await {
