@@ -3,7 +3,7 @@
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
 use serde_json::json;
 
-use crate::support::{Cluster, Etcd, Failure, Request, Up, WAIT_TIMEOUT, eventually};
+use crate::support::{Cluster, Etcd, Failure, Lab, Request, Up, WAIT_TIMEOUT, eventually, others, slow};
 
 /// Small limits, so that a few hundred writes cause flushes, new segments and purges.
 const PURGES: &[(&str, &str)] =
@@ -198,19 +198,21 @@ async fn a_node_that_stopped_gracefully_serves_local_reads_without_a_leader() {
 /// When all nodes stop at once, the last one would otherwise wait in vain, and the restart takes longer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_leader_stops_while_requests_still_wait_for_one() {
-    let cluster = Cluster::started(3, &[("REQUEST_TIMEOUT_MS", "60000")]).await;
-    cluster.wait_leader().await;
-    cluster.kill9(1);
-    cluster.kill9(2);
-    // The calls of etcd's API wait for a leader.
-    let waiting = cluster.send(0, Request::post("/v3/kv/put", r#"{"key": "YQ=="}"#).timeout(WAIT_TIMEOUT));
+    let lab = Lab::started_with(&[("REQUEST_TIMEOUT_MS", "60000")]).await;
+    let cluster = &lab.cluster;
+    let leader = cluster.wait_leader().await;
+    // A stopping node refuses a write at once unless it is in the log, so it must get there before the others end.
+    lab.set_all_faults(leader, slow(60_000)).await;
+    let waiting =
+        cluster.send(leader, Request::post("/v3/kv/put", r#"{"key": "YQ=="}"#).timeout(WAIT_TIMEOUT));
     let stopping = async {
-        cluster.wait_text(0, "/metrics", "requests_inflight 1\n").await;
-        cluster.stop(0).await;
+        cluster.wait_text(leader, "/metrics", "etcd_server_proposals_pending 1\n").await;
+        others(leader).into_iter().for_each(|follower| cluster.kill9(follower));
+        cluster.stop(leader).await;
     };
     // The client may get a reply or not. In both cases, the outcome is unknown.
     let (_, ()) = tokio::join!(waiting, stopping);
-    assert!(cluster.has_logged(0, "there is no leader who could answer"));
+    assert!(cluster.has_logged(leader, "there is no leader who could answer"));
 }
 
 /// So the nodes of `up` can be restarted one after the other, while clients go on.
