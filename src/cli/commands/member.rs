@@ -162,7 +162,7 @@ impl Member {
     }
 }
 
-/// The command for the machine of a new member. Only its operator knows where the certificates are.
+/// The command for the machine of a new member. Only its operator knows where the secret and the certificates are.
 fn how_to_start(url: &str, join: &str) -> String {
     let word = output::shell::word;
     let mut command = format!("bellwether serve --join {} --advertise-url {}", word(join), word(url));
@@ -173,7 +173,9 @@ fn how_to_start(url: &str, join: &str) -> String {
                      NODE_ID and certificates";
         return format!(r#"{needs}. Start it there with: {command} --config "${{CONFIG:?}}""#);
     }
-    format!("Start it there with: {command}")
+    // No member tells whether there is a secret, and beside one, `--listen` would open the store.
+    let needs = "It needs the members' secret in --cluster-secret-file, or if they have none, their --listen";
+    format!("{needs}. Start it there with: {command}")
 }
 
 fn list(client: &Client, format: Format) -> Result<(), Failure> {
