@@ -106,7 +106,8 @@ impl<'a> Cluster<'a> {
                 let latency = plan.environment.latency(node, other);
                 sim.set_link_latency(host(node), host(other), latency);
                 // Even on a LAN, messages of different connections overtake each other.
-                let late = latency.mul_f64(plan.environment.jitter).max(MIN_JITTER);
+                let min_jitter = if plan.environment.has_latency() { MIN_JITTER } else { Duration::ZERO };
+                let late = latency.mul_f64(plan.environment.jitter).max(min_jitter);
                 sim.set_link_max_message_latency(host(node), host(other), latency + late);
             }
         }

@@ -68,6 +68,15 @@ impl Environment {
         }
     }
 
+    /// The same disks, with nodes whose round trips take a single step of the simulation.
+    pub fn without_latency(self) -> Self {
+        Self { distances: Default::default(), bytes_per_second: *BYTES_PER_SECOND.end(), ..self }
+    }
+
+    pub fn has_latency(&self) -> bool {
+        !self.round_trip().is_zero()
+    }
+
     /// The shortest time of a message between two nodes.
     pub fn latency(&self, a: usize, b: usize) -> Duration {
         self.distances[a] + self.distances[b]

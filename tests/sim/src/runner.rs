@@ -91,9 +91,13 @@ pub fn step(cluster: &mut Cluster<'_>) -> Result<bool, String> {
 }
 
 fn simulation<'a>(plan: &Plan) -> turmoil::Sim<'a> {
-    turmoil::Builder::new()
+    let mut builder = turmoil::Builder::new();
+    // In a random order, both a request and its reply may miss their receiver's turn.
+    if plan.environment.has_latency() {
+        builder.enable_random_order();
+    }
+    builder
         .rng_seed(plan.seed)
-        .enable_random_order()
         .simulation_duration(plan.ends + EXTRA_TIME)
         .tick_duration(TICK)
         .min_message_latency(LATENCY.0)

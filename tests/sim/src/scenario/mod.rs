@@ -54,17 +54,23 @@ pub struct Scenario {
     /// The flags of each node.
     flags: Vec<Vec<String>>,
     lab: bool,
+    has_latency: bool,
 }
 
 impl Scenario {
     /// So many nodes on a LAN. The seed draws its jitter and bandwidth, and the speed of the disks.
     pub fn new(nodes: usize) -> Self {
-        Self { flags: vec![Vec::new(); nodes], lab: false }
+        Self { flags: vec![Vec::new(); nodes], lab: false, has_latency: true }
     }
 
     /// Three nodes with `--lab`, whose links can have faults.
     pub fn lab() -> Self {
         Self { lab: true, ..Self::new(3) }
+    }
+
+    /// Round trips take 1 ms. Otherwise the steps of the simulation stretch even those of a LAN to several.
+    pub fn without_latency(self) -> Self {
+        Self { has_latency: false, ..self }
     }
 
     /// Gives every node a flag of `bellwether serve`, as `--name=value`.
@@ -99,6 +105,7 @@ impl Scenario {
     }
 
     fn plan(&self, seed: u64) -> Plan {
+        let lan = Environment::draw(seed, LAN_MS);
         Plan {
             seed,
             starts: vec![Duration::ZERO; self.flags.len()],
@@ -106,7 +113,7 @@ impl Scenario {
             disk_bytes: Some(DISK_BYTES),
             lab: self.lab,
             bug: BUG.get(),
-            environment: Environment::draw(seed, LAN_MS),
+            environment: if self.has_latency { lan } else { lan.without_latency() },
             deadline: REQUEST_TIMEOUT,
             convergence_timeout: WAIT_TIMEOUT,
             ..Plan::default()

@@ -121,18 +121,20 @@ fn heartbeats_during_reads(cluster: &Cluster, leader: usize, at: usize) -> [u64;
 /// are a majority, and a follower that asks for a read index is that one.
 #[test]
 fn a_leader_asks_only_one_follower_to_confirm_a_read() {
+    // The other follower is asked too if the first has not answered within 2 ms.
+    let quick = Scenario::new(3).without_latency();
     // Few heartbeats are then sent for their own sake.
-    Scenario::new(3).with("--election-timeout-ms=10000").run(|cluster| {
+    quick.with("--heartbeat-ms=500").with("--election-timeout-ms=5000").run(|cluster| {
         let leader = cluster.wait_leader();
         cluster.ask_until(leader, Request::put("/key/a?ack=all", "1"), 200);
         // The first read asks both, to find the quicker one.
         cluster.get(leader, "/key/a").expect(200);
 
         let [asked, spared] = heartbeats_during_reads(cluster, leader, leader);
-        assert!(asked >= 100 && spared < 20, "reads at the leader: {asked} and {spared} heartbeats");
+        assert!(asked >= 100 && spared < 10, "reads at the leader: {asked} and {spared} heartbeats");
 
         let [most, _] = heartbeats_during_reads(cluster, leader, others(leader)[0]);
-        assert!(most < 20, "reads at a follower: {most} heartbeats");
+        assert!(most < 10, "reads at a follower: {most} heartbeats");
     });
 }
 
