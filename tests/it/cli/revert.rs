@@ -206,6 +206,21 @@ async fn changes_after_the_preview_stay_and_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_conflict_that_ends_after_the_preview_is_reported_as_reverted() {
+    let user = User::new().await;
+    user.run_ok("bellwether txn --put p/a=1 --put p/b=1").await;
+    let command = format!("bellwether revert --prefix p/ --only {}", revision(&user.node).await);
+    user.put("p/a", "2").await;
+
+    let mut terminal = user.terminal(&command);
+    assert!(terminal.until("Revert 1 key").await.contains("conflict: p/a "));
+    user.put("p/a", "1").await;
+    terminal.press("y\n").await;
+    assert!(terminal.until("2 deleted").await.contains("p/a is no conflict after all"));
+    assert_eq!(terminal.exit_code().await, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_key_comes_back_with_its_lease_or_is_named() {
     let user = User::new().await;
     let etcd = Etcd::at(&user.node, 0);

@@ -313,6 +313,15 @@ impl Tally {
                     output::cell(&key.to_string())
                 ));
             };
+            // The write looks at each key again, and a colleague may have taken a later change back since the preview.
+            let is_written = !matches!(action, RevertAction::Conflict | RevertAction::LeaseGone);
+            if is_written && self.conflicts.remove(key) {
+                let key = key.to_string();
+                output::note(format_args!(
+                    "note: {} is no conflict after all, and was reverted",
+                    output::cell(&key)
+                ));
+            }
             match action {
                 RevertAction::Restore => self.restored += 1,
                 RevertAction::Change => self.changed += 1,
