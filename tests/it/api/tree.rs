@@ -81,8 +81,22 @@ async fn a_deletion_can_spare_what_its_user_has_not_seen() {
     let seen = revision(&release(&node, "app/", json!({"a": 1})).await);
     node.put(0, "/key/app/b", "1").await.expect(200);
     node.delete(0, &format!("/v1/keys?prefix=app/&since={seen}")).await.expect(412);
+    let foreign = node.delete(0, &format!("/v1/keys?prefix=app/&since={}", seen + 2)).await;
+    foreign.expect_json(400, json!({"code": "future-revision"}));
     let deleted = node.delete(0, &format!("/v1/keys?prefix=app/&since={}", seen + 1)).await;
     deleted.expect_json(200, json!({"deleted": 2, "revision": seen + 2}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_writes_no_more_than_a_release() {
+    let node = Cluster::started(1, &[]).await;
+    let puts = |count: usize| {
+        let put = |key: usize| json!({"put": format!("app/{key}"), "value": "v".repeat(1_000_000)});
+        json!({"then": Vec::from_iter((0..count).map(put))}).to_string()
+    };
+    node.post(0, "/v1/txn", &puts(4)).await.expect(413);
+    assert_eq!(tree(&node).await, json!({}));
+    node.post(0, "/v1/txn", &puts(3)).await.expect(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,8 +10,9 @@ use crate::request::params::{ALL, EXCERPTS, KEYS_ONLY, REVISION, SINCE};
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::limits::MAX_KEY_BYTES;
-use bellwether_base::error::Result;
+use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
+use bellwether_node::session::ReadOptions;
 use bellwether_node::session::ops::{
     Compare, Comparison, Delete, KeyRange, RangeQuery, Txn, TxnOp, TxnReply, With,
 };
@@ -137,6 +138,19 @@ pub(crate) async fn delete(request: &Request<'_>) -> ApiResult {
         let written = request.write(DeleteKeys(range)).await?;
         return Ok(written.reply(&written.result));
     };
+    require_reached(request, since).await?;
     let written = request.write(DeleteUnchanged(range, since)).await?;
     Ok(written.reply(written.result.as_ref().ok_or_else(|| ApiError::folder_changed("a key"))?))
+}
+
+/// No key is newer than a revision of another cluster that is ahead, so that condition would always hold.
+async fn require_reached(request: &Request<'_>, asked: Revision) -> Result<()> {
+    let session = request.session;
+    if asked > session.revision() {
+        // This node may only be behind.
+        session.readable(ReadOptions::newest(false, request.timeout())).await?;
+    }
+
+    let current = session.revision();
+    if asked > current { Err(Error::FutureRevision { asked, current }) } else { Ok(()) }
 }

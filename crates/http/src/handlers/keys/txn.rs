@@ -23,7 +23,7 @@ use crate::request::query::seconds_to_live;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
-use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_TXN_OPS};
+use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_RELEASE_BYTES, MAX_TXN_OPS};
 use bellwether_api::long_reads::LongReadQueue;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
@@ -255,6 +255,7 @@ impl<'a> TxnBody<'a> {
         let branch = |operations: &[Operation<'_>]| -> Result<Vec<TxnOp>, ApiError> {
             let operations = operations.iter().map(Operation::operation).collect::<Result<Vec<_>, _>>()?;
             changes_each_key_once(&operations)?;
+            writes_at_most_a_release(&operations)?;
             Ok(operations)
         };
         let compares = self.r#if.iter().map(Condition::compare).collect::<Result<_, _>>()?;
@@ -303,6 +304,21 @@ fn changes_each_key_once(operations: &[TxnOp]) -> Result<(), ApiError> {
             let key = String::from_utf8_lossy(key);
             return Err(ApiError::invalid(format!("a transaction can change key {key:?} only once")));
         }
+    }
+    Ok(())
+}
+
+/// A watcher gets a revision in one message, and gRPC's clients refuse a long one each time that they ask for it.
+fn writes_at_most_a_release(operations: &[TxnOp]) -> Result<(), ApiError> {
+    let bytes = operations.iter().map(|operation| match operation {
+        TxnOp::Put(Put { key, value, .. }) => key.len() + value.len(),
+        TxnOp::Delete(Delete { range: KeyRange::One(key), .. }) => key.len(),
+        _ => 0,
+    });
+    if bytes.sum::<usize>() > MAX_RELEASE_BYTES {
+        let hint =
+            format!("a branch of a transaction writes at most {MAX_RELEASE_BYTES} bytes of keys and values");
+        return Err(ApiError::too_large().with_hint(hint));
     }
     Ok(())
 }
