@@ -25,6 +25,11 @@ pub fn notes(text: &str, chosen: Option<usize>) -> Vec<String> {
     convert(text, chosen).map(|converter| converter.notes.into_values().collect()).unwrap_or_default()
 }
 
+/// The names that nothing follows, as in `db:`, each with its line. YAML reads their values as null.
+pub fn names_without_value(text: &str) -> Vec<(usize, String)> {
+    convert(text, None).map(|converter| converter.names_without_value).unwrap_or_default()
+}
+
 fn convert(text: &str, chosen: Option<usize>) -> Result<Converter, String> {
     let mut documents = documents_in(text)?;
     if let (None, Some(second)) = (chosen, documents.get(1)) {
@@ -113,6 +118,9 @@ struct Converter {
     copied_bytes: usize,
     /// The notes, keyed by their advice.
     notes: BTreeMap<&'static str, String>,
+    /// The last name, with its line.
+    name: (usize, String),
+    names_without_value: Vec<(usize, String)>,
 }
 
 impl Converter {
@@ -128,6 +136,10 @@ impl Converter {
                 {
                     let note = || format!("line {line}: {} {ambiguity}", text::truncated(&text));
                     self.notes.entry(ambiguity).or_insert_with(note);
+                }
+                let is_field = self.open.last().is_some_and(|it| it.is_object);
+                if is_field && text.is_empty() && style == ScalarStyle::Plain && tag.is_none() {
+                    self.names_without_value.push(self.name.clone());
                 }
                 let start = self.write(&yaml::scalar(&text, style, tag.as_deref())?.to_json().0, line);
                 self.complete(start, anchor)
@@ -179,7 +191,8 @@ impl Converter {
         if let Some(first) = self.innermost().names.insert(name.clone(), line) {
             return Err(duplicate_name(&name, first));
         }
-        let start = self.write(&serde_json::Value::from(name).to_string(), line);
+        let start = self.write(&serde_json::Value::from(name.as_str()).to_string(), line);
+        self.name = (line, name);
         self.complete(start, anchor)
     }
 

@@ -44,6 +44,9 @@ async fn a_mistake_changes_nothing() {
     user.write("broken.yaml", "a: 1\nb: [\n");
     user.write("none.yaml", "pool: null\n");
     user.write("commented.yaml", "a: 1\npool: # none\n#  size: 1\n");
+    user.write("anchored.yaml", "a: 1\npool: &pool\t# none\n");
+    user.write("unset.yaml", "a: 1\ndb: {port: null, host: , pool: 4}\n");
+    user.write("explained.yaml", "pool: null\t# reason:\n");
     user.write("keys.jsonl", r#"{"key":"a","value":1}"#);
     user.write("dump.json", r#"[{"key":"a","flags":0,"value":"MQ=="}]"#);
     let check = r#"--check 'grep -q ": [0-9]" "$BELLWETHER_NEW_FILE" || exit 4'"#;
@@ -60,6 +63,9 @@ async fn a_mistake_changes_nothing() {
         ("good.yaml missing/ --into app/".to_owned(), 1, "missing/"),
         ("fifty.yaml links --into app/".to_owned(), 1, "links/web"),
         ("good.yaml commented.yaml --into app/".to_owned(), 2, "line 2: \"pool\": it has no value"),
+        ("good.yaml anchored.yaml --into app/".to_owned(), 2, "line 2: \"pool\": it has no value"),
+        ("good.yaml unset.yaml --into app/".to_owned(), 2, "line 2: \"db/host\": it has no value"),
+        ("good.yaml explained.yaml --into app/".to_owned(), 2, "no keys"),
         ("fifty.yaml empty --into app/".to_owned(), 2, "empty has no file"),
         ("fifty.yaml $UNSET/ --into app/".to_owned(), 2, "root directory"),
         ("fifty.yaml --into app/$UNSET/".to_owned(), 2, "is empty"),

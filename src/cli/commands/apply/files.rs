@@ -40,7 +40,7 @@ pub(super) fn merge(paths: &[PathBuf], format: Option<FileFormat>, into: &str) -
         // Such as a submodule that was not checked out.
         if reader.files == reader.earlier_files {
             return Err(Failure::usage(format!("{} has no file of a known format", path.display()))
-                .hint("if this layer should change nothing, put an empty .yaml file in it"));
+                .hint("if this layer should change nothing, put an empty file such as none.yaml in it"));
         }
         reader.earlier_files = reader.files;
         reader.layers.end_layer();
@@ -138,11 +138,14 @@ impl Reader<'_> {
 
 /// Finds a line such as `db:`, which YAML reads as null. It is what remains if all fields of `db` are commented out.
 fn first_without_value<'a>(yaml: &str, entries: &'a [Entry]) -> Option<&'a Entry> {
-    let lines: Vec<&str> = yaml.lines().collect();
-    let ends_at_colon =
-        |line: &&str| line.split(" #").next().is_some_and(|code| code.trim_end().ends_with(':'));
-    let mut nulls = entries.iter().filter(|entry| entry.value.as_bytes() == b"null");
-    nulls.find(|entry| entry.line.and_then(|line| lines.get(line - 1)).is_some_and(ends_at_colon))
+    let names = formats::yaml_names_without_value(yaml);
+    // The names come in the order of their lines. Those in a list are no entries, and remove nothing.
+    let is_named = |entry: &&Entry| {
+        let first = names.partition_point(|(line, _)| Some(*line) < entry.line);
+        let mut in_line = names[first..].iter().take_while(|(line, _)| Some(*line) == entry.line);
+        in_line.any(|(_, name)| entry.key.ends_with(name))
+    };
+    entries.iter().filter(|entry| entry.value.as_bytes() == b"null").find(is_named)
 }
 
 fn read_stdin() -> io::Result<Vec<u8>> {
