@@ -74,6 +74,16 @@ fn folder(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Err("name a folder, such as config/web/") } else { Ok(folder_prefix(text)) }
 }
 
+fn note_leased(keys: &Keys) {
+    let mut leased = keys.found.values().flatten().filter(|entry| entry.lease.is_some());
+    if let Some(first) = leased.next() {
+        let (count, first) = (output::keys(1 + leased.count() as u64), first.key.to_string());
+        output::note(format_args!(
+            "note: left out because of a TTL or a lease: {count}, the first {first:?}"
+        ));
+    }
+}
+
 impl Run {
     pub(crate) fn run(self) -> Result<(), Failure> {
         if self.debounce.is_set() && !self.watch {
@@ -85,13 +95,16 @@ impl Run {
             let first = self.start.begin(async || self.read(&client, None).await);
             let mut keys = signals.unless_terminated(first).await??;
             let mut variables = Variables::of(&self.folders, &keys)?;
+            note_leased(&keys);
             loop {
                 let job = Job::new(&self.command, variables.for_job());
                 let next = self.next_variables(&client, &mut keys, &variables);
                 variables = match child::run_until_outdated(job, &mut signals, next).await? {
                     End::Exited(0) => return Ok(()),
                     End::Exited(code) => return Err(Failure::passed(code)),
-                    End::Stopped(next) => self.newest_variables(&client, &mut keys).await.unwrap_or(next),
+                    End::Stopped(next) => {
+                        self.newest_variables(&client, &mut keys, &next).await.unwrap_or(next)
+                    }
                 };
             }
         })
@@ -107,12 +120,17 @@ impl Run {
 
     /// The program may have taken seconds to stop, in which a bad release was undone. It is down, so this does not wait
     /// for the cluster.
-    async fn newest_variables(&self, client: &Client, keys: &mut Keys) -> Option<Variables> {
+    async fn newest_variables(
+        &self,
+        client: &Client,
+        keys: &mut Keys,
+        last: &Variables,
+    ) -> Option<Variables> {
         let newest = tokio::time::timeout(Duration::from_millis(500), self.read(client, keys.revision))
             .await
             .ok()?
             .ok()?;
-        let variables = Variables::of(&self.folders, &newest).ok()?;
+        let variables = last.next(&self.folders, &newest).ok()?;
         *keys = newest;
         Some(variables)
     }
@@ -127,8 +145,8 @@ impl Run {
         loop {
             *keys = self.next_keys(client, keys).await;
             let revision = keys.revision.expect("a folder was read");
-            match Variables::of(&self.folders, keys) {
-                Ok(next) if next == *present => refusal = None,
+            match present.next(&self.folders, keys) {
+                Ok(next) if next.has_values_of(present) => refusal = None,
                 Ok(next) => {
                     let names = present.changed_names(&next);
                     output::note(format_args!(

@@ -40,6 +40,7 @@ async fn a_program_gets_the_variables_of_an_export_and_later_folders_win() {
     user.write("script", script);
     let ran = user.run("echo input | V=0 OWN=kept bellwether run base/ web -- sh script").await;
     assert_eq!((ran.code, &*ran.out), (Some(7), "a $(b) \"c\"\n|two|1.10|[1,\"x\"]|kept||input|"), "{ran:?}");
+    assert!(ran.stderr.contains("1 key, the first \"web/v\""), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,6 +103,8 @@ async fn a_release_restarts_the_program_once_and_nothing_else_does() {
     )
     .await;
     wait_until(&user, "notes", "would become PATH").await;
+    user.run_ok("bellwether put one/a 4 --ttl 1h; bellwether del two/path").await;
+    wait_until(&user, "notes", "\"one/a\" has got a TTL").await;
 
     user.node.kill9(0);
     wait_until(&user, "notes", "the command keeps running").await;

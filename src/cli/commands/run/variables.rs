@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
+use bellwether_client::Key;
 use bellwether_formats::VariableNames;
 
 use crate::cli::child::MAX_VARIABLE_BYTES;
@@ -34,8 +35,11 @@ const CHOOSE_CODE: &str = "\
     GIT_SSH GIT_SSH_COMMAND GIT_ASKPASS GIT_EXEC_PATH GIT_CONFIG* GIT_EXTERNAL_DIFF SSH_ASKPASS \
     PYTHONINSPECT GUNICORN_CMD_ARGS CATALINA_OPTS";
 
-#[derive(PartialEq, Eq)]
-pub(super) struct Variables(BTreeMap<String, String>);
+pub(super) struct Variables {
+    values: BTreeMap<String, String>,
+    /// The keys that they were read from.
+    sources: BTreeSet<Key>,
+}
 
 impl Variables {
     /// `keys` has a list of each folder. Later folders win.
@@ -57,16 +61,38 @@ impl Variables {
             let why = format!("the variables take {bytes} bytes, and a program can get {MAX_BYTES}");
             return Err(Failure::error(why).hint("`bellwether template` can write them to a file"));
         }
-        Ok(Self(variables))
+
+        let permanent = keys.found.values().flatten().filter(|entry| entry.lease.is_none());
+        Ok(Self { values: variables, sources: permanent.map(|entry| entry.key.clone()).collect() })
+    }
+
+    /// The variables that follow these. A hotfix with a TTL is refused, because it would take its variable away.
+    pub(super) fn next(&self, folders: &[String], keys: &Keys) -> Result<Self, Failure> {
+        let mut leased = keys.found.values().flatten().filter(|entry| entry.lease.is_some());
+        match leased.find(|entry| self.sources.contains(&entry.key)) {
+            Some(entry) => Err(Failure::error(format!(
+                "the key {:?} has got a TTL or a lease, and such keys are no variables",
+                entry.key.to_string()
+            ))),
+            None => Self::of(folders, keys),
+        }
+    }
+
+    pub(super) fn has_values_of(&self, other: &Self) -> bool {
+        self.values == other.values
     }
 
     pub(super) fn for_job(&self) -> Vec<(&str, Option<OsString>)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), Some(value.into()))).collect()
+        self.values.iter().map(|(name, value)| (name.as_str(), Some(value.into()))).collect()
     }
 
     /// The variables that differ, for a log. Their values may be secrets.
     pub(super) fn changed_names(&self, next: &Self) -> String {
-        let names = self.0.keys().chain(next.0.keys()).filter(|name| self.0.get(*name) != next.0.get(*name));
+        let names = self
+            .values
+            .keys()
+            .chain(next.values.keys())
+            .filter(|name| self.values.get(*name) != next.values.get(*name));
         let names = Vec::from_iter(BTreeSet::from_iter(names.map(String::as_str)));
         match names.split_at_checked(SHOWN_NAMES) {
             Some((shown, more @ [_, ..])) => format!("{} and {} more", shown.join(", "), more.len()),
