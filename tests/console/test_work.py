@@ -85,6 +85,26 @@ def test_a_conflict_names_its_author_shows_the_difference_and_is_saved_anyway(pa
     assert bob.get("conflict/a") == "mine"
 
 
+def test_a_conflict_in_many_places_hides_none(page, bob):
+    text = "\n".join(f"line {number:02}" for number in range(1, 61))
+    bob.put("conflict/many", text.encode())
+    visit(page, bob, "keys/conflict/many")
+    expect(page.get_by_label("Value")).to_have_value(text)
+    page.get_by_label("Value").fill(text.replace("line 03", "mine"))
+    bob.put("conflict/many", text.replace("0\n", "0 theirs\n").encode())
+    press_button(page, "Save")
+    expect(page.locator(".conflict")).to_contain_text("in 6 places")
+    assert page.locator(".conflict .diff").evaluate("box => box.scrollHeight <= box.clientHeight")
+
+
+def test_an_import_shows_first_what_it_overwrites(page, bob):
+    bob.put("overwrite/z", 1)
+    preview_import(page, bob, "overwrite/", numbered(30) | {"z": 2})
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("Overwritten: 1 key.")
+    expect(dialog.locator(".diff > span").first).to_contain_text("~ overwrite/z")
+
+
 def test_a_conflict_in_a_long_value_shows_both_changes_on_a_laptop(page, bob):
     text = "\n".join(f"line {number:02}" for number in range(1, 41))
     bob.put("conflict/long", text.encode())

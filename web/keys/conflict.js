@@ -44,8 +44,8 @@ export function makeConflict(mine, { overwrite, load }) {
   const update = () => {
     difference.hidden = theirs === null;
     if (element.hidden || theirs === null) return difference.replaceChildren();
-    // The box is low, and unchanged lines would push the colleague's change below its edge.
-    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, mine(), 0);
+    // More unchanged lines would push the colleague's change off a laptop's screen.
+    const lines = compare({ kind: theirs.kind, shown: toText(theirs) }, mine(), 1);
     const isChanged = (line) => line?.matches(".added, .removed");
     const places = [...lines.children].filter((line) => isChanged(line) && !isChanged(line.nextElementSibling)).length;
     const where = places > 1 ? `, in ${plural(places, "place")}` : "";

@@ -49,8 +49,10 @@ export async function importFile(file, folder, desk) {
   const lasting = entries.filter(({ key, lease }) => !lease && !QUEUE_ENTRY.test(key));
   const isUnchanged = (entry, asText) => entry.before && isSame(entry.before, stored(entry, asText));
   const changes = (asText) => lasting.filter((entry) => !isUnchanged(entry, asText));
+  const overwritten = changes(false).filter(({ before }) => before).length;
   const losses = changes(false).map(describeLoss).filter(Boolean);
   const notes = [
+    overwritten > 0 && `Overwritten: ${plural(overwritten, "key")}.`,
     lasting.length > changes(false).length && `Unchanged: ${plural(lasting.length - changes(false).length, "key")}.`,
     entries.length > lasting.length &&
       `Left out, because they were meant to end with a lease: ${plural(entries.length - lasting.length, "key")}.`,
@@ -191,7 +193,9 @@ function isSame(read, written) {
 }
 
 function lines(changes, asText) {
-  const shown = changes.slice(0, SHOWN).map((entry) => {
+  // The values that would be lost come first, where the user sees them without scrolling.
+  const ordered = [...changes.filter(({ before }) => before), ...changes.filter(({ before }) => !before)];
+  const shown = ordered.slice(0, SHOWN).map((entry) => {
     const after = stored(entry, asText);
     if (!entry.before) return el("span", { class: "added" }, visible(`+ ${entry.key}  ${excerpt(after, 0)}`));
     const start = startOfDifference(textOf(entry.before), textOf(after));
