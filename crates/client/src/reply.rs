@@ -185,7 +185,7 @@ pub(crate) fn classify(response: &Response<Bytes>, write: bool) -> ReplyKind {
         StatusCode::NOT_FOUND if body.is_not_found() => ReplyKind::NotFound,
         StatusCode::NOT_FOUND if plain == "Not found" => ReplyKind::Final(Error::Invalid {
             message: "the node does not know this request".into(),
-            hint: body.hint.or_else(|| Some("it may run an older version".to_owned())),
+            hint: Some("it or the leader may run an older version; upgrade all nodes first".to_owned()),
         }),
         StatusCode::CONFLICT => ReplyKind::Final(Error::Conflict { message: plain, hint: body.hint }),
         StatusCode::GONE => ReplyKind::Final(Error::Compacted { message, oldest: body.oldest_revision }),

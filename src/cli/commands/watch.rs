@@ -203,7 +203,6 @@ impl Resume {
             Resume::Initial => {
                 "not all present keys were handled; to continue, watch with --initial again".to_owned()
             }
-            // Scripts take the revision from this line, so it keeps the older spelling of the flag.
             Resume::From(revision) => format!("to continue, watch with --start-revision {revision}"),
         }
     }
