@@ -44,7 +44,7 @@ pub use self::layers::Layers;
 pub use self::losses::Losses;
 use self::nested::Lines;
 pub use self::writer::Writer;
-pub use self::yaml_documents::{names_without_value as yaml_names_without_value, notes as notes_on_yaml};
+pub use self::yaml_documents::{notes as notes_on_yaml, yaml_names_without_value};
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::problem::Problem;
 

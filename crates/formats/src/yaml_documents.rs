@@ -26,7 +26,7 @@ pub fn notes(text: &str, chosen: Option<usize>) -> Vec<String> {
 }
 
 /// The names that nothing follows, as in `db:`, each with its line. YAML reads their values as null.
-pub fn names_without_value(text: &str) -> Vec<(usize, String)> {
+pub fn yaml_names_without_value(text: &str) -> Vec<(usize, String)> {
     convert(text, None).map(|converter| converter.names_without_value).unwrap_or_default()
 }
 
