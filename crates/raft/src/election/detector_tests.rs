@@ -27,6 +27,10 @@ async fn follower_of(leader: &dyn Listener, early_election: bool) -> RaftServer 
     let url = format!("http://{}", leader.local_addr().expect("bound"));
     let server = start(&[ME, LEADER, OTHER], &url, early_election, workers).await.server();
     send_heartbeat(&server).await;
+    // The engine may publish its new vote after it has answered, and until then there is no leader to check.
+    while server.consensus.followed().is_none() {
+        tokio::task::yield_now().await;
+    }
     server
 }
 
@@ -80,7 +84,7 @@ async fn the_end_of_a_stream_starts_a_check_of_the_port() {
     let ended = server.consensus.leader_ended();
     drop(port);
     drop(server.consensus.inner.detector.guard_stream());
-    ended.await;
+    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the closed port is noticed");
     assert!(would_vote(&server).await);
 }
 
