@@ -14,9 +14,17 @@ const LEFT_OUT: [&str; 6] = ["Watch", "Events", "MoveLeader", "AddMember", "Upda
 /// The checks that are left out. Some valid parameters exclude each other, or are refused in the present state,
 /// such as a revision that the store has not reached. A login is needed only while authentication is on.
 const CHECKS_LEFT_OUT: &str = "positive_data_acceptance,ignored_auth";
-/// Requests that wait for something that never happens would take minutes, or get a 504 by design.
-const SETTINGS: &str =
-    "[parameters]\n\"query.wait\" = 0\n\"query.timeout\" = 500\n\"query.min_revision\" = 0\n";
+const SETTINGS: &str = r#"
+# Requests that wait for something that never happens would take minutes, or get a 504 by design.
+[parameters]
+"query.wait" = 0
+"query.timeout" = 500
+"query.min_revision" = 0
+
+# The default list lacks 413, the refusal of a list that is too long for a body.
+[checks.negative_data_rejection]
+expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429, "5xx"]
+"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_described_request_is_served() {

@@ -204,10 +204,11 @@ async fn the_examples_of_the_generated_reference() {
     }
 }
 
-/// What the steps in the changelog change in the examples of the last release.
-const BREAKS: [(&str, &str); 2] = [
+/// The changes to the examples of the last release: the steps in the changelog, and fields that replies have gained.
+const BREAKS: [(&str, &str); 3] = [
     ("-- bellwether elect scheduler\n", "-- bellwether elect scheduler --show\n"),
     ("read      app/*", "read      prefix app/"),
+    (r#""to":"9090"}]}"#, r#""to":"9090","toValue":{"value":"9090","encoding":"text"}}]}"#),
 ];
 
 /// Each other difference breaks a program that follows the last manual, and needs its step in the changelog.
