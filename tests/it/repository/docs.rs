@@ -208,7 +208,10 @@ async fn the_examples_of_the_generated_reference() {
 const BREAKS: [(&str, &str); 3] = [
     ("-- bellwether elect scheduler\n", "-- bellwether elect scheduler --show\n"),
     ("read      app/*", "read      prefix app/"),
-    (r#""to":"9090"}]}"#, r#""to":"9090","toValue":{"value":"9090","encoding":"text"}}]}"#),
+    (
+        "revision=5'\n{\"since\":6,\"changes\":[{\"action\":\"restore\",\"key\":\"app/port\",\"to\":\"9090\"}",
+        "revision=5'\n{\"since\":6,\"changes\":[{\"action\":\"restore\",\"key\":\"app/port\",\"to\":\"9090\",...}",
+    ),
 ];
 
 /// Each other difference breaks a program that follows the last manual, and needs its step in the changelog.
