@@ -86,7 +86,7 @@ async fn a_program_never_starts_without_its_variables() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_restarts_the_program_once_and_nothing_else_does() {
     let user = User::new().await;
-    user.run_ok("bellwether txn --put one/a=1 --put one/b=0 --put two/b=1").await;
+    user.run_ok("bellwether txn --put one/a=1 --put one/b=0 --put one/z=0 --put two/b=1").await;
     let server = start_server(&user, "one/ two/ --watch");
     wait_until(&user, "log", "start 1 1").await;
 
@@ -98,7 +98,7 @@ async fn a_release_restarts_the_program_once_and_nothing_else_does() {
 
     // None of these changes a variable, except the last, which is refused.
     user.run_ok(
-        r#"bellwether put one/a '"2"'; bellwether put one/b 5; bellwether lock one/job -- true; bellwether put one/c 1 --ttl 1h
+        r#"bellwether put one/a '"2"'; bellwether put one/b 5 --ttl 1h; bellwether lock one/job -- true; bellwether put one/c 1 --ttl 1h
            bellwether txn --put one/a=3 --put two/path=3"#,
     )
     .await;

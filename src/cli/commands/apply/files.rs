@@ -143,7 +143,7 @@ fn first_without_value<'a>(yaml: &str, entries: &'a [Entry]) -> Option<&'a Entry
     let is_named = |entry: &&Entry| {
         let first = names.partition_point(|(line, _)| Some(*line) < entry.line);
         let mut in_line = names[first..].iter().take_while(|(line, _)| Some(*line) == entry.line);
-        in_line.any(|(_, name)| entry.key.ends_with(name))
+        in_line.any(|(_, name)| entry.key == *name || entry.key.ends_with(&format!("/{name}")))
     };
     entries.iter().filter(|entry| entry.value.as_bytes() == b"null").find(is_named)
 }

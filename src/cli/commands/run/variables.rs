@@ -7,6 +7,7 @@ use std::ffi::OsString;
 
 use bellwether_client::Key;
 use bellwether_formats::VariableNames;
+use bytes::Bytes;
 
 use crate::cli::child::MAX_VARIABLE_BYTES;
 use crate::cli::connect::reads::{Call, Keys, permanent_keys};
@@ -37,14 +38,14 @@ const CHOOSE_CODE: &str = "\
 
 pub(super) struct Variables {
     values: BTreeMap<String, String>,
-    /// The keys that they were read from.
+    /// The keys that they were read from, without those that a later folder overrides.
     sources: BTreeSet<Key>,
 }
 
 impl Variables {
     /// `keys` has a list of each folder. Later folders win.
     pub(super) fn of(folders: &[String], keys: &Keys) -> Result<Self, Failure> {
-        let mut variables = BTreeMap::new();
+        let (mut variables, mut sources) = (BTreeMap::new(), BTreeMap::new());
         for folder in folders {
             let of_folder = of_folder(folder, keys)
                 .map_err(|why| Failure::error(format!("in the folder {folder:?}, {why}")))?;
@@ -52,7 +53,10 @@ impl Variables {
                 let why = format!("the folder {folder:?} has no keys without a lease");
                 return Err(Failure::new(Exit::NotFound, why));
             }
-            variables.extend(of_folder);
+            for (name, value, key) in of_folder {
+                sources.insert(name.clone(), key);
+                variables.insert(name, value);
+            }
         }
 
         let bytes: usize =
@@ -62,8 +66,7 @@ impl Variables {
             return Err(Failure::error(why).hint("`bellwether template` can write them to a file"));
         }
 
-        let permanent = keys.found.values().flatten().filter(|entry| entry.lease.is_none());
-        Ok(Self { values: variables, sources: permanent.map(|entry| entry.key.clone()).collect() })
+        Ok(Self { values: variables, sources: sources.into_values().collect() })
     }
 
     /// The variables that follow these. A hotfix with a TTL is refused, because it would take its variable away.
@@ -71,7 +74,7 @@ impl Variables {
         let mut leased = keys.found.values().flatten().filter(|entry| entry.lease.is_some());
         match leased.find(|entry| self.sources.contains(&entry.key)) {
             Some(entry) => Err(Failure::error(format!(
-                "the key {:?} has got a TTL or a lease, and such keys are no variables",
+                "the key {:?} has got a TTL or a lease, and such keys are no variables. All changes wait until you put it without one, or until it expires and its variable goes",
                 entry.key.to_string()
             ))),
             None => Self::of(folders, keys),
@@ -101,7 +104,8 @@ impl Variables {
     }
 }
 
-fn of_folder(folder: &str, keys: &Keys) -> Result<Vec<(String, String)>, String> {
+/// The name, the value and the whole key of each variable.
+fn of_folder(folder: &str, keys: &Keys) -> Result<Vec<(String, String, Key)>, String> {
     let mut names = VariableNames::default();
     let entries = keys.found[&Call::List(folder.to_owned())].clone();
     let variables = permanent_keys(entries, folder).map(|(key, value)| {
@@ -117,7 +121,7 @@ fn of_folder(folder: &str, keys: &Keys) -> Result<Vec<(String, String)>, String>
         let name = names.add(key, &value).map_err(|problem| problem.message)?;
         match why_reserved(&name) {
             Some(why) => Err(format!("the key {key:?} would become {name}, which {why}")),
-            None => Ok((name, value)),
+            None => Ok((name, value, Key::from(Bytes::from(format!("{folder}{key}"))))),
         }
     });
     variables.collect()
