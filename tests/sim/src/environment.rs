@@ -68,7 +68,7 @@ impl Environment {
         }
     }
 
-    /// The same disks, with nodes whose round trips take a single step of the simulation.
+    /// Shortens each round trip to a single step of the simulation. The disks stay as they are.
     pub fn without_latency(self) -> Self {
         Self { distances: Default::default(), bytes_per_second: *BYTES_PER_SECOND.end(), ..self }
     }

@@ -139,7 +139,7 @@ impl Reader<'_> {
 /// Finds a line such as `db:`, which YAML reads as null. It is what remains if all fields of `db` are commented out.
 fn first_without_value<'a>(yaml: &str, entries: &'a [Entry]) -> Option<&'a Entry> {
     let names = formats::yaml_names_without_value(yaml);
-    // The names come in the order of their lines. Those in a list are no entries, and remove nothing.
+    // The names come in the order of their lines. A name inside a list is no entry, and removes nothing.
     let is_named = |entry: &&Entry| {
         let first = names.partition_point(|(line, _)| Some(*line) < entry.line);
         let mut in_line = names[first..].iter().take_while(|(line, _)| Some(*line) == entry.line);

@@ -227,9 +227,7 @@ impl PrefixRevert {
         let most = if self.is_dry { u64::MAX } else { PREVIEW_KEYS };
         while let Some(part) = revert.next().await.map_err(|stopped| stopped.failure)? {
             let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
-            let is_written =
-                |it: &&Difference| !matches!(it.action, RevertAction::LeaseGone | RevertAction::Conflict);
-            let lines = stream::iter(part.iter().filter(is_written).take(room));
+            let lines = stream::iter(part.iter().filter(|it| is_written(&it.action)).take(room));
             let mut lines =
                 lines.map(|difference| shown(&self.client, difference)).buffered(CONCURRENT_READS);
             while let Some(line) = lines.try_next().await? {
@@ -291,6 +289,10 @@ async fn write<P: Parts>(
     }
 }
 
+fn is_written(action: &RevertAction) -> bool {
+    !matches!(action, RevertAction::Conflict | RevertAction::LeaseGone)
+}
+
 async fn shown(client: &Client, difference: &Difference) -> Result<preview::Difference, Error> {
     let Difference { key, from, to, from_lease, lease, .. } = difference;
     let read = async |value: &Option<ComparedValue>| match value {
@@ -314,8 +316,7 @@ impl Tally {
                 ));
             };
             // The write looks at each key again, and a colleague may have taken a later change back since the preview.
-            let is_written = !matches!(action, RevertAction::Conflict | RevertAction::LeaseGone);
-            if is_written && self.conflicts.remove(key) {
+            if is_written(action) && self.conflicts.remove(key) {
                 let key = key.to_string();
                 output::note(format_args!(
                     "note: {} is no conflict after all, and was reverted",
