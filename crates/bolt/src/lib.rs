@@ -72,11 +72,6 @@ mod tests {
             value.extend(next_value);
             Ok(true)
         }
-
-        fn next_size(&mut self, key: &mut Vec<u8>) -> io::Result<Option<usize>> {
-            let mut value = Vec::new();
-            Ok(self.next(key, &mut value)?.then_some(value.len()))
-        }
     }
 
     fn walk(map: &Map) -> Walk {
@@ -88,12 +83,8 @@ mod tests {
             SmallBucket { name: "a", items: small.clone() },
             SmallBucket { name: "z", items: Map::new() },
         ];
-        let (mut first, mut second) = (large.clone(), Map::new());
-        if let Some(middle) = large.keys().nth(large.len() / 2) {
-            second = first.split_off(middle);
-        }
-        let measured = |half| Leaves::measure(walk(half)).expect("measured");
-        let leaves = measured(&first).then(measured(&second));
+        let mut leaves = Leaves::default();
+        large.iter().for_each(|(key, value)| leaves.add(key, value.len()));
         let mut writer = Writer::new("key", leaves, walk(large), buckets);
         let mut file = Vec::new();
         while let Some(chunk) = writer.next_chunk().expect("made") {

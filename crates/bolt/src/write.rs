@@ -17,9 +17,6 @@ const MAX_ITEMS: usize = u16::MAX as usize;
 pub trait Items {
     /// Appends the next item's key and value to the buffers. Returns false at the end.
     fn next(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> io::Result<bool>;
-
-    /// Appends the next item's key, and returns only the length of its value.
-    fn next_size(&mut self, key: &mut Vec<u8>) -> io::Result<Option<usize>>;
 }
 
 /// A bucket that fits into memory.
@@ -151,27 +148,21 @@ fn header(id: u64, flags: u16, count: usize, overflow: u64) -> Vec<u8> {
 
 /// The pages that the items of a large bucket need.
 pub struct Leaves {
-    leaves: Vec<PlannedPage>,
-    /// The number of the first page after them.
-    end: u64,
+    plan: Plan,
+    /// The number of the next page.
+    next: u64,
+}
+
+impl Default for Leaves {
+    fn default() -> Self {
+        Self { plan: Plan::of_leaves(), next: FIRST_PAGES }
+    }
 }
 
 impl Leaves {
-    pub fn measure(mut items: impl Items) -> io::Result<Self> {
-        let (mut plan, mut end, mut key) = (Plan::of_leaves(), FIRST_PAGES, Vec::new());
-        while let Some(value_bytes) = items.next_size(&mut key)? {
-            plan.add(&mut end, &key, value_bytes);
-            key.clear();
-        }
-        Ok(Self { leaves: plan.end(&mut end), end })
-    }
-
-    /// Adds the pages of later items.
-    pub fn then(mut self, later: Leaves) -> Self {
-        let moved = self.end - FIRST_PAGES;
-        self.leaves
-            .extend(later.leaves.into_iter().map(|leaf| PlannedPage { page: leaf.page + moved, ..leaf }));
-        Self { end: later.end + moved, ..self }
+    /// Adds an item whose key is greater than all before.
+    pub fn add(&mut self, key: &[u8], value_bytes: usize) {
+        self.plan.add(&mut self.next, key, value_bytes);
     }
 }
 
@@ -187,9 +178,10 @@ pub struct Writer<I> {
 }
 
 impl<I: Items> Writer<I> {
-    /// `items` must be the ones with which `leaves` were measured. All buckets must have different names.
+    /// `items` must be the ones that were added to `leaves`. All buckets must have different names.
     pub fn new(name: &'static str, leaves: Leaves, items: I, small: Vec<SmallBucket>) -> Self {
-        let Leaves { leaves, end: mut next } = leaves;
+        let Leaves { plan, mut next } = leaves;
+        let leaves = plan.end(&mut next);
         let mut tail = Vec::new();
         let mut roots = BTreeMap::from([(name, tree(&leaves, &mut next, &mut tail))]);
         for SmallBucket { name, items } in small {

@@ -48,6 +48,8 @@ pub struct Memory {
     pub history_revisions: usize,
     /// The number of watches: as many as fit into a quarter of the memory.
     pub watches: usize,
+    /// Rows that backups and snapshots read ahead. They get what the other parts leave.
+    pub read_ahead_bytes: usize,
 }
 
 impl Memory {
@@ -70,6 +72,8 @@ impl Memory {
         history_revisions: 5_000_000,
         // A gigabyte, which a machine can usually spare. A higher limit of memory allows more.
         watches: 2_000_000,
+        // Each doubling gains less than the one before.
+        read_ahead_bytes: 64 * MIB,
     };
 
     /// Returns the sizes for a process that may use `limit` bytes of memory, or the reason why a node
@@ -85,7 +89,7 @@ impl Memory {
         }
         let free = limit - OWN_BYTES;
         let full = Self::FULL;
-        Ok(Self {
+        let others = Self {
             read_cache_bytes: full.read_cache_bytes.min(free / 8),
             log_cache_bytes: full.log_cache_bytes.min(free / 16),
             tail_bytes: full.tail_bytes.min(free / 8),
@@ -97,7 +101,25 @@ impl Memory {
             range_bytes: if limit == usize::MAX { full.range_bytes } else { free / 16 },
             history_revisions: full.history_revisions.min(free / 8 / REVISION_BYTES),
             watches: if limit == usize::MAX { full.watches } else { MIN_WATCHES.max(free / 4 / WATCH_BYTES) },
-        })
+            read_ahead_bytes: 0,
+        };
+        Ok(Self { read_ahead_bytes: full.read_ahead_bytes.min(limit - others.total()), ..others })
+    }
+
+    /// The memory that a node takes when every part of it is full. An unlimited range does not count.
+    fn total(&self) -> usize {
+        OWN_BYTES
+            + self.read_cache_bytes
+            + self.log_cache_bytes
+            + self.tail_bytes
+            + self.queue_bytes
+            + self.watch_bytes
+            + self.body_bytes
+            + self.reply_bytes
+            + self.page_bytes
+            + if self.range_bytes == usize::MAX { 0 } else { self.range_bytes }
+            + self.history_revisions * REVISION_BYTES
+            + self.read_ahead_bytes
     }
 
     /// The memory that the key index may take before the leader compacts early. `limit` is that of the container or
@@ -115,28 +137,14 @@ impl Memory {
 mod tests {
     use super::*;
 
-    /// The memory that a node takes when every part of it is full.
-    fn total(memory: &Memory) -> usize {
-        OWN_BYTES
-            + memory.read_cache_bytes
-            + memory.log_cache_bytes
-            + memory.tail_bytes
-            + memory.queue_bytes
-            + memory.watch_bytes
-            + memory.body_bytes
-            + memory.reply_bytes
-            + memory.page_bytes
-            + memory.range_bytes
-            + memory.history_revisions * REVISION_BYTES
-    }
-
     #[test]
     fn all_parts_together_fit_into_the_limit() {
         for mib in [64, 65, 100, 128, 256, 512, 1024, 4096, 65_536] {
             let limit = mib * MIB;
             let memory = Memory::within(Some(limit as u64)).expect("enough");
-            assert!(total(&memory) <= limit, "{mib} MiB: {memory:?}");
+            assert!(memory.total() <= limit, "{mib} MiB: {memory:?}");
             assert!(memory.page_bytes >= MIB, "{mib} MiB: a page has room for the largest value");
+            assert!(memory.read_ahead_bytes >= MIB, "{mib} MiB: {memory:?}");
         }
     }
 

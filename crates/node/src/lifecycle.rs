@@ -90,6 +90,7 @@ fn start_storage(
     let read_cache_bytes = config.read_cache_bytes.unwrap_or(config.memory.read_cache_bytes as u64);
     let store = Store::start(database, disk.clone(), workers, read_cache_bytes, metrics.clone())?;
     store.set_budget(config.memory.tail_bytes as u64);
+    store.set_read_ahead(config.memory.read_ahead_bytes as u64);
 
     // A killed process may have renamed the database without a sync.
     disk.sync_dir("")?;

@@ -69,6 +69,11 @@ impl Store {
         self.inner.shared.tail_budget.store(bytes, Ordering::Relaxed);
     }
 
+    /// Sets the memory for the rows that all backups and snapshots together read ahead.
+    pub fn set_read_ahead(&self, bytes: u64) {
+        self.inner.shared.read_ahead.set_limit(bytes);
+    }
+
     /// Whether further changes must wait for the disk, if so many bytes are on their way to the store already.
     pub fn is_over_budget(&self, coming_bytes: u64) -> bool {
         let shared = &self.inner.shared;

@@ -19,7 +19,7 @@ use super::compression::{RowBytes, RowCompressor, StoredRow};
 use super::free_pages;
 use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
-use super::pages;
+use super::pages::{Header, Table};
 use super::part::Part;
 use super::recent::RowCache;
 use super::row::{RowId, RowRef, share_row};
@@ -372,6 +372,7 @@ impl Database {
         self.file.release(&free_pages::find(&*self.file)?)
     }
 
+    /// The last commit, which must not be one of a bulk load.
     pub(crate) fn view(&self) -> io::Result<View> {
         let txn = self.db.begin_read().map_err(redb_error)?;
         let meta = read_meta(&txn)?;
@@ -386,6 +387,7 @@ impl Database {
             responses,
             times,
             meta,
+            header: self.file.header()?,
             recent: self.recent.clone(),
             file: self.file.clone(),
             corruption: self.corruption.clone(),
@@ -409,9 +411,11 @@ pub(super) struct View {
     responses: ReadOnlyTable<u64, &'static [u8]>,
     times: ReadOnlyTable<u64, (u64, u64, u64)>,
     pub meta: Meta,
+    /// Leads to the pages of this state, whatever is committed later.
+    header: Header,
     pub recent: Arc<RowCache>,
     pub file: Arc<VerifiedFile>,
-    corruption: CorruptionFlag,
+    pub corruption: CorruptionFlag,
     /// Dropped after `rows`: the transaction must end before its database closes, and the database
     /// must close before the disk is released.
     _db: Arc<redb::Database>,
@@ -460,17 +464,9 @@ impl View {
         self.rows_between(RowId::default(), RowId::last_of(Revision::MAX))
     }
 
-    /// Visits the rows after this revision in the order of the file, which takes few requests to the disk. This
-    /// bypasses redb, so the view must show the last commit until it returns.
-    pub(crate) fn scan_rows_after(
-        &self,
-        revision: Revision,
-        each: &mut dyn FnMut(RowId, &[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let is_wanted = |key: &[u8]| RowId::from_stored_key(key).revision > revision;
-        let mut visit = |key: &[u8], row: &[u8]| each(RowId::from_stored_key(key), row);
-        pages::scan(&*self.file, ROWS.name(), &is_wanted, &mut visit)
-            .map_err(|error| self.corruption.record(error))
+    /// See [`Table::open`]. The view must outlive the table.
+    pub(crate) fn table_of_rows(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> io::Result<Table> {
+        Table::open(self.file.unverified(), &self.header, ROWS.name(), is_wanted)
     }
 
     /// All leases, in order of their ids.

@@ -39,8 +39,8 @@
 //! `times` records when each revision was created, and `timeline` maps a time to a revision.
 //!
 //! A `snapshot` is the database after one flush, as a stream of bytes for another member. A `backup`
-//! has the same content in the format of etcd's tools. The state `hash` compares replicas, no
-//! matter how much each replica has flushed or removed.
+//! has the same content in the format of etcd's tools. Both read all `rows` past redb. The state `hash`
+//! compares replicas, no matter how much each replica has flushed or removed.
 //!
 //! Five modules help to apply commands. `leases` tracks the keys that are attached to each lease. `txn`
 //! chooses a transaction's branches before the transaction changes anything. `idempotency` deduplicates retried
@@ -88,6 +88,7 @@ mod relink;
 pub mod repair;
 mod reply;
 mod row;
+mod rows;
 mod salvage;
 mod scan;
 mod schedule;
@@ -564,6 +565,7 @@ impl Store {
         self.inner.shared.check()?;
         Ok(BackupSource {
             view: self.inner.shared.state.read().view.clone(),
+            read_ahead: self.inner.shared.read_ahead.clone(),
             is_possibly_stale: false,
             is_partial: false,
             root_hash_for_etcd: None,
@@ -572,8 +574,10 @@ impl Store {
 
     /// The store as of its last flush. Call [`Store::flush`] first to include all changes.
     pub fn image(&self) -> io::Result<SnapshotImage> {
-        self.inner.shared.check()?;
-        SnapshotImage::new(self.inner.shared.state.read().view.clone())
+        let shared = &self.inner.shared;
+        shared.check()?;
+        let view = shared.state.read().view.clone();
+        SnapshotImage::new(view, shared.read_ahead.clone())
     }
 
     pub fn receive(&self) -> io::Result<SnapshotWriter> {

@@ -15,6 +15,7 @@ use super::idempotency::ResponseCache;
 use super::index::{IndexBuilder, Key, KeyIndex, Latest};
 use super::leases::Leases;
 use super::row::RowId;
+use super::rows;
 use super::state::StoreState;
 use super::tail::Tail;
 use super::times::Times;
@@ -104,8 +105,7 @@ impl StoreState {
         Self::continued(view, LoadedKeys::default(), 0, workers)
     }
 
-    /// Loads the state from `keys`, which has the rows up to revision `upto`, and from the later rows. Nothing may
-    /// write to the database meanwhile.
+    /// Loads the state from `keys`, which has the rows up to revision `upto`, and from the later rows.
     pub(crate) fn continued(
         view: Arc<View>,
         mut keys: LoadedKeys,
@@ -114,10 +114,12 @@ impl StoreState {
     ) -> io::Result<Self> {
         let read = |add: &mut dyn FnMut(Vec<LoadedRow>) -> io::Result<()>| {
             let mut rows = Vec::with_capacity(VERSIONS_PER_STEP);
-            view.scan_rows_after(upto, &mut |id, encoded| {
-                rows.push(LoadedRow::decode(id, encoded)?);
-                if rows.len() == VERSIONS_PER_STEP {
-                    add(std::mem::replace(&mut rows, Vec::with_capacity(VERSIONS_PER_STEP)))?;
+            rows::scan_after(&view, upto, &mut |run| {
+                for (id, encoded) in run {
+                    rows.push(LoadedRow::decode(id, encoded)?);
+                    if rows.len() == VERSIONS_PER_STEP {
+                        add(std::mem::replace(&mut rows, Vec::with_capacity(VERSIONS_PER_STEP)))?;
+                    }
                 }
                 Ok(())
             })?;

@@ -4,6 +4,9 @@
 //! Each page's checksum is in its parent page. So an intact page is proven to be part of the last commit, and a
 //! corrupt one is located by the keys on either side of it.
 
+mod in_order;
+mod neighbours;
+mod table;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -14,7 +17,9 @@ use std::ops::Range;
 use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
-pub(crate) use self::verify::{scan, verify_all};
+pub(crate) use self::in_order::{InOrder, ReadAhead};
+pub(crate) use self::table::Table;
+pub(crate) use self::verify::verify_all;
 use crate::database::invalid;
 
 pub(crate) const PAGE_BYTES: u64 = 4096;
@@ -27,6 +32,11 @@ const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 /// A flipped bit is found by trying each one. This many bytes may be hashed for that, which takes some seconds.
 const BIT_SEARCH_BUDGET_BYTES: usize = 32 << 30;
+
+/// The beginning of the file, which names the last commit.
+pub(crate) type Header = [u8; HEADER_BYTES];
+/// A key and its value.
+type Item<'a> = (&'a [u8], &'a [u8]);
 
 /// A page, and the checksum that it must have.
 #[derive(Clone, Copy)]
@@ -269,20 +279,27 @@ impl<'a> Page<'a> {
         key.filter(|_| child < self.count())
     }
 
-    fn checksum(self) -> Option<u128> {
+    /// The bytes without the padding at the end.
+    fn used(self) -> Option<&'a [u8]> {
         let end = match *self.bytes.first()? {
             LEAF => self.end_of_values(self.count()),
             BRANCH => self.end_of_branch_keys(self.count()),
             _ => return None,
         };
-        self.bytes.get(..end).map(XxHash3_128::oneshot)
+        self.bytes.get(..end)
     }
 
-    fn items(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        (0..self.count()).filter_map(move |item| {
-            let key = self.bytes.get(self.end_of_leaf_keys(item)..self.end_of_leaf_keys(item + 1))?;
-            Some((key, self.bytes.get(self.end_of_values(item)..self.end_of_values(item + 1))?))
-        })
+    fn checksum(self) -> Option<u128> {
+        self.used().map(XxHash3_128::oneshot)
+    }
+
+    fn item(self, item: usize) -> Option<Item<'a>> {
+        let key = self.bytes.get(self.end_of_leaf_keys(item)..self.end_of_leaf_keys(item + 1))?;
+        Some((key, self.bytes.get(self.end_of_values(item)..self.end_of_values(item + 1))?))
+    }
+
+    fn items(self) -> impl Iterator<Item = Item<'a>> {
+        (0..self.count()).filter_map(move |item| self.item(item))
     }
 
     fn children(self) -> impl DoubleEndedIterator<Item = Link> {

@@ -16,6 +16,7 @@ use super::idempotency::ResponseCache;
 use super::index::KeyIndex;
 use super::leases::Leases;
 use super::meta::Meta;
+use super::pages::ReadAhead;
 use super::pins::Pins;
 use super::row::RowId;
 use super::schedule::Schedule;
@@ -132,6 +133,7 @@ pub(super) struct SharedStore {
     /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
     pub tail_budget: AtomicU64,
+    pub read_ahead: Arc<ReadAhead>,
     /// True while the index exceeds its budget, so that the sweep is more urgent than new writes.
     pub is_short_of_memory: AtomicBool,
     /// True if an early flush was requested because the tail is long.
@@ -167,6 +169,7 @@ impl SharedStore {
             schedule: Schedule::default(),
             tail_bytes: AtomicU64::new(0),
             tail_budget: AtomicU64::new(u64::MAX),
+            read_ahead: Arc::default(),
             is_short_of_memory: AtomicBool::new(false),
             early: AtomicBool::new(false),
             checkpointing: AtomicBool::new(false),

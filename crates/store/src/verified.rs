@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::database::invalid;
+use super::pages::Header;
 use bellwether_base::env::File;
 use bellwether_base::env::planted::{Bug, is_planted};
 
@@ -69,6 +70,21 @@ impl VerifiedFile {
             is_ahead_of_header: AtomicBool::default(),
             has_released: AtomicBool::default(),
         }
+    }
+
+    /// The file for a reader that verifies its pages itself. That one may also read free pages, even while redb writes
+    /// them, which would leave a wrong checksum here.
+    pub(crate) fn unverified(&self) -> Arc<dyn File> {
+        self.file.clone()
+    }
+
+    /// The header as redb last wrote it, which it does when it opens the file.
+    pub(crate) fn header(&self) -> io::Result<Header> {
+        self.header
+            .lock()
+            .first_chunk()
+            .copied()
+            .ok_or_else(|| io::Error::other("the header was not written"))
     }
 
     fn checksum(&self, page: usize) -> u32 {

@@ -473,11 +473,6 @@ mod tests {
             value.extend(next_value);
             Ok(true)
         }
-
-        fn next_size(&mut self, key: &mut Vec<u8>) -> io::Result<Option<usize>> {
-            let mut value = Vec::new();
-            Ok(self.next(key, &mut value)?.then_some(value.len()))
-        }
     }
 
     /// A change of a key, with its revision and version.
@@ -490,7 +485,6 @@ mod tests {
 
     /// A backup without a hash, with these changes and one lease.
     fn backup(changes: &[Item], ttl_s: i64) -> Vec<u8> {
-        let changes = || Changes(changes.iter());
         let lease = EtcdLease { id: 7, ttl_s, remaining_ttl_s: 0 };
         let items = BTreeMap::from([(vec![0, 0, 0, 0, 0, 0, 0, 7], lease.encode_to_vec())]);
         let auth = BTreeMap::from([(AUTH_REVISION.to_vec(), vec![0, 0, 0, 0, 0, 0, 0, 1])]);
@@ -499,8 +493,9 @@ mod tests {
         let users = BTreeMap::from([(user.name.clone(), user.encode_to_vec())]);
         let buckets = [(LEASES, items), (AUTH, auth), (USERS, users)];
         let buckets = buckets.map(|(name, items)| SmallBucket { name, items }).to_vec();
-        let leaves = Leaves::measure(changes()).expect("measured");
-        let mut writer = bellwether_bolt::Writer::new(KEYS, leaves, changes(), buckets);
+        let mut leaves = Leaves::default();
+        changes.iter().for_each(|(key, value)| leaves.add(key, value.len()));
+        let mut writer = bellwether_bolt::Writer::new(KEYS, leaves, Changes(changes.iter()), buckets);
         let mut file = Vec::new();
         while let Some(part) = writer.next_chunk().expect("made") {
             file.extend(part);

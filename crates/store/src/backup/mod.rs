@@ -16,6 +16,7 @@ mod read;
 mod record;
 mod renumber;
 mod save;
+mod sizes;
 
 use std::io;
 
@@ -121,6 +122,12 @@ fn put_revision(id: RowId, out: &mut Vec<u8>) {
     out.extend(id.revision.to_be_bytes());
     out.push(b'_');
     out.extend(u64::from(id.sub).to_be_bytes());
+}
+
+/// The key of a change in the bucket [`KEYS`].
+fn put_key(id: RowId, is_tombstone: bool, out: &mut Vec<u8>) {
+    put_revision(id, out);
+    out.extend(is_tombstone.then_some(TOMBSTONE));
 }
 
 fn take_revision(bytes: &[u8]) -> io::Result<RowId> {

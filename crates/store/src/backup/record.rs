@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::Message;
+use prost::{Message, length_delimiter_len};
 
 use super::load::corrupt;
 use crate::author::Author;
-use crate::row::Row;
+use crate::compression::StoredRow;
+use crate::row::{Row, RowId, RowRef};
 use crate::types::{Change, HistoryRow};
 
 /// etcd's message `mvccpb.KeyValue`, with two fields for the author. etcd and our older versions skip those.
@@ -55,6 +56,34 @@ impl ChangeRecord {
         let author = user.map(Author::User).or(expired.then_some(Author::Expiry)).map(Arc::new);
         Ok(Row { previous: None, key, create_revision, version, lease, value, author })
     }
+}
+
+/// Appends the record of a row.
+pub(super) fn encode(id: RowId, stored: &StoredRow<'_>, out: &mut Vec<u8>) -> io::Result<()> {
+    let copy = Bytes::copy_from_slice;
+    let record = stored.read(|row| change(id, &row, copy(row.key), copy(row.value)))?;
+    record.encode(out).map_err(io::Error::other)
+}
+
+/// The number of bytes that [`encode`] appends. Decompresses nothing.
+pub(super) fn size_of(id: RowId, stored: &StoredRow<'_>) -> usize {
+    let row = stored.without_value();
+    let rest = change(id, &row, Bytes::new(), Bytes::new()).encoded_len();
+    rest + field_bytes(row.key.len()) + field_bytes(stored.value_len())
+}
+
+/// The change in etcd's format. A tombstone only names its key.
+fn change(id: RowId, row: &RowRef<'_>, key: Bytes, value: Bytes) -> ChangeRecord {
+    let mod_revision = if row.is_tombstone() { 0 } else { id.revision.cast_signed() };
+    let (create_revision, version) = (row.create_revision.cast_signed(), row.version.cast_signed());
+    let authored = ChangeRecord::by(row.author);
+    ChangeRecord { key, create_revision, mod_revision, version, value, lease: row.lease, ..authored }
+}
+
+/// The size of a protobuf field with so many bytes. Valid for field numbers up to 15, which take one
+/// byte.
+fn field_bytes(len: usize) -> usize {
+    if len == 0 { 0 } else { 1 + length_delimiter_len(len) + len }
 }
 
 impl From<HistoryRow> for ChangeRecord {

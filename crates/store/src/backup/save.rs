@@ -5,20 +5,20 @@ use std::sync::Arc;
 use std::{io, iter};
 
 use aws_lc_rs::digest;
-use bellwether_bolt::{Items, Leaves, SmallBucket, Writer};
+use bellwether_bolt::{Items, SmallBucket, Writer};
 use bytes::{Buf, Bytes};
-use prost::{Message, length_delimiter_len};
+use prost::Message;
 
-use super::record::ChangeRecord;
 use super::{
     AUTH, AUTH_REVISION, BACKUP_VERSION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, EtcdUserOptions,
     HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
-    RevisionTime, STORAGE_VERSION, TOMBSTONE, USERS, put_revision,
+    RevisionTime, STORAGE_VERSION, USERS, put_key, put_revision, record, sizes,
 };
 use crate::ROOT;
-use crate::compression::StoredRow;
-use crate::database::{RowsRange, View, redb_error};
-use crate::row::{RowId, RowRef};
+use crate::database::View;
+use crate::pages::ReadAhead;
+use crate::row::RowId;
+use crate::rows::AllRows;
 use crate::times::Times;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
@@ -28,6 +28,7 @@ use bellwether_base::types::Revision;
 /// same bytes.
 pub struct BackupSource {
     pub(crate) view: Arc<View>,
+    pub(crate) read_ahead: Arc<ReadAhead>,
     /// Whether the cluster may have had acknowledged writes that the database lacks. The backup then says so.
     pub is_possibly_stale: bool,
     /// Whether changes are missing from the middle of the database's history. The backup then says so.
@@ -49,80 +50,23 @@ pub struct Backup {
 }
 
 /// The rows of a view, in etcd's encoding.
-struct Rows {
-    rows: RowsRange,
-    /// Dropped after `rows`, which read from it.
-    _view: Arc<View>,
-}
-
-impl Rows {
-    fn between(view: &Arc<View>, start: RowId, end: RowId) -> io::Result<Self> {
-        Ok(Self { rows: view.rows_between(start, end)?, _view: view.clone() })
-    }
-
-    /// Appends the key of the next row to `key`, and passes the row to `then`.
-    fn next_row<T>(
-        &mut self,
-        key: &mut Vec<u8>,
-        then: impl FnOnce(RowId, StoredRow<'_>) -> io::Result<T>,
-    ) -> io::Result<Option<T>> {
-        let Some(entry) = self.rows.next() else { return Ok(None) };
-        let (id, encoded) = entry.map_err(redb_error)?;
-        let id = RowId::from_key(id.value());
-        let row = StoredRow::decode(encoded.value())?;
-        put_revision(id, key);
-        if row.without_value().is_tombstone() {
-            key.push(TOMBSTONE);
-        }
-        then(id, row).map(Some)
-    }
-}
+struct Rows(AllRows);
 
 impl Items for Rows {
     fn next(&mut self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> io::Result<bool> {
-        let copy = Bytes::copy_from_slice;
-        let row =
-            self.next_row(key, |id, row| row.read(|row| change(id, &row, copy(row.key), copy(row.value))))?;
-        row.map(|row| row.encode(value)).transpose().map(|row| row.is_some()).map_err(io::Error::other)
+        let Some((id, stored)) = self.0.next()? else { return Ok(false) };
+        put_key(id, stored.without_value().is_tombstone(), key);
+        record::encode(id, &stored, value).map(|()| true)
     }
-
-    fn next_size(&mut self, key: &mut Vec<u8>) -> io::Result<Option<usize>> {
-        self.next_row(key, |id, stored| {
-            let row = stored.without_value();
-            let rest = change(id, &row, Bytes::new(), Bytes::new()).encoded_len();
-            Ok(rest + field_bytes(row.key.len()) + field_bytes(stored.value_len()))
-        })
-    }
-}
-
-/// The change in etcd's format. A tombstone only names its key.
-fn change(id: RowId, row: &RowRef<'_>, key: Bytes, value: Bytes) -> ChangeRecord {
-    let mod_revision = if row.is_tombstone() { 0 } else { id.revision.cast_signed() };
-    let (create_revision, version) = (row.create_revision.cast_signed(), row.version.cast_signed());
-    let authored = ChangeRecord::by(row.author);
-    ChangeRecord { key, create_revision, mod_revision, version, value, lease: row.lease, ..authored }
-}
-
-/// The size of a protobuf field with so many bytes. Valid for field numbers up to 15, which take one
-/// byte.
-fn field_bytes(len: usize) -> usize {
-    if len == 0 { 0 } else { 1 + length_delimiter_len(len) + len }
 }
 
 impl BackupSource {
     /// Begins a backup. Reads all rows once to compute the size of the backup.
     pub fn backup(&self, workers: &Workers) -> io::Result<Backup> {
         let view = &self.view;
-        let (first, last) = (RowId::default(), RowId::last_of(Revision::MAX));
-        let middle = view.meta.compacted.midpoint(view.meta.revision);
-        let measure = |start, end| Leaves::measure(Rows::between(view, start, end)?);
-        let (earlier, later) = workers.both(
-            "rows",
-            || measure(first, RowId::last_of(middle)),
-            || measure(RowId::first_of(middle + 1), last),
-        )?;
-        let rows = Rows::between(view, first, last)?;
-        let mut writer = Writer::new(KEYS, earlier?.then(later?), rows, small_buckets(self)?);
+        let leaves = sizes::measure(view)?;
+        let rows = Rows(AllRows::of(view.clone(), self.read_ahead.clone())?);
+        let mut writer = Writer::new(KEYS, leaves, rows, small_buckets(self)?);
         let hasher = Some(digest::Context::new(&digest::SHA256));
         let database_bytes = writer.file_bytes();
         let parts = workers.ahead("rows", iter::from_fn(move || writer.next_chunk().transpose()))?;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
-use crate::compression::StoredRow;
-use crate::database::{ResponsesRange, RowsRange, View, redb_error};
+use crate::database::{ResponsesRange, View, redb_error};
 use crate::frame::{self, Footer, Kind};
-use crate::row::RowId;
+use crate::pages::ReadAhead;
+use crate::rows::AllRows;
 use crate::times;
 use crate::types::{AppliedState, Lease};
 use bellwether_base::env::planted::{Bug, is_planted};
@@ -27,13 +27,13 @@ pub struct SnapshotImage {
     lease_count: u64,
     responses: ResponsesRange,
     response_count: u64,
-    rows: RowsRange,
+    rows: AllRows,
     row_count: u64,
     /// The bytes of the rows so far, and those of the chunks that hold them.
     row_bytes: u64,
     chunk_bytes: u64,
     hasher: blake3::Hasher,
-    /// Dropped after `responses` and `rows`, which read from it.
+    /// Dropped after `responses`, which reads from it.
     view: Arc<View>,
 }
 
@@ -45,7 +45,7 @@ enum Stage {
 }
 
 impl SnapshotImage {
-    pub(crate) fn new(view: Arc<View>) -> io::Result<Self> {
+    pub(crate) fn new(view: Arc<View>, read_ahead: Arc<ReadAhead>) -> io::Result<Self> {
         Ok(Self {
             applied: view.meta.applied(),
             stage: Stage::Header,
@@ -53,7 +53,7 @@ impl SnapshotImage {
             lease_count: 0,
             responses: view.responses_from(0)?,
             response_count: 0,
-            rows: view.all_rows()?,
+            rows: AllRows::of(view.clone(), read_ahead)?,
             row_count: 0,
             row_bytes: 0,
             chunk_bytes: 0,
@@ -142,13 +142,11 @@ impl SnapshotImage {
     fn next_rows(&mut self) -> io::Result<Vec<u8>> {
         let mut raw = Vec::new();
         while raw.len() < PART_BYTES {
-            let Some(entry) = self.rows.next() else { break };
-            let (id, stored) = entry.map_err(redb_error)?;
-            let id = RowId::from_key(id.value());
+            let Some((id, stored)) = self.rows.next()? else { break };
             if is_planted(Bug::SnapshotLacksTheLast) && id.revision == self.view.meta.revision {
                 continue;
             }
-            let encoded = StoredRow::decode(stored.value())?.expand()?;
+            let encoded = stored.expand()?;
             frame::put_row(id, &encoded, &mut raw);
             self.row_count += 1;
             self.row_bytes += encoded.len() as u64;

@@ -18,6 +18,39 @@ fn backed_up(store: &Store) -> Vec<u8> {
     try_backup(store).expect("a backup")
 }
 
+/// Both read past redb, which meanwhile reuses every page that their view does not keep.
+#[tokio::test(start_paused = true)]
+async fn a_backup_and_a_snapshot_keep_their_state_while_the_file_changes() {
+    let mut fixture = Fixture::new();
+    let overwrite = async |fixture: &mut Fixture, round: u32| {
+        let earlier = fixture.store.revision();
+        for n in (0..600).step_by(1 + round as usize % 3) {
+            let value = format!("{round} {n};").repeat(if n % 97 == 0 { 3000 } else { 1 + n % 20 });
+            fixture.apply(vec![put(format!("key {n}"), value), delete(format!("key {}", n * 7 % 900), "")]);
+        }
+        fixture.apply(vec![compact(earlier)]);
+        fixture.flush_all().await;
+        sweep_to_the_end(fixture).await;
+    };
+    for round in 0..3 {
+        overwrite(&mut fixture, round).await;
+    }
+    let expected = [backed_up(&fixture.store), snapshots::dump(&fixture.store)];
+    let source = fixture.store.backup_source().expect("a source");
+    let mut image = fixture.store.image().expect("an image");
+
+    for round in 3..9 {
+        overwrite(&mut fixture, round).await;
+        fixture.store.release_space().await.expect("released");
+    }
+    fixture.store.shrink().await.expect("shrinks");
+
+    let mut backup = source.backup(&Workers::Threads).expect("a backup");
+    let parts: Vec<_> = std::iter::from_fn(|| backup.next_chunk().expect("intact")).collect();
+    let chunks: Vec<_> = std::iter::from_fn(|| image.next_chunk().expect("intact")).collect();
+    assert!([parts.concat(), chunks.concat()] == expected);
+}
+
 /// A store restored from the backup. Its history begins `ahead` revisions after the end of the
 /// backup.
 pub(crate) fn restored(file: &[u8], ahead: Revision) -> Fixture {

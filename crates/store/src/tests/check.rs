@@ -163,17 +163,43 @@ async fn an_aged_database_is_read_once_and_in_large_pieces() {
     assert!(read_bytes / reads > 10 * PAGE_BYTES as u64, "{read_bytes} bytes in {reads} reads");
 }
 
+fn table_of_rows(file: &Arc<Observed>, bytes: &[u8], is_wanted: &dyn Fn(&[u8]) -> bool) -> pages::Table {
+    pages::Table::open(file.clone(), bytes.first_chunk().expect("a header"), "rows", is_wanted)
+        .expect("intact")
+}
+
+#[tokio::test]
+async fn more_memory_reads_the_rows_in_their_order_with_fewer_requests() {
+    let bytes = aged(4000).await;
+    let read = |limit_bytes| {
+        let (file, memory) = (Observed::new(&bytes, None), Arc::new(pages::ReadAhead::default()));
+        memory.set_limit(limit_bytes);
+        let mut rows = pages::InOrder::new(table_of_rows(&file, &bytes, &|_| true), memory);
+        let mut ids = Vec::new();
+        while let Some((key, _)) = rows.next().expect("intact") {
+            ids.push(row::RowId::from_stored_key(key));
+        }
+        (ids, file.reads.load(Ordering::Relaxed))
+    };
+
+    let [(ids, many), (same_ids, few)] = [0, 4 << 20].map(read);
+    assert!(ids.len() > 4000 && ids.is_sorted() && ids == same_ids);
+    assert!(few < many / 3, "{few} reads with memory, {many} without");
+}
+
 #[tokio::test]
 async fn the_rows_of_an_aged_database_are_scanned_in_large_pieces() {
     let bytes = aged(4000).await;
     let scan = |after: Revision| {
         let (file, mut revisions) = (Observed::new(&bytes, None), Vec::new());
         let revision_of = |key: &[u8]| row::RowId::from_stored_key(key).revision;
-        let mut note = |key: &[u8], _: &[u8]| {
-            revisions.push(revision_of(key));
+        let is_wanted = |key: &[u8]| revision_of(key) > after;
+        let table = table_of_rows(&file, &bytes, &is_wanted);
+        let scanned = table.scan(&mut |leaf| {
+            revisions.extend(leaf.filter(|(key, _)| is_wanted(key)).map(|(key, _)| revision_of(key)));
             Ok(())
-        };
-        pages::scan(&*file, "rows", &|key| revision_of(key) > after, &mut note).expect("intact");
+        });
+        scanned.expect("intact");
         (revisions, file.reads.load(Ordering::Relaxed), file.bytes.load(Ordering::Relaxed))
     };
 

@@ -78,8 +78,12 @@ async fn rows_in_reverse_order_make_the_same_index() {
     let fixture = with_checkpoint().await;
     let state = fixture.store.inner.shared.state.read();
     let mut rows = Vec::new();
-    let mut collect = |id, encoded: &[u8]| LoadedRow::decode(id, encoded).map(|row| rows.insert(0, row));
-    state.view.scan_rows_after(0, &mut collect).expect("readable");
+    let scanned = crate::rows::scan_after(&state.view, 0, &mut |run| {
+        rows.extend(run.map(|(id, encoded)| LoadedRow::decode(id, encoded).expect("a row")));
+        Ok(())
+    });
+    scanned.expect("readable");
+    rows.reverse();
 
     let mut keys = LoadedKeys::default();
     keys.add(rows);

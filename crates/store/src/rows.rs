@@ -1,0 +1,53 @@
+//! Reads all rows of a view with few requests to the disk, for a start, a backup or a snapshot (docs/adr/0092).
+
+use std::io;
+use std::sync::Arc;
+
+use super::compression::StoredRow;
+use super::database::{View, invalid};
+use super::pages::{InOrder, ReadAhead};
+use super::row::RowId;
+use bellwether_base::types::Revision;
+
+type OnRows<'a> = dyn FnMut(&mut dyn Iterator<Item = (RowId, &[u8])>) -> io::Result<()> + 'a;
+
+/// Visits the rows after this revision in runs, none of which is empty. A run has consecutive rows in their order, and
+/// the runs come in the order of the file.
+pub(super) fn scan_after(view: &View, revision: Revision, each: &mut OnRows<'_>) -> io::Result<()> {
+    let is_wanted = |key: &[u8]| RowId::from_stored_key(key).revision > revision;
+    let scanned = view.table_of_rows(&is_wanted).and_then(|table| {
+        table.scan(&mut |items| {
+            let wanted = items.filter(|(key, _)| is_wanted(key));
+            let mut run = wanted.map(|(key, row)| (RowId::from_stored_key(key), row)).peekable();
+            if run.peek().is_some() { each(&mut run) } else { Ok(()) }
+        })
+    });
+    scanned.map_err(|error| view.corruption.record(error))
+}
+
+/// All rows of a view, in their order.
+pub(super) struct AllRows {
+    rows: InOrder,
+    left: u64,
+    /// Keeps redb from reusing the pages that `rows` reads.
+    view: Arc<View>,
+}
+
+impl AllRows {
+    pub(crate) fn of(view: Arc<View>, memory: Arc<ReadAhead>) -> io::Result<Self> {
+        let table = view.table_of_rows(&|_| true).map_err(|error| view.corruption.record(error))?;
+        Ok(Self { rows: InOrder::new(table, memory), left: view.row_count()?, view })
+    }
+
+    pub(crate) fn next(&mut self) -> io::Result<Option<(RowId, StoredRow<'_>)>> {
+        let item = self.rows.next().map_err(|error| self.view.corruption.record(error))?;
+        // No checksum would show a row that this reader has skipped.
+        if item.is_some() != (self.left > 0) {
+            return Err(invalid("the database's pages have another number of rows than it has counted"));
+        }
+
+        let Some((key, stored)) = item else { return Ok(None) };
+        self.left -= 1;
+        Ok(Some((RowId::from_stored_key(key), StoredRow::decode(stored)?)))
+    }
+}
