@@ -75,7 +75,7 @@ fn folder(text: &str) -> Result<String, &'static str> {
 }
 
 fn note_leased(keys: &Keys) {
-    let mut leased = keys.found.values().flatten().filter(|entry| entry.lease.is_some());
+    let mut leased = keys.leased();
     if let Some(first) = leased.next() {
         let (count, first) = (output::keys(1 + leased.count() as u64), first.key.to_string());
         output::note(format_args!(

@@ -61,6 +61,11 @@ impl Keys {
         }
         Ok(self.found[&call].clone())
     }
+
+    /// The keys with a lease or a TTL.
+    pub(crate) fn leased(&self) -> impl Iterator<Item = &KeyValue> {
+        self.found.values().flatten().filter(|entry| entry.lease.is_some())
+    }
 }
 
 /// The keys of a folder, each by its name in there. Locks and other keys with a lease are no configuration.

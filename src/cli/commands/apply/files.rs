@@ -121,7 +121,9 @@ impl Reader<'_> {
             entry.check_size(self.into.len() + folder.len()).map_err(|why| invalid(entry.describe(&why)))?;
         }
         if format == FileFormat::Yaml {
-            if let Some(entry) = first_without_value(&text, &entries).filter(|_| self.earlier_files > 0) {
+            if self.earlier_files > 0
+                && let Some(entry) = first_without_value(&text, &entries)
+            {
                 return Err(invalid(
                     entry.describe("it has no value, which would remove it from the earlier layers"),
                 )

@@ -71,8 +71,7 @@ impl Variables {
 
     /// The variables that follow these. A hotfix with a TTL is refused, because it would take its variable away.
     pub(super) fn next(&self, folders: &[String], keys: &Keys) -> Result<Self, Failure> {
-        let mut leased = keys.found.values().flatten().filter(|entry| entry.lease.is_some());
-        match leased.find(|entry| self.sources.contains(&entry.key)) {
+        match keys.leased().find(|entry| self.sources.contains(&entry.key)) {
             Some(entry) => Err(Failure::error(format!(
                 "the key {:?} has got a TTL or a lease, and such keys are no variables. All changes wait until you put it without one, or until it expires and its variable goes",
                 entry.key.to_string()
