@@ -8,9 +8,10 @@ It needs grpcio and aetcd, which the packages of the tests include:
     bash -c 'source tests/testkit/prelude.sh && use_python release &&
         bench/release.py target/release/bellwether "$(tests/etcd/programs/fetch)/etcd"'
 
-etcd gets the same puts through gRPC, in transactions of 128, which is its default limit, one after the other. Both
+etcd gets the same puts in transactions of 128, which is its default limit, one after the other. As programs, both
 clients have an open connection to the leader. They encode their requests before the clock starts, and decode the
-responses after it stops. The machine's speed drifts, so whatever is compared takes turns.
+responses after it stops. As commands, one `bellwether apply` is compared with an `etcdctl txn` for each transaction.
+The machine's speed drifts, so whatever is compared takes turns.
 """
 
 import contextlib
@@ -113,14 +114,32 @@ class Etcd(Launcher):
             "--initial-cluster=" + ",".join(f"{self.names[other]}={url}" for other, url in self.peers.items()),
         ]
 
-    def channel_to_leader(self) -> Any:
-        for url in self.urls.values():
-            channel = grpc.insecure_channel(url.removeprefix("http://"), [("grpc.enable_http_proxy", 0)])
-            status = rpc.MaintenanceStub(channel).Status(rpc.StatusRequest(), timeout=DEADLINE_SECONDS)
-            if status.leader == status.header.member_id:
-                return channel
-            channel.close()
-        return None
+    def leader_address(self) -> str | None:
+        addresses = [url.removeprefix("http://") for url in self.urls.values()]
+        return next((at for at in addresses if (it := etcd_status(at)).leader == it.header.member_id), None)
+
+
+def open_channel(address: str) -> Any:
+    return grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+
+
+def etcd_status(address: str) -> Any:
+    with open_channel(address) as channel:
+        return rpc.MaintenanceStub(channel).Status(rpc.StatusRequest(), timeout=DEADLINE_SECONDS)
+
+
+def run(command: list[str], given: str = "") -> str:
+    done = subprocess.run(command, input=given, capture_output=True, text=True, check=False, timeout=DEADLINE_SECONDS)
+    assert done.returncode == 0, f"{command}: {done.stderr}"
+    return done.stdout
+
+
+def command_ms(program: str, leader: Http, *words: str, writes: int = 0) -> float:
+    """The time of the whole process."""
+    before = leader.status()["revision"]
+    milliseconds, _ = timed_at_rest(partial(run, [program, words[0], f"--endpoint={leader.url}", *words[1:]]))
+    assert leader.status()["revision"] == before + writes, f"{words} must write {writes} revisions"
+    return milliseconds
 
 
 def release_ms(leader: Http, keys: int) -> float:
@@ -130,30 +149,59 @@ def release_ms(leader: Http, keys: int) -> float:
     return milliseconds
 
 
-def etcd_ms(channel: Any) -> float:
+def apply_ms(nodes: Launcher, leader: Http) -> float:
+    file = nodes.directory / "release.json"
+    file.write_text(json.dumps(next_document(KEYS)))
+    return command_ms(nodes.program, leader, "apply", str(file), "--into", folder_of(KEYS), "--yes", writes=1)
+
+
+def next_transactions() -> list[list[tuple[str, str]]]:
+    """The keys and values of the next document."""
     puts = [
-        {"request_put": {"key": f"{folder_of(KEYS)}{service}/{name}".encode(), "value": json.dumps(value).encode()}}
+        (f"{folder_of(KEYS)}{service}/{name}", json.dumps(value))
         for service, settings in next_document(KEYS).items()
         for name, value in settings.items()
     ]
-    batches = [puts[first : first + PUTS_PER_TXN] for first in range(0, KEYS, PUTS_PER_TXN)]
-    requests = [rpc.TxnRequest(success=batch).SerializeToString() for batch in batches]
+    return [puts[first : first + PUTS_PER_TXN] for first in range(0, KEYS, PUTS_PER_TXN)]
+
+
+def grpc_ms(channel: Any) -> float:
+    def encoded(puts: list[tuple[str, str]]) -> Any:
+        success = [{"request_put": {"key": key.encode(), "value": value.encode()}} for key, value in puts]
+        return rpc.TxnRequest(success=success).SerializeToString()
+
+    requests = list(map(encoded, next_transactions()))
     txn = channel.unary_unary("/etcdserverpb.KV/Txn")
     milliseconds, replies = timed_at_rest(lambda: [txn(request, timeout=DEADLINE_SECONDS) for request in requests])
     assert sum(len(rpc.TxnResponse.FromString(reply).responses) for reply in replies) == KEYS
     return milliseconds
 
 
-def compare_with_etcd(leader: Http, etcd: Etcd, rounds: int) -> None:
-    with eventually(etcd.channel_to_leader) as channel:
+def etcdctl_ms(etcd: Etcd, address: str) -> float:
+    command = [str(pathlib.Path(etcd.program).with_name("etcdctl")), f"--endpoints={address}", "txn"]
+    # An empty line ends the conditions, the puts, and the requests for a failure.
+    lines = [[f"put {key} {json.dumps(value)}\n" for key, value in puts] for puts in next_transactions()]
+    scripts = ["".join(["\n", *puts, "\n\n"]) for puts in lines]
+    milliseconds, printed = timed_at_rest(lambda: [run(command, script) for script in scripts])
+    assert "".join(printed).split().count("OK") == KEYS
+    return milliseconds
+
+
+def compare_with_etcd(nodes: Launcher, leader: Http, etcd: Etcd, rounds: int) -> None:
+    address = eventually(etcd.leader_address)
+    with open_channel(address) as channel:
+        ways = {
+            "PUT /v1/tree": partial(release_ms, leader, KEYS),
+            "etcd through gRPC": partial(grpc_ms, channel),
+            "bellwether apply": partial(apply_ms, nodes, leader),
+            "etcdctl txn": partial(etcdctl_ms, etcd, address),
+        }
         # The first round creates the keys.
-        _, *turns = [(release_ms(leader, KEYS), etcd_ms(channel)) for _ in range(rounds + 1)]
-        version = rpc.MaintenanceStub(channel).Status(rpc.StatusRequest(), timeout=DEADLINE_SECONDS).version
-    ours, theirs = map(statistics.median, zip(*turns, strict=True))
-    print(f"{KEYS} changed keys, medians of {rounds} rounds:")
-    print(f"  PUT /v1/tree: {ours:.1f} ms")
-    print(f"  etcd {version}, through gRPC in transactions of {PUTS_PER_TXN}: {theirs:.1f} ms")
-    print(f"  ratio {ours / theirs:.2f}")
+        _, *turns = [{name: way() for name, way in ways.items()} for _ in range(rounds + 1)]
+
+    print(f"{KEYS} changed keys beside etcd {etcd_status(address).version}, medians of {rounds} rounds:")
+    for name in ways:
+        print(f"  {name}: {statistics.median(turn[name] for turn in turns):.1f} ms")
 
 
 def longest_put_ms(url: str, work: Callable[[], object]) -> float:
@@ -194,28 +242,18 @@ def measure_other_writes(leader: Http, rounds: int) -> None:
 
 
 def each_operation_ms(program: str, leader: Http, file: pathlib.Path, keys: int) -> dict[str, float]:
-    """One round. The time of a command is that of its whole process."""
-    folder = folder_of(keys)
-
-    def command_ms(*words: str, writes: int = 0) -> float:
-        before = leader.status()["revision"]
-        command = [program, words[0], f"--endpoint={leader.url}", *words[1:]]
-        run = partial(subprocess.run, command, capture_output=True, text=True, check=False, timeout=DEADLINE_SECONDS)
-        milliseconds, done = timed_at_rest(run)
-        assert done.returncode == 0, f"{command}: {done.stderr}"
-        assert leader.status()["revision"] == before + writes, f"{command} must write {writes} revisions"
-        return milliseconds
-
+    """One round."""
+    folder, ours_ms = folder_of(keys), partial(command_ms, program, leader)
     times = {"PUT /v1/tree": release_ms(leader, keys)}
     times["GET /v1/tree"], released = timed_at_rest(partial(leader.send, "GET", f"/v1/tree/{folder}"))
     assert sum(map(len, json.loads(released).values())) == keys
 
     file.write_text(json.dumps(next_document(keys)))
-    times["apply --dry-run"] = command_ms("apply", str(file), "--into", folder, "--dry-run")
-    times["apply"] = command_ms("apply", str(file), "--into", folder, "--yes", writes=1)
-    times["run -- true"] = command_ms("run", folder, "--", "true")
+    times["apply --dry-run"] = ours_ms("apply", str(file), "--into", folder, "--dry-run")
+    times["apply"] = ours_ms("apply", str(file), "--into", folder, "--yes", writes=1)
+    times["run -- true"] = ours_ms("run", folder, "--", "true")
     only = f"--only={leader.status()['revision']}"
-    times["revert --only"] = command_ms("revert", "--prefix", folder, only, "--yes", writes=1)
+    times["revert --only"] = ours_ms("revert", "--prefix", folder, only, "--yes", writes=1)
     assert leader.send("GET", f"/v1/tree/{folder}") == released
     return times
 
@@ -242,7 +280,7 @@ def main() -> None:
                 etcd.start()
                 clients = [Http(url) for url in nodes.urls.values()]
                 leader = eventually(lambda: next((it for it in clients if it.status()["role"] == "leader"), None))
-                compare_with_etcd(leader, etcd, rounds)
+                compare_with_etcd(nodes, leader, etcd, rounds)
             measure_other_writes(leader, rounds)
             measure_growth(nodes, leader, rounds)
             nodes.check_running()

@@ -77,6 +77,8 @@ def main(earlier: Path) -> None:
         libraries += [(f"`{name}`", name, None), (f"`{name}` {version}", name, source)]
     costs = cost_rows([*libraries, ("aetcd", "aetcd", None)])
 
+    program = subprocess.check_output([os.environ["BELLWETHER"], "--version"], text=True).strip()
+
     head = f"""# Clients under steady traffic
 
 <!-- Written by bench/traffic; don't edit. -->
@@ -85,7 +87,7 @@ def main(earlier: Path) -> None:
 $ bench/traffic
 ```
 
-Measured with the release build and Python {platform.python_version()}, on {os.cpu_count()} cores that the client shares with the nodes.
+Measured with the release build of `{program}` and Python {platform.python_version()}, on {os.cpu_count()} cores that the client shares with the nodes.
 
 ## Recovery
 

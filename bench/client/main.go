@@ -6,7 +6,7 @@
 //
 // The workload "fill" creates the keys that the others need, and "outage" measures a failover (outage.go).
 // "kubernetes" acts as a control plane, with the keys of "fill-pods" (kubernetes.go). coordination.go has
-// locks, sessions, watches and lists.
+// locks, sessions, watches and lists, and http.go has JSON over HTTP.
 package main
 
 import (
@@ -35,6 +35,7 @@ var (
 	endpoints   = flag.String("endpoints", "", "URLs of the nodes, separated by commas")
 	protocol    = flag.String("protocol", "etcd", "etcd or zookeeper")
 	workload    = flag.String("workload", "put", "such as put, get, lock or list-keys")
+	gateway     = flag.Bool("gateway", false, "send HTTP requests to the JSON gateway of etcd")
 	caFile      = flag.String("ca-file", "", "the CA of the nodes, for TLS")
 	user        = flag.String("user", "", "NAME:PASSWORD, for authentication")
 	clients     = flag.Int("clients", 64, "concurrent clients")
@@ -118,6 +119,8 @@ func main() {
 		report(outage(nodes))
 	case "put", "swap", "get", "range":
 		report(load(nodes))
+	case "http-put", "http-get":
+		report(httpLoad(nodes))
 	case "fill-shuffled":
 		fillShuffled(connect(nodes[0]).(etcd))
 	case "add-user":

@@ -52,7 +52,7 @@ impl Client<'_> {
         let protocol = if self.kind == Kind::ZooKeeper { "zookeeper" } else { "etcd" };
         let mut command = Command::new(self.program);
         command.args(["-protocol", protocol, "-endpoints", &urls.join(","), "-workload", workload]);
-        command.arg(format!("-keys={}", self.keys));
+        command.args([format!("-keys={}", self.keys), format!("-gateway={}", self.kind == Kind::Etcd)]);
         command
     }
 

@@ -35,12 +35,10 @@ const fn row(title: &'static str, workload: &'static str, clients: usize, has_zo
     Row { title, workload, clients, has_zookeeper }
 }
 
-const LIST_TENTH: Row = row("a tenth of the keys", "list-tenth", 1, false);
-const LIST_KEYS: Row = row("all keys", "list-keys", 1, false);
 const LISTS: [Row; 6] = [
     row("the keys of all pods, without values", "list-pod-names", 1, false),
-    LIST_TENTH,
-    LIST_KEYS,
+    row("a tenth of the keys", "list-tenth", 1, false),
+    row("all keys", "list-keys", 1, false),
     row("all pods", "list-pods", 1, false),
     row("a page of 500, 3 clients", "page", 3, false),
     row("a count, 3 clients", "count", 3, false),

@@ -1,8 +1,6 @@
 //! The page of locks, sessions, watches and lists.
 
-use super::{
-    AT_FOLLOWER, COORDINATION, Coordination, LIST_KEYS, LIST_TENTH, LISTS, Round, Row, SECURE, SESSIONS,
-};
+use super::{AT_FOLLOWER, COORDINATION, Coordination, LISTS, Round, Row, SECURE, SESSIONS};
 use crate::compare::page::{self, Page};
 use crate::compare::ratios;
 use crate::number::count;
@@ -13,20 +11,17 @@ impl Page for Coordination {
     fn markdown(&self, _: Option<&str>) -> String {
         let about = format!("Three nodes of each system, with etcd {}. {}", self.etcd_version, ratios::ABOUT);
         let head = page::head("Locks, sessions, watches and lists", &about, &self.circumstances);
-        let speed = |row: &Row, decimals| {
-            ratios::row(&self.systems, row.title, decimals, |round| round.per_second.get(row.title).copied())
+        let speed = |row: &Row| {
+            ratios::row(&self.systems, row.title, 1, |round| round.per_second.get(row.title).copied())
         };
         let at_follower = AT_FOLLOWER.map(|Row { title, .. }| {
             ratios::row(&self.systems, title, 2, |round| Some(1000.0 / round.per_second.get(title)?))
         });
-        let others = COORDINATION.iter().chain([&SECURE]).map(|row| speed(row, 0));
+        let others = COORDINATION.iter().chain([&SECURE]).map(speed);
         [
             format!("{head}\n\n"),
             page::table(&ratios::header(&self.systems, "Mean latency, ms"), at_follower),
-            page::table(
-                &ratios::header(&self.systems, "Lists per second"),
-                LISTS.iter().map(|row| speed(row, 1)),
-            ),
+            page::table(&ratios::header(&self.systems, "Lists per second"), LISTS.iter().map(speed)),
             page::table(&ratios::header(&self.systems, "Operations per second"), others),
             page::table(&ratios::header(&self.systems, "Cost"), self.cost()),
             self.method(),
@@ -36,14 +31,10 @@ impl Page for Coordination {
 }
 
 impl Coordination {
-    fn cost(&self) -> [Vec<String>; 3] {
+    fn cost(&self) -> [Vec<String>; 2] {
         let gb_per_day = |round: &Round| Some(round.session_bytes_per_second? * SECONDS_PER_DAY / 1e9);
-        let growth = |round: &Round| {
-            Some(round.per_second.get(LIST_TENTH.title)? / round.per_second.get(LIST_KEYS.title)?)
-        };
         [
             ratios::row(&self.systems, SESSIONS, 2, gb_per_day),
-            ratios::row(&self.systems, "the time for all keys, divided by that for a tenth", 1, growth),
             ratios::row(&self.systems, "memory of the largest node after the lists, MiB", 0, |round| {
                 round.memory_mib
             }),

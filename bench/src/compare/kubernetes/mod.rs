@@ -20,7 +20,7 @@ use super::page::RunInfo;
 use super::ratios::Results;
 use super::round;
 use super::system::Kind;
-use crate::probe::disk::{file_bytes, read_bytes};
+use crate::probe::disk::file_bytes;
 
 /// The value of each pod, which the client has built in.
 const POD_BYTES: usize = include_bytes!("../../../client/pod.pb").len();
@@ -72,7 +72,6 @@ struct Round {
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 struct Usage {
-    read_bytes: f64,
     written_bytes: f64,
     /// Of all nodes together.
     cpu_seconds: f64,
@@ -86,12 +85,11 @@ impl Usage {
             Ok(pids.iter().copied().map(bytes).sum::<Result<u64>>()? as f64 / NODES as f64)
         };
         let cpu_seconds = CpuTime::of(&pids)?.since(&CpuTime::of(&[])?).as_secs_f64();
-        Ok(Self { read_bytes: mean(read_bytes)?, written_bytes: mean(written_bytes)?, cpu_seconds })
+        Ok(Self { written_bytes: mean(written_bytes)?, cpu_seconds })
     }
 
     fn since(self, before: Self) -> Self {
         Self {
-            read_bytes: self.read_bytes - before.read_bytes,
             written_bytes: self.written_bytes - before.written_bytes,
             cpu_seconds: self.cpu_seconds - before.cpu_seconds,
         }

@@ -37,7 +37,6 @@ impl Kubernetes {
             "written per node for a put of {SLOW_PUT_BYTES} bytes, at {SLOW_PUTS_PER_SECOND} a second, kB"
         );
         [
-            row("idle: read from disk, GB per node and day", 2, &|round| gb_per_day(round.idle.read_bytes)),
             row("idle: written, GB per node and day", 2, &|round| gb_per_day(round.idle.written_bytes)),
             row("idle: CPU time of the cluster, ms per second", 0, &|round| {
                 round.idle.cpu_seconds * 1e3 / idle_seconds
@@ -68,7 +67,7 @@ impl Kubernetes {
             system shares anything between values.\n\
             - The clusters idle side by side for {idle} s, and daily figures are extrapolated from that. So they lack \
             the daily scrub, which reads the database file once, and the comparison of hashes every five minutes.\n\
-            - Reads and writes are the kernel's counts for the processes, which include no journal of the file system. \
+            - Writes are the kernel's counts for the processes, which include no journal of the file system. \
             The file's size is that of its allocated blocks.\n\
             - The [client](../client/kubernetes.go) acts as three API servers, one on each node, with {CLIENTS} writers. \
             Three of four conditional updates go to pods, and the others to node leases. Each API server watches both \

@@ -52,21 +52,19 @@ const fn at_rate(title: &'static str, request: &'static str, rate: u32) -> Workl
 }
 
 impl Workload {
-    fn writes(&self) -> bool {
-        matches!(self.request, "put" | "swap")
-    }
-
-    /// ZooKeeper has no linearizable read.
+    /// ZooKeeper has no linearizable read, and no HTTP API.
     fn runs_on(&self, kind: Kind) -> bool {
-        kind != Kind::ZooKeeper || self.writes()
+        kind != Kind::ZooKeeper || matches!(self.request, "put" | "swap")
     }
 }
 
 /// Reads come first, because afterwards the faster system has more data.
-const WORKLOADS: [Workload; 16] = [
+const WORKLOADS: [Workload; 20] = [
     at_rate("linearizable get, 1,500 per second", "get", 1500),
     workload("linearizable get, 1 client", "get", 1),
     workload("linearizable get, 64 clients", "get", CLIENTS),
+    workload("linearizable get over HTTP, 1 client", "http-get", 1),
+    workload("linearizable get over HTTP, 64 clients", "http-get", CLIENTS),
     workload("range of 1,000 rows, 16 clients", "range", 16),
     at_rate("put, 50 per second", "put", 50),
     at_rate("put, 200 per second", "put", 200),
@@ -77,6 +75,8 @@ const WORKLOADS: [Workload; 16] = [
     workload("put, 8 clients", "put", 8),
     workload("put, 64 clients", "put", CLIENTS),
     Workload { connections: 3, ..workload("put, 64 clients on 3 connections", "put", CLIENTS) },
+    workload("put over HTTP, 1 client", "http-put", 1),
+    workload("put over HTTP, 64 clients", "http-put", CLIENTS),
     workload("compare-and-swap, 64 clients", "swap", CLIENTS),
     Workload { value_bytes: 4 << 10, ..workload("put of 4 kB, 64 clients", "put", CLIENTS) },
     Workload { value_bytes: 64 << 10, ..workload("put of 64 kB, 64 clients", "put", CLIENTS) },

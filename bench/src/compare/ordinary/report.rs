@@ -12,6 +12,8 @@ use crate::compare::zookeeper::JVM_FLAGS;
 use crate::number::count;
 
 const COLORS: [RGBColor; 5] = [BLUE, RED, BLACK, MAGENTA, CYAN];
+/// The workloads that show what a single write costs the disk, and how many writes share a flush.
+const FLUSHED: [&str; 2] = ["put, 1 client", "put, 64 clients"];
 
 impl Page for Ordinary {
     fn markdown(&self, stem: Option<&str>) -> String {
@@ -27,11 +29,9 @@ impl Page for Ordinary {
 
         let (at_rate, saturating) = (|load: &Workload| load.rate > 0, |load: &Workload| load.rate == 0);
         let idle = self.row("idle cluster, per second", |round| Some(round.idle_cores * 1e6));
-        let costs = self.rows(|_| true, |load| load.cpu_us).chain([idle]);
-        let flushes =
-            self.workloads.iter().filter(|workload| workload.writes()).map(|Workload { title, .. }| {
-                ratios::row(&self.systems, title, 2, |round| round.loads.get(title)?.flushes)
-            });
+        let costs = self.rows(saturating, |load| load.cpu_us).chain([idle]);
+        let flushes = FLUSHED
+            .map(|title| ratios::row(&self.systems, title, 2, |round| round.loads.get(title)?.flushes));
         let gaps = OUTAGES.map(|(title, _)| self.row(title, |round| Some(round.gaps.get(title)? * 1000.0)));
         let memory = [
             self.row("without keys", |round| Some(round.empty_mib)),
@@ -112,6 +112,8 @@ impl Ordinary {
             `go-zookeeper/zk` for ZooKeeper. It shares the cores with the nodes, and limits the throughput of a fast \
             system. CPU time per request is therefore the fairer measure. It is the user and system time of the three \
             nodes.\n\
+            - Over HTTP, Go's standard client uses Bellwether's `/key/` and etcd's JSON gateway. Followers forward \
+            writes in both.\n\
             - At a fixed rate, requests arrive at random times on {CLIENTS} connections, without waiting for each other. \
             Latency counts from the scheduled time.\n\
             - Unless a row says otherwise, values have {VALUE_BYTES} bytes and each client has its own connection. \

@@ -12,13 +12,13 @@ use tokio::time::{Instant, sleep};
 
 use super::aged::{self, AgedStore, MemoryLimit, empty_cache};
 use super::node::Nodes;
-use super::{MIB, VALUE_BYTES, timed};
+use super::{VALUE_BYTES, timed};
 use crate::compare::Compare;
 use crate::compare::page::{self, Page, RunInfo};
 use crate::compare::ratios::{self, Results};
 use crate::compare::system::System;
 use crate::number::count;
-use crate::probe::disk::{allocated_bytes, read_bytes, written_bytes};
+use crate::probe::disk::{allocated_bytes, written_bytes};
 
 const KEYS: u64 = 300_000;
 const QUICK_KEYS: u64 = 10_000;
@@ -172,9 +172,7 @@ impl Bench<'_> {
             limit.map_or(Ok(()), |limit| limit.add(cluster.pid(0)))?;
             self.nodes.until_first_accepts().await
         };
-        self.time(table, "start with an empty page cache", start).await?;
-        table.add("read from the disk for that, MiB", read_bytes(cluster.pid(0))? as f64 / MIB, 0);
-        Ok(())
+        self.time(table, "start with an empty page cache", start).await.map(drop)
     }
 
     async fn add_member(&self, table: &mut Table) -> Result<()> {
