@@ -1,6 +1,6 @@
 namespace: bellwether
 name: cluster
-version: 0.10.0
+version: 0.11.0
 description: Sets up and changes a Bellwether cluster with TLS, authentication and a continuous backup
 readme: README.md
 authors: [The Bellwether authors]

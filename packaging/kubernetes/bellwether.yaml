@@ -18,7 +18,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   maxUnavailable: 1
   selector:
@@ -33,7 +33,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 ---
 # A node reads the size of its own StatefulSet, to know which members there should be.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -44,7 +44,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 rules:
   - {apiGroups: [apps], resources: [statefulsets, statefulsets/scale], resourceNames: [bellwether], verbs: [get]}
   # In a namespace that is being deleted, no pod returns, so none waits for another. This allows only its own.
@@ -60,7 +60,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bellwether}
 subjects: [{kind: ServiceAccount, name: bellwether}]
 ---
@@ -73,7 +73,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   selector:
     app: bellwether
@@ -91,7 +91,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -106,7 +106,7 @@ metadata:
     app.kubernetes.io/component: server
     app.kubernetes.io/instance: bellwether
     app.kubernetes.io/name: bellwether
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   serviceName: bellwether-members
   replicas: 3
@@ -148,7 +148,7 @@ spec:
                   matchExpressions: [{key: statefulset.kubernetes.io/pod-name, operator: Exists}]
       containers:
         - name: bellwether
-          image: bellwether:0.10.0
+          image: bellwether:0.11.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
