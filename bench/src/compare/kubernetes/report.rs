@@ -26,7 +26,7 @@ impl Page for Kubernetes {
 }
 
 impl Kubernetes {
-    fn footprint(&self) -> [Vec<String>; 5] {
+    fn footprint(&self) -> [Vec<String>; 4] {
         let row = |title: &str, decimals, figure: &dyn Fn(&Round) -> f64| {
             ratios::row(&self.systems, title, decimals, |round| Some(figure(round)))
         };
