@@ -27,27 +27,39 @@ pub(super) fn scan_after(view: &View, revision: Revision, each: &mut OnRows<'_>)
 
 /// All rows of a view, in their order.
 pub(super) struct AllRows {
-    rows: InOrder,
-    left: u64,
+    /// Opened for the first row, because consensus begins a snapshot on its own thread, and usually never sends it.
+    rows: Option<InOrder>,
+    memory: Arc<ReadAhead>,
+    read: u64,
     /// Keeps redb from reusing the pages that `rows` reads.
     view: Arc<View>,
 }
 
 impl AllRows {
-    pub(crate) fn of(view: Arc<View>, memory: Arc<ReadAhead>) -> io::Result<Self> {
-        let table = view.table_of_rows(&|_| true).map_err(|error| view.corruption.record(error))?;
-        Ok(Self { rows: InOrder::new(table, memory), left: view.row_count()?, view })
+    pub(crate) fn of(view: Arc<View>, memory: Arc<ReadAhead>) -> Self {
+        Self { rows: None, memory, read: 0, view }
     }
 
     pub(crate) fn next(&mut self) -> io::Result<Option<(RowId, StoredRow<'_>)>> {
-        let item = self.rows.next().map_err(|error| self.view.corruption.record(error))?;
-        // No checksum would show a row that this reader has skipped.
-        if item.is_some() != (self.left > 0) {
-            return Err(invalid("the database's pages have another number of rows than it has counted"));
-        }
+        let Self { rows, memory, read, view } = self;
+        let corrupt = |error| view.corruption.record(error);
+        let rows = match rows {
+            Some(rows) => rows,
+            None => {
+                rows.insert(InOrder::new(view.table_of_rows(&|_| true).map_err(corrupt)?, memory.clone()))
+            }
+        };
 
-        let Some((key, stored)) = item else { return Ok(None) };
-        self.left -= 1;
+        let Some((key, stored)) = rows.next().map_err(corrupt)? else {
+            // No checksum would show a row that this reader has skipped.
+            let count = view.row_count()?;
+            return if *read == count {
+                Ok(None)
+            } else {
+                Err(invalid(format!("{read} of {count} rows were read")))
+            };
+        };
+        *read += 1;
         Ok(Some((RowId::from_stored_key(key), StoredRow::decode(stored)?)))
     }
 }

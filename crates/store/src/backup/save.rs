@@ -65,7 +65,7 @@ impl BackupSource {
     pub fn backup(&self, workers: &Workers) -> io::Result<Backup> {
         let view = &self.view;
         let leaves = sizes::measure(view)?;
-        let rows = Rows(AllRows::of(view.clone(), self.read_ahead.clone())?);
+        let rows = Rows(AllRows::of(view.clone(), self.read_ahead.clone()));
         let mut writer = Writer::new(KEYS, leaves, rows, small_buckets(self)?);
         let hasher = Some(digest::Context::new(&digest::SHA256));
         let database_bytes = writer.file_bytes();

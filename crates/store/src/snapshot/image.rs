@@ -53,7 +53,7 @@ impl SnapshotImage {
             lease_count: 0,
             responses: view.responses_from(0)?,
             response_count: 0,
-            rows: AllRows::of(view.clone(), read_ahead)?,
+            rows: AllRows::of(view.clone(), read_ahead),
             row_count: 0,
             row_bytes: 0,
             chunk_bytes: 0,

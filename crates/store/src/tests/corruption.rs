@@ -87,6 +87,19 @@ async fn corruption_under_an_open_store_is_never_served() {
     assert!(refusals > 40, "only {refusals} reads have hit the corruption");
 }
 
+/// Consensus does this on its own thread, which must not wait for the disk.
+#[tokio::test]
+async fn beginning_a_snapshot_reads_no_page_of_the_rows() {
+    let fixture = Fixture::on(filled().await);
+    let file = fixture.disk.contents(STATE_FILE).expect("a database");
+    for page in 1..file.len() / PAGE_BYTES {
+        fixture.disk.flip(STATE_FILE, (page * PAGE_BYTES) as u64, 1).expect("flipped");
+    }
+
+    assert!(fixture.store.image().is_ok());
+    assert!(snapshots::try_dump(&fixture.store).is_err(), "every page is corrupt");
+}
+
 #[tokio::test]
 async fn a_scrub_finds_whatever_the_startup_check_would_find() {
     let intact = filled().await;
