@@ -36,7 +36,7 @@ struct Share {
 
 #[derive(Default)]
 struct Window {
-    /// The leaves in the order of the file. Those before `read` are in `leaves`.
+    /// The leaves in the order of the file. The first `read` of them are in `leaves`.
     links: Vec<Unverified>,
     read: usize,
     /// The used part of each leaf and the size of its page, in the order of the keys.
