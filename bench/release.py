@@ -149,10 +149,10 @@ def release_ms(leader: Http, keys: int) -> float:
     return milliseconds
 
 
-def apply_ms(nodes: Launcher, leader: Http) -> float:
+def apply_ms(nodes: Launcher, leader: Http, keys: int, flag: str = "--yes", writes: int = 1) -> float:
     file = nodes.directory / "release.json"
-    file.write_text(json.dumps(next_document(KEYS)))
-    return command_ms(nodes.program, leader, "apply", str(file), "--into", folder_of(KEYS), "--yes", writes=1)
+    file.write_text(json.dumps(next_document(keys)))
+    return command_ms(nodes.program, leader, "apply", str(file), "--into", folder_of(keys), flag, writes=writes)
 
 
 def next_transactions() -> list[list[tuple[str, str]]]:
@@ -193,7 +193,7 @@ def compare_with_etcd(nodes: Launcher, leader: Http, etcd: Etcd, rounds: int) ->
         ways = {
             "PUT /v1/tree": partial(release_ms, leader, KEYS),
             "etcd through gRPC": partial(grpc_ms, channel),
-            "bellwether apply": partial(apply_ms, nodes, leader),
+            "bellwether apply": partial(apply_ms, nodes, leader, KEYS),
             "etcdctl txn": partial(etcdctl_ms, etcd, address),
         }
         # The first round creates the keys.
@@ -241,16 +241,15 @@ def measure_other_writes(leader: Http, rounds: int) -> None:
         print(f"  {title}: {max(waits):.1f} ms in all rounds, {statistics.median(waits):.1f} ms in the median round")
 
 
-def each_operation_ms(program: str, leader: Http, file: pathlib.Path, keys: int) -> dict[str, float]:
+def each_operation_ms(nodes: Launcher, leader: Http, keys: int) -> dict[str, float]:
     """One round."""
-    folder, ours_ms = folder_of(keys), partial(command_ms, program, leader)
+    folder, ours_ms = folder_of(keys), partial(command_ms, nodes.program, leader)
     times = {"PUT /v1/tree": release_ms(leader, keys)}
     times["GET /v1/tree"], released = timed_at_rest(partial(leader.send, "GET", f"/v1/tree/{folder}"))
     assert sum(map(len, json.loads(released).values())) == keys
 
-    file.write_text(json.dumps(next_document(keys)))
-    times["apply --dry-run"] = ours_ms("apply", str(file), "--into", folder, "--dry-run")
-    times["apply"] = ours_ms("apply", str(file), "--into", folder, "--yes", writes=1)
+    times["apply --dry-run"] = apply_ms(nodes, leader, keys, "--dry-run", writes=0)
+    times["apply"] = apply_ms(nodes, leader, keys)
     times["run -- true"] = ours_ms("run", folder, "--", "true")
     only = f"--only={leader.status()['revision']}"
     times["revert --only"] = ours_ms("revert", "--prefix", folder, only, "--yes", writes=1)
@@ -259,7 +258,7 @@ def each_operation_ms(program: str, leader: Http, file: pathlib.Path, keys: int)
 
 
 def measure_growth(nodes: Launcher, leader: Http, rounds: int) -> None:
-    measure = partial(each_operation_ms, nodes.program, leader, nodes.directory / "release.json")
+    measure = partial(each_operation_ms, nodes, leader)
     # The first round creates the smaller folder.
     _, *turns = [(measure(FEW_KEYS), measure(KEYS)) for _ in range(rounds + 1)]
     print(f"medians for {FEW_KEYS} and {KEYS} keys:")
