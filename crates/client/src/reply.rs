@@ -279,7 +279,6 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
         });
     };
     let message = message.trim_start_matches("etcdserver: ").to_owned();
-    let says_nobody = code == INVALID_ARGUMENT && message == "user name is empty";
     Err(match code {
         PERMISSION_DENIED | UNAUTHENTICATED => Error::Unauthenticated { message: reason_of(message) },
         UNAVAILABLE if is_leaderless(&message) || message == "leader changed" => {
@@ -287,7 +286,11 @@ pub(crate) fn call_result(response: &Response<Bytes>) -> Result<Bytes, Error> {
         }
         UNAVAILABLE if is_refusal(&message) => Error::Refused { message: message.into(), hint: None },
         UNAVAILABLE if message != "unhealthy cluster" => Error::Unknown { why: message },
-        _ if says_nobody => {
+        // etcd has no code of their own for these two.
+        INVALID_ARGUMENT if message.starts_with("authentication failed") => {
+            Error::Unauthenticated { message: reason_of(message) }
+        }
+        INVALID_ARGUMENT if message == "user name is empty" => {
             Error::Unauthenticated { message: "authentication is on, and this request names no user".into() }
         }
         _ => Error::invalid(reason_of(message)),

@@ -98,6 +98,16 @@ async fn a_password_that_is_wrong_from_the_start_is_not_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_password_has_the_same_exit_code_through_the_gateway() {
+    let user = user_with_password().await;
+    user.write("password", "wrong");
+    for command in ["user list", "role list", "alarm list", "login"] {
+        let ran = user.run(&format!("{BELLWETHER} {command}")).await;
+        assert_eq!(ran.code, Some(7), "{command}: {ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for a minute: .ci/run slow"]
 async fn a_password_that_stays_wrong_ends_the_commands() {
     let user = user_with_password().await;
