@@ -188,7 +188,10 @@ pub(super) enum User {
 
 impl Endpoints {
     fn with(flags: Settings) -> Self {
-        Self { flags, variables: Settings::of_variables(), parent: Parent::of_this_process() }
+        let (mut variables, parent) = (Settings::of_variables(), Parent::of_this_process());
+        let inherited = parent.as_ref().and_then(|parent| parent.context_name.as_ref());
+        variables.context.take_if(|name| Some(&*name) == inherited);
+        Self { flags, variables, parent }
     }
 
     /// For the Tab key, which has no flags and must ask for no password.
@@ -207,8 +210,15 @@ impl Endpoints {
         let flags = self.flags();
         suggestions::set_connection_flags(&flags);
         let cluster = self.choose(&default_endpoints())?;
-        child::inherit(Parent::new(&cluster, flags).variables(&cluster.unused_variables));
+        let parent = Parent::new(&cluster, flags);
+        child::inherit(parent.variables(&cluster.unused_variables, self.environment_names(&cluster)));
         Access::to(cluster)
+    }
+
+    /// Whether the variables or the default context name this cluster.
+    fn environment_names(&self, cluster: &Cluster) -> bool {
+        let without_flags = Self { flags: Settings::default(), ..self.clone() }.choose(DEFAULT_ENDPOINTS);
+        without_flags.is_ok_and(|it| it.is_named && share_a_node(&it.urls.join(","), &cluster.urls.join(",")))
     }
 
     /// As if `nodes` were the value of `--endpoint`, and `otherwise` its default.
@@ -243,7 +253,7 @@ impl Endpoints {
         let own = self.flags.as_flags();
         // That shell lacks the variables that a parent has set.
         let is_inherited = |parent: &&Parent| {
-            self.flags.nodes().is_none() && self.variables.endpoint == parent.context.nodes()
+            self.flags.nodes().is_none() && !are_apart(&self.variables.nodes(), &parent.context.nodes())
         };
         match self.parent.as_ref().filter(is_inherited) {
             Some(parent) if own.is_empty() => parent.flags.clone(),
@@ -313,7 +323,7 @@ impl Endpoints {
 
         // Without nodes of its own, the login of the variables is for the default context. Certificates give nothing
         // away, and a node that is just joining needs them, too.
-        let owner = || theirs.clone().or_else(|| Context::find_default().ok()??.nodes());
+        let owner = || theirs.clone().or_else(|| self.default_context().ok()?.nodes());
         if ours.is_some() && are_apart(&ours, &owner()) {
             forget_login(&mut variables.login, &mut variables.password_file);
         }
@@ -331,19 +341,27 @@ impl Endpoints {
         let named = flags.endpoint.clone().or(variables.endpoint.clone());
         let mut context = match (&variables.context, &self.parent) {
             (Some(name), _) => Context::find(name)?,
-            _ if named.is_none() => Context::find_default()?.unwrap_or_default(),
+            _ if named.is_none() => self.default_context()?,
             (None, Some(parent)) if !are_apart(&named, &parent.context.nodes()) => parent.context.clone(),
             (None, _) => Context::default(),
         };
         if are_apart(&named, &context.nodes()) {
             if flags.endpoint.is_none() {
                 return Err(Failure::usage("BELLWETHER_ENDPOINT and BELLWETHER_CONTEXT name different clusters").hint(
-                    "choose with --endpoint or --context. `lock` and its like set BELLWETHER_ENDPOINT for their command",
+                    "choose with --endpoint or --context. `lock` and its like may set BELLWETHER_ENDPOINT for their command",
                 ));
             }
             forget_login(&mut context.user, &mut context.password_file);
         }
         Ok((variables, context))
+    }
+
+    /// A child has its parent's, also in another directory.
+    fn default_context(&self) -> Result<Context, Failure> {
+        match &self.parent {
+            Some(parent) => Ok(parent.context.clone()),
+            None => Ok(Context::find_default()?.unwrap_or_default()),
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Passes a command's cluster on to its child processes.
 //!
-//! `BELLWETHER_ENDPOINT` names the nodes, for any program. The login and the certificates travel in a variable of their
-//! own, together with the nodes that they are for. In `BELLWETHER_USER`, they would follow a job that changes
-//! `BELLWETHER_ENDPOINT` to another cluster.
+//! `BELLWETHER_ENDPOINT` names the nodes, for any program, unless the user's variables or default context do so already.
+//! The login and the certificates travel in a variable of their own, together with the nodes that they are for. In
+//! `BELLWETHER_USER`, they would follow a job that changes `BELLWETHER_ENDPOINT` to another cluster.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,11 +13,14 @@ use crate::cli::connect::cluster::{Cluster, User};
 use crate::cli::connect::context::Context;
 
 const VARIABLE: &str = "BELLWETHER_PARENT";
+const CONTEXT: &str = "BELLWETHER_CONTEXT";
 
-/// The command under which this one runs. The Python client reads `context`, too.
+/// The command under which this one runs. The Python client reads it, too.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Parent {
     pub context: Context,
+    /// The value of `BELLWETHER_CONTEXT` for which `context` stands. A child in another directory may not find it.
+    pub context_name: Option<String>,
     /// The flags that lead to this cluster from the user's shell.
     pub flags: Vec<String>,
 }
@@ -44,17 +47,25 @@ impl Parent {
             cert: certificate.and_then(|(cert, _)| absolute(cert)),
             key: certificate.and_then(|(_, key)| absolute(key)),
         };
-        Self { context, flags }
+        Self { context, context_name: None, flags }
     }
 
     /// The changes to a child's environment. `unused` names the variables that are meant for another cluster.
-    pub(super) fn variables(&self, unused: &[&'static str]) -> Vec<(&'static str, Option<OsString>)> {
-        let removed = ["BELLWETHER_ENDPOINTS", "BELLWETHER_CONTEXT"].iter().chain(unused);
-        let set = [
-            ("BELLWETHER_ENDPOINT", self.context.nodes().map(OsString::from)),
-            // JSON cannot hold a path that is not UTF-8. The child then needs flags of its own.
-            (VARIABLE, serde_json::to_string(self).ok().map(OsString::from)),
-        ];
-        removed.map(|name| (*name, None)).chain(set).collect()
+    pub(super) fn variables(
+        mut self,
+        unused: &[&'static str],
+        is_named_already: bool,
+    ) -> Vec<(&'static str, Option<OsString>)> {
+        let mut changes: Vec<_> = unused.iter().map(|name| (*name, None)).collect();
+        if is_named_already {
+            self.context_name = std::env::var(CONTEXT).ok();
+        } else {
+            let nodes = self.context.nodes().map(OsString::from);
+            changes.extend([("BELLWETHER_ENDPOINT", nodes), ("BELLWETHER_ENDPOINTS", None), (CONTEXT, None)]);
+        }
+
+        // JSON cannot hold a path that is not UTF-8. The child then needs flags of its own.
+        changes.push((VARIABLE, serde_json::to_string(&self).ok().map(OsString::from)));
+        changes
     }
 }

@@ -49,6 +49,30 @@ async fn a_child_inherits_its_parents_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_child_keeps_the_variables_that_name_its_parents_cluster() {
+    let (user, staging) = two_clusters().await;
+    let address = staging.url(0).replace("http://", "");
+    let show = r#"echo "[$BELLWETHER_ENDPOINT|$BELLWETHER_CONTEXT]""#;
+    for (variables, flag, seen, reached) in [
+        ("", "", "[|]", "production"),
+        ("", "--context production", "[|]", "production"),
+        ("BELLWETHER_CONTEXT=staging", "", "[|staging]", "staging"),
+        (&format!("BELLWETHER_ENDPOINT={address}"), "", &format!("[{address}|]"), "staging"),
+        ("BELLWETHER_CONTEXT=production", "--context staging", &format!("[http://{address}|]"), "staging"),
+    ] {
+        // No file of contexts can be found in the child's directory.
+        let child = format!("sh -c 'cd /; {show}; {GET}; bellwether lock b -- {GET}'");
+        let script = format!("unset BELLWETHER_ENDPOINT; {variables} bellwether lock a {flag} -- {child}");
+        let printed: String = user.run_ok(&script).await.out.split_whitespace().collect();
+        assert_eq!(printed, [seen, reached, reached].concat(), "{script}");
+    }
+
+    let other =
+        format!("unset BELLWETHER_ENDPOINT; bellwether lock a -- env BELLWETHER_CONTEXT=staging {GET}");
+    assert_eq!(user.run_ok(&other).await.out.trim(), "staging");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_childs_hint_leads_to_its_cluster() {
     let (user, staging) = two_clusters().await;
     user.write("a.json", r#"{"a":1}"#);

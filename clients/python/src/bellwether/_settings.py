@@ -121,17 +121,25 @@ def _variables() -> Json:
 
 def _context_of_variable() -> Json:
     name = _variable("CONTEXT")
-    return _contexts.find(name) if name else {}
+    return _contexts.find(name) if name and name != _parent().get("context_name") else {}
+
+
+def _parent() -> Json:
+    """What `bellwether lock` and its like pass on to their command."""
+    return dict(json.loads(_variable("PARENT") or "{}"))
 
 
 def _context_of_parent() -> Json:
-    """What `bellwether lock` and its like pass on to their command. They pass on no password that was typed."""
-    context = json.loads(_variable("PARENT") or "{}").get("context", {})
+    """A parent passes on no password that was typed."""
+    context = _parent().get("context", {})
     return context if not context or context.get("password_file") else _without_login(context)
 
 
 def _default_context() -> Json:
-    """Somebody who tries things out beside a running `bellwether up` must not reach production."""
+    if inherited := _context_of_parent():
+        return inherited
+
+    # Somebody who tries things out beside a running `bellwether up` must not reach production.
     running = _contexts.nodes_of_up() if _contexts.is_up_running() else None
     return next((it for it in _contexts.defaults() if not _are_apart(running, it["endpoints"])), {})
 
