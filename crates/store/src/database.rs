@@ -520,6 +520,12 @@ impl View {
         self.rows.len().map_err(redb_error)
     }
 
+    /// Fails unless a reader has found all rows. No checksum would show one that it has skipped.
+    pub(crate) fn require_row_count(&self, read: u64) -> io::Result<()> {
+        let count = self.row_count()?;
+        if read == count { Ok(()) } else { Err(invalid(format!("{read} of {count} rows were read"))) }
+    }
+
     /// The CRC32C of a row's encoding, or `None` if the row does not exist.
     pub(crate) fn row_crc(&self, id: RowId) -> io::Result<Option<u32>> {
         let encoded = self.rows.get(id.to_key()).map_err(redb_error)?;

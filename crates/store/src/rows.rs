@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::compression::StoredRow;
-use super::database::{View, invalid};
+use super::database::View;
 use super::pages::{InOrder, ReadAhead};
 use super::row::RowId;
 use bellwether_base::types::Revision;
@@ -51,13 +51,7 @@ impl AllRows {
         };
 
         let Some((key, stored)) = rows.next().map_err(corrupt)? else {
-            // No checksum would show a row that this reader has skipped.
-            let count = view.row_count()?;
-            return if *read == count {
-                Ok(None)
-            } else {
-                Err(invalid(format!("{read} of {count} rows were read")))
-            };
+            return view.require_row_count(*read).map(|()| None);
         };
         *read += 1;
         Ok(Some((RowId::from_stored_key(key), StoredRow::decode(stored)?)))

@@ -31,7 +31,7 @@ pub(super) fn measure(view: &View) -> io::Result<Leaves> {
     })?;
     runs.sort_unstable_by_key(|(first, _)| *first);
 
-    let (mut leaves, mut key) = (Leaves::default(), Vec::new());
+    let (mut leaves, mut key, mut planned) = (Leaves::default(), Vec::new(), 0);
     for (first, packed) in runs {
         let mut left = &*packed;
         while !left.is_empty() {
@@ -39,7 +39,11 @@ pub(super) fn measure(view: &View) -> io::Result<Leaves> {
             key.clear();
             put_key(RowId { revision: first.revision + later, sub: sub as u32 }, size & 1 == 1, &mut key);
             leaves.add(&key, (size >> 1) as usize);
+            planned += 1;
         }
     }
+
+    // A backup ends after the planned rows, so nothing later would miss one.
+    view.require_row_count(planned)?;
     Ok(leaves)
 }
