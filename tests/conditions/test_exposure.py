@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import bellwether
+import grpc
 import pytest
 import yaml
 from hosts import Hosts
@@ -197,11 +198,16 @@ def test_a_protected_node_says_why_and_keeps_its_probes(hosts, tmp_path):
             assert ask(url)[0] == 200, url
 
         # An empty message is a valid call, as far as it gets.
-        (tmp_path / "message").write_bytes(bytes(5))
-        grpc = ["--http2-prior-knowledge", "--header", "Content-Type: application/grpc"]
-        for call in ["KV/Range", "KV/Put", "Watch/Watch", "Maintenance/Snapshot"]:
-            _, text = ask(f"{outside}/etcdserverpb.{call}", *grpc, "--data-binary", f"@{tmp_path}/message")
-            assert "grpc-status: 14" in text and "BELLWETHER_LISTEN" in text, (call, text)
+        with grpc.insecure_channel(outside.removeprefix("http://"), [("grpc.enable_http_proxy", 0)]) as channel:
+            for call in ["KV/Range", "KV/Put", "Watch/Watch", "Maintenance/Snapshot"]:
+                ended = channel.stream_stream(f"/etcdserverpb.{call}")(iter([b""]), timeout=20)
+                assert ended.code() == grpc.StatusCode.UNAVAILABLE and "BELLWETHER_LISTEN" in ended.details(), call
+
+        def is_diagnosed():
+            assert outcome(outside) == "refused"
+            return "clients on other machines are refused" in command("doctor", on=there).stdout
+
+        eventually(is_diagnosed, what="doctor on the node names the cause")
 
         assert outcome(outside, on=there) == "keys", "the node's own address is its machine"
         assert outcome(outside, "--header", "X-Forwarded-For: 127.0.0.1", "--header", "Host: localhost") == "refused"

@@ -79,6 +79,8 @@ pub struct Facts {
     /// Requests that the cluster could not serve, and the error of the last one.
     pub failures: Option<Episodes>,
     pub last_failure: Option<String>,
+    /// The times that this node has refused another machine, because authentication is off.
+    pub kept_out: Option<Episodes>,
     /// Successful requests that took at least a second.
     pub slow_requests: Option<Episodes>,
     /// The load of the last ten seconds, and the client with the most requests. Only the role root sees them.

@@ -14,6 +14,10 @@ const QUIET_SECONDS: usize = 3;
 /// Errors that go on for this many seconds come from a program, and not from a person who mistypes.
 const CLIENT_ERROR_SECONDS: usize = 6;
 
+const KEPT_OUT: &str = "Authentication is off, so clients on other machines are refused. Give all clients logins, and \
+    then run `bellwether auth enable` on a node. To serve anybody without a login, set listen = \"::\" on each node, and \
+    restart it.";
+
 pub(crate) fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
     let finding = |facts: &&Facts| {
         let node = &facts.node_id;
@@ -116,6 +120,7 @@ pub(crate) fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Findi
     });
     let evidence = words::sentences(evidence);
     let nodes: Vec<String> = streaks.iter().map(|(facts, _)| facts.node_id.clone()).collect();
+    let keeps_out = streaks.iter().all(|(facts, _)| facts.kept_out.is_some_and(|it| it.is_ongoing()));
     let verb = if nodes.len() == 1 { "refuses or times out" } else { "refuse or time out" };
     Some(Finding {
         severity: if is_serious { Severity::Serious } else { Severity::Warning },
@@ -127,7 +132,7 @@ pub(crate) fn failing_nodes(cluster: &Cluster<'_>, advice: &str) -> Option<Findi
         ),
         nodes,
         evidence,
-        advice: advice.to_owned(),
+        advice: if keeps_out { KEPT_OUT } else { advice }.to_owned(),
         command: cluster.command("top"),
     })
 }

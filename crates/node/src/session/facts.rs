@@ -129,6 +129,7 @@ impl Session {
             timeouts: recent.timeouts(),
             failures,
             last_failure: failures.and_then(|_| vitals.outcomes.last_failure.lock().clone()),
+            kept_out: vitals.outcomes.kept_out.summary(),
             slow_requests: vitals.outcomes.slow.summary(),
             responses: recent.responses(leader_known_for.unwrap_or_default().saturating_sub(FAILOVER)),
             last_failed_status: node.metrics.responses.last_failed_status(),

@@ -3,6 +3,8 @@
 //! The server marks the connection of an outsider. Whether authentication is on is asked here, with each check of a
 //! permission, because a node that has just started learns that while a request waits.
 
+use std::time::Duration;
+
 use bellwether_base::error::{Error, Result};
 
 use super::Session;
@@ -24,6 +26,10 @@ impl Session {
 
     /// Fails if protected mode refuses the caller. The error makes clients and proxies try another node.
     pub fn require_let_in(&self) -> Result<()> {
-        if self.is_kept_out() { Err(Error::NotReady { why: PROTECTED.to_owned() }) } else { Ok(()) }
+        if !self.is_kept_out() {
+            return Ok(());
+        }
+        self.node().vitals.outcomes.kept_out.note(Duration::ZERO);
+        Err(Error::NotReady { why: PROTECTED.to_owned() })
     }
 }

@@ -86,6 +86,8 @@ pub(crate) struct Outcomes {
     pub slow: EpisodeLog,
     pub failures: EpisodeLog,
     pub last_failure: Mutex<Option<String>>,
+    /// The refusals of protected mode.
+    pub kept_out: EpisodeLog,
     /// Since the start. The timeouts are among the failures.
     pub failed: AtomicU64,
     pub timed_out: AtomicU64,
