@@ -20,8 +20,9 @@ asks = { endpoints = ["localhost:1"], user = "ann" }
 """
 PARENT = """{
     "context": {"endpoints": ["a:1"], "user": "al", "password_file": "vera", "cacert": "parent.crt"},
-    "context_name": "in-its-directory"
+    "kept": [null, null, "in-its-directory"]
 }"""
+CHILD = {"CONTEXT": "in-its-directory", "PARENT": PARENT}
 LOGIN = {"USER": "vera", "PASSWORD_FILE": "vera"}
 SHELL = {"ENDPOINT": "localhost:1", "CACERT": "shell.crt", **LOGIN}
 
@@ -75,8 +76,9 @@ def choose(tmp_path, monkeypatch):
         ({"CONTEXT": "production", **LOGIN}, {"endpoints": "a:1"}, ("https://a:1", None, "production.crt")),
         ({"CONTEXT": "production"}, {"endpoints": "TWO:1"}, ("https://TWO:1", "paul:of-paul", "production.crt")),
         # Under `bellwether lock`.
-        ({"PARENT": PARENT}, {}, ("https://a:1", "al:of-vera", "parent.crt")),
-        ({"CONTEXT": "in-its-directory", "PARENT": PARENT}, {}, ("https://a:1", "al:of-vera", "parent.crt")),
+        (CHILD, {}, ("https://a:1", "al:of-vera", "parent.crt")),
+        (CHILD | {"CACERT": "shell.crt", **LOGIN}, {"context": "staging"}, ("http://staging:1", None, None)),
+        (CHILD | LOGIN, {"endpoints": "default:1"}, ("http://default:1", None, None)),
         ({"CONTEXT": "staging", "PARENT": PARENT}, {}, ("http://staging:1", None, None)),
         ({"ENDPOINT": "a:1", "PARENT": PARENT}, {}, ("https://a:1", "al:of-vera", "parent.crt")),
         ({"ENDPOINT": "b:1", "PARENT": PARENT}, {}, ("http://b:1", None, None)),

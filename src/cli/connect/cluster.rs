@@ -189,8 +189,9 @@ pub(super) enum User {
 impl Endpoints {
     fn with(flags: Settings) -> Self {
         let (mut variables, parent) = (Settings::of_variables(), Parent::of_this_process());
-        let inherited = parent.as_ref().and_then(|parent| parent.context_name.as_ref());
-        variables.context.take_if(|name| Some(&*name) == inherited);
+        if let Some(nodes) = parent.as_ref().and_then(Parent::nodes_for_kept_variables) {
+            (variables.endpoint, variables.context) = (Some(nodes), None);
+        }
         Self { flags, variables, parent }
     }
 
@@ -211,14 +212,15 @@ impl Endpoints {
         suggestions::set_connection_flags(&flags);
         let cluster = self.choose(&default_endpoints())?;
         let parent = Parent::new(&cluster, flags);
-        child::inherit(parent.variables(&cluster.unused_variables, self.environment_names(&cluster)));
+        child::inherit(parent.variables(&cluster.unused_variables, self.is_chosen_by_flag(&cluster)));
         Access::to(cluster)
     }
 
-    /// Whether the variables or the default context name this cluster.
-    fn environment_names(&self, cluster: &Cluster) -> bool {
-        let without_flags = Self { flags: Settings::default(), ..self.clone() }.choose(DEFAULT_ENDPOINTS);
-        without_flags.is_ok_and(|it| it.is_named && share_a_node(&it.urls.join(","), &cluster.urls.join(",")))
+    /// Whether a flag names this cluster, and neither a variable nor the default context does.
+    fn is_chosen_by_flag(&self, cluster: &Cluster) -> bool {
+        let without_flags = || Self { flags: Settings::default(), ..self.clone() }.choose(DEFAULT_ENDPOINTS);
+        let is_same = |it: Cluster| it.is_named && share_a_node(&it.urls.join(","), &cluster.urls.join(","));
+        self.flags.nodes().is_some() && !without_flags().is_ok_and(is_same)
     }
 
     /// As if `nodes` were the value of `--endpoint`, and `otherwise` its default.
@@ -253,7 +255,7 @@ impl Endpoints {
         let own = self.flags.as_flags();
         // That shell lacks the variables that a parent has set.
         let is_inherited = |parent: &&Parent| {
-            self.flags.nodes().is_none() && !are_apart(&self.variables.nodes(), &parent.context.nodes())
+            self.flags.nodes().is_none() && self.variables.endpoint == parent.context.nodes()
         };
         match self.parent.as_ref().filter(is_inherited) {
             Some(parent) if own.is_empty() => parent.flags.clone(),
@@ -323,7 +325,7 @@ impl Endpoints {
 
         // Without nodes of its own, the login of the variables is for the default context. Certificates give nothing
         // away, and a node that is just joining needs them, too.
-        let owner = || theirs.clone().or_else(|| self.default_context().ok()?.nodes());
+        let owner = || theirs.clone().or_else(|| Context::find_default().ok()??.nodes());
         if ours.is_some() && are_apart(&ours, &owner()) {
             forget_login(&mut variables.login, &mut variables.password_file);
         }
@@ -341,7 +343,7 @@ impl Endpoints {
         let named = flags.endpoint.clone().or(variables.endpoint.clone());
         let mut context = match (&variables.context, &self.parent) {
             (Some(name), _) => Context::find(name)?,
-            _ if named.is_none() => self.default_context()?,
+            _ if named.is_none() => Context::find_default()?.unwrap_or_default(),
             (None, Some(parent)) if !are_apart(&named, &parent.context.nodes()) => parent.context.clone(),
             (None, _) => Context::default(),
         };
@@ -354,14 +356,6 @@ impl Endpoints {
             forget_login(&mut context.user, &mut context.password_file);
         }
         Ok((variables, context))
-    }
-
-    /// A child has its parent's, also in another directory.
-    fn default_context(&self) -> Result<Context, Failure> {
-        match &self.parent {
-            Some(parent) => Ok(parent.context.clone()),
-            None => Ok(Context::find_default()?.unwrap_or_default()),
-        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Passes a command's cluster on to its child processes.
 //!
-//! `BELLWETHER_ENDPOINT` names the nodes, for any program, unless the user's variables or default context do so already.
-//! The login and the certificates travel in a variable of their own, together with the nodes that they are for. In
-//! `BELLWETHER_USER`, they would follow a job that changes `BELLWETHER_ENDPOINT` to another cluster.
+//! If a flag has chosen the cluster, `BELLWETHER_ENDPOINT` names its nodes, for any program. Otherwise, the user's
+//! variables stay as they are. The login and the certificates travel in a variable of their own, together with the nodes
+//! that they are for. In `BELLWETHER_USER`, they would follow a job that changes `BELLWETHER_ENDPOINT` to another cluster.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,14 +13,15 @@ use crate::cli::connect::cluster::{Cluster, User};
 use crate::cli::connect::context::Context;
 
 const VARIABLE: &str = "BELLWETHER_PARENT";
-const CONTEXT: &str = "BELLWETHER_CONTEXT";
+const NODE_VARIABLES: [&str; 3] = ["BELLWETHER_ENDPOINT", "BELLWETHER_ENDPOINTS", "BELLWETHER_CONTEXT"];
 
-/// The command under which this one runs. The Python client reads it, too.
+/// The command under which this one runs. The Python client reads `context` and `kept`, too.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) struct Parent {
     pub context: Context,
-    /// The value of `BELLWETHER_CONTEXT` for which `context` stands. A child in another directory may not find it.
-    pub context_name: Option<String>,
+    /// The values of [`NODE_VARIABLES`], if they were kept. They stand for `context`, which a child in another directory
+    /// may not find by itself.
+    kept: Option<[Option<String>; 3]>,
     /// The flags that lead to this cluster from the user's shell.
     pub flags: Vec<String>,
 }
@@ -47,25 +48,34 @@ impl Parent {
             cert: certificate.and_then(|(cert, _)| absolute(cert)),
             key: certificate.and_then(|(_, key)| absolute(key)),
         };
-        Self { context, context_name: None, flags }
+        Self { context, kept: None, flags }
+    }
+
+    /// This command's nodes, if the child has not changed the variables that were kept for it.
+    pub(super) fn nodes_for_kept_variables(&self) -> Option<String> {
+        self.context.nodes().filter(|_| self.kept == Some(node_variables()))
     }
 
     /// The changes to a child's environment. `unused` names the variables that are meant for another cluster.
     pub(super) fn variables(
         mut self,
         unused: &[&'static str],
-        is_named_already: bool,
+        needs_endpoint: bool,
     ) -> Vec<(&'static str, Option<OsString>)> {
         let mut changes: Vec<_> = unused.iter().map(|name| (*name, None)).collect();
-        if is_named_already {
-            self.context_name = std::env::var(CONTEXT).ok();
-        } else {
+        if needs_endpoint {
             let nodes = self.context.nodes().map(OsString::from);
-            changes.extend([("BELLWETHER_ENDPOINT", nodes), ("BELLWETHER_ENDPOINTS", None), (CONTEXT, None)]);
+            changes.extend(NODE_VARIABLES.into_iter().zip([nodes, None, None]));
+        } else {
+            self.kept = Some(node_variables());
         }
 
         // JSON cannot hold a path that is not UTF-8. The child then needs flags of its own.
         changes.push((VARIABLE, serde_json::to_string(&self).ok().map(OsString::from)));
         changes
     }
+}
+
+fn node_variables() -> [Option<String>; 3] {
+    NODE_VARIABLES.map(|name| std::env::var(name).ok())
 }

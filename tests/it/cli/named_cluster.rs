@@ -58,6 +58,12 @@ async fn a_child_keeps_the_variables_that_name_its_parents_cluster() {
         ("", "--context production", "[|]", "production"),
         ("BELLWETHER_CONTEXT=staging", "", "[|staging]", "staging"),
         (&format!("BELLWETHER_ENDPOINT={address}"), "", &format!("[{address}|]"), "staging"),
+        (
+            "BELLWETHER_ENDPOINT=127.0.0.1:1",
+            &format!("--endpoint 127.0.0.1:1,{address}"),
+            "[127.0.0.1:1|]",
+            "staging",
+        ),
         ("BELLWETHER_CONTEXT=production", "--context staging", &format!("[http://{address}|]"), "staging"),
     ] {
         // No file of contexts can be found in the child's directory.
@@ -103,6 +109,10 @@ async fn a_password_stays_with_its_cluster() {
         format!("{GET} --endpoint {other}"),
         format!("unset BELLWETHER_ENDPOINT; {GET} --context staging"),
         format!("bellwether import --etcd {other} --until-caught-up"),
+        format!(
+            "unset BELLWETHER_ENDPOINT; BELLWETHER_PASSWORD_FILE=$PWD/password \
+             bellwether lock a -- sh -c 'cd /; bellwether import --etcd {other} --until-caught-up'"
+        ),
     ] {
         let ran = run(&script).await;
         assert!(ran.code != Some(0) && ran.stderr.contains("add --user"), "{script}: {ran:?}");

@@ -116,17 +116,24 @@ def _variables() -> Json:
     # As on the command line, etcdctl's spelling counts only if nothing else names the nodes.
     nodes = _variable("ENDPOINT") or (None if _variable("CONTEXT") else _variable("ENDPOINTS"))
     others = {name: _variable(name.upper()) for name in ("user", *_contexts.PATHS)}
-    return {"endpoints": nodes and _split(nodes), **others}
+    return {"endpoints": _nodes_for_kept_variables() or (nodes and _split(nodes)), **others}
 
 
 def _context_of_variable() -> Json:
     name = _variable("CONTEXT")
-    return _contexts.find(name) if name and name != _parent().get("context_name") else {}
+    return _contexts.find(name) if name and not _nodes_for_kept_variables() else {}
 
 
 def _parent() -> Json:
     """What `bellwether lock` and its like pass on to their command."""
     return dict(json.loads(_variable("PARENT") or "{}"))
+
+
+def _nodes_for_kept_variables() -> list[str] | None:
+    """The parent's nodes, if this process has not changed the variables that were kept for it."""
+    values = [os.environ.get(f"BELLWETHER_{name}") for name in ("ENDPOINT", "ENDPOINTS", "CONTEXT")]
+    parent = _parent()
+    return list(parent["context"]["endpoints"]) if parent.get("kept") == values else None
 
 
 def _context_of_parent() -> Json:
@@ -136,10 +143,7 @@ def _context_of_parent() -> Json:
 
 
 def _default_context() -> Json:
-    if inherited := _context_of_parent():
-        return inherited
-
-    # Somebody who tries things out beside a running `bellwether up` must not reach production.
+    """Somebody who tries things out beside a running `bellwether up` must not reach production."""
     running = _contexts.nodes_of_up() if _contexts.is_up_running() else None
     return next((it for it in _contexts.defaults() if not _are_apart(running, it["endpoints"])), {})
 
