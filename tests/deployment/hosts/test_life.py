@@ -133,5 +133,4 @@ def test_the_life_of_a_cluster(site):
         "deployment: Install from the archive",
         "deployment: Set up a cluster with Ansible",
         "deployment: Work on a decrypted copy",
-        "versions: Move the secret and the certificate",
     }
