@@ -50,7 +50,8 @@ def check_bytes(value: BytesLike) -> bytes:
 
 def folder_prefix(folder: str) -> str:
     """The folder `app` does not have the key `apple`."""
-    return folder if check_prefix(folder)[-1:] in ("", "/") else f"{folder}/"
+    prefix = check_prefix(folder)
+    return prefix if prefix[-1:] in ("", "/") else f"{prefix}/"
 
 
 def check_prefix(prefix: str | None) -> str:
