@@ -169,8 +169,8 @@ def crash_the_backup(operator):
 
 def turn_authentication_off(operator):
     operator.admin.run("bellwether auth disable")
-    for flags in ["--limit backup", "--limit node-1 --check"]:
-        operator.play(flags, fails_with="does not confirm that authentication is on")
+    operator.play("--limit backup", fails_with="authentication is off, so this node refuses")
+    operator.play("--limit node-1 --check", fails_with="does not confirm that authentication is on")
     for task in ["Start the node", "Inspect the nodes again, also beyond --limit", "Require a certificate that lasts"]:
         operator.play(f"--start-at-task '{task}'", fails_with="undefined")
 
