@@ -207,6 +207,7 @@ pub struct Settings {
 
     /// Origins whose web pages may read and write, comma separated, such as https://kv.example.org; * allows all.
     /// The members' own pages always may, and pages on localhost may read
+    #[allow(rustdoc::bare_urls, reason = "this is the text of the help")]
     #[arg(long, env = "BELLWETHER_CORS_ORIGINS", value_name = "ORIGINS", default_value = "")]
     pub cors_origins: String,
 
