@@ -116,8 +116,11 @@ pub fn plan(seed: u64, bug: Bug, without_bug: bool) -> Plan {
         }
         Bug::OlderVersionsForgotten => {
             plan.upgrades = true;
-            faults.push((ms(BOOTSTRAPPED_MS), Fault::Upgrade(Target::Leader)));
-            faults.push((ms(BOOTSTRAPPED_MS + 500), Fault::Restart));
+            // Only an upgraded leader adopts the new format. The second stop may hand the leadership to one.
+            for at in [BOOTSTRAPPED_MS, BOOTSTRAPPED_MS + 3000] {
+                faults.push((ms(at), Fault::Upgrade(Target::Leader)));
+                faults.push((ms(at + 500), Fault::Restart));
+            }
         }
         Bug::LeaderNeverSilent => {
             faults.push((ms(BOOTSTRAPPED_MS), Fault::Deaf(Target::Leader)));
