@@ -26,8 +26,9 @@
 - name: Require that user
   ansible.builtin.fail:
     msg: >-
-      The user backup cannot log in. If you have changed its password or root's, put the new one into
-      {{ bellwether_dir }}/backup.password or root.password. {{ bellwether_login.stderr }}
+      The user backup cannot log in: "{{ bellwether_login.stderr }}".
+      If you have changed its password or root's, put the new one into {{ bellwether_dir }}/backup.password or
+      root.password.
   when: bellwether_login.rc != 0
 
 - name: Install the password of the backup
