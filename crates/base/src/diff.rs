@@ -1,7 +1,7 @@
 //! Finds the parts in which two values differ, so that one line can show a change.
 //!
 //! JSON objects are compared field by field, at any depth: `db.pool.max 50 → 5, +db.tls true, -debug`. Lists, texts and
-//! everything else are cut around their first difference. [`parts`] leaves out nothing, and takes as many lines as that needs.
+//! everything else are cut around their first difference. [`parts()`] leaves out nothing, and takes as many lines as that needs.
 
 mod align;
 mod parts;

@@ -1,4 +1,4 @@
-//! The implementation for Linux. [`super::portable`] documents what each function promises.
+//! The implementation for Linux. `portable.rs` documents what each function promises.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
