@@ -7,6 +7,9 @@ from lesson_steps import expect_lost_entries
 from playwright.sync_api import expect
 from testkit import eventually
 
+# What the browser logs for a request to such a member: directly, through the relay, or while the member starts.
+MEMBER_IS_DOWN = ["net::ERR_", "status of 502", "status of 503"]
+
 
 @pytest.fixture
 def page(page, cluster):
@@ -43,7 +46,7 @@ def test_a_leader_that_is_isolated_is_replaced_and_comes_back(page, cluster):
     expect(page.locator(".links .broken")).to_have_count(0)
 
 
-@pytest.mark.expects("net::ERR_", "status of 503")
+@pytest.mark.expects(*MEMBER_IS_DOWN)
 def test_no_button_moves_when_a_member_is_killed(page, cluster):
     one = cluster.follower()
     kill, start, wipe = (page.get_by_role("button", name=f"{action} {one}:") for action in ["Kill", "Start", "Wipe"])
@@ -63,7 +66,7 @@ def test_a_paused_member_answers_nobody_until_it_is_resumed(page, cluster):
     picture(page, f"{one}: follower").to_be_visible()
 
 
-@pytest.mark.expects("net::ERR_", "status of 503")
+@pytest.mark.expects(*MEMBER_IS_DOWN)
 def test_a_wiped_member_is_filled_again(page, cluster):
     cluster.put("before", "the wipe")
     one = cluster.follower()
@@ -104,7 +107,7 @@ def test_a_line_across_links_cuts_them(page, cluster):
     expect(page.get_by_role("button", name="node-2 to node-3: open")).to_be_visible()
 
 
-@pytest.mark.expects("net::ERR_", "status of 503")
+@pytest.mark.expects(*MEMBER_IS_DOWN)
 def test_a_member_whose_disk_fails_ends(page, cluster):
     one = cluster.follower()
     press(page, f"Cause a fault on {one}")

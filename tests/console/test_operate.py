@@ -109,7 +109,8 @@ def test_a_lease_is_ended_with_its_keys(page, cluster):
     lease = cluster.ask("POST", "/v3/lease/grant", {"TTL": 600})[1]["ID"]
     put = {"key": "bG9jaw==", "value": "MQ==", "lease": lease}
     assert cluster.ask("POST", "/v3/kv/put", put)[0] == 200
-    row = page.get_by_role("listitem").filter(has_text="of 10 min left, lock")
+    # A lesson may have left the same key with another lease.
+    row = page.get_by_role("listitem").filter(has_text=f"{int(lease):x}").filter(has_text="of 10 min left, lock")
     row.get_by_role("button").click()
     assert cluster.ask("POST", "/v3/kv/put", {**put, "key": "bW9yZQ=="})[0] == 200
     answer(page, "Revoke")
