@@ -17,8 +17,6 @@ import bellwether
 import scenario
 from launcher import Launcher
 
-# A call that takes longer is slow. An ordinary one takes a few milliseconds.
-SLOW_SECONDS = 0.5
 CALLERS = ["1", "200"]
 ROUNDS = 3
 
@@ -28,7 +26,7 @@ def recovery(history: scenario.History, name: str) -> str:
     fault = history.faults[name]
     ends_at = fault.recovered_at + scenario.CALM_SECONDS
     calls = [call for call in history.calls if fault.began_at < call.due_at < ends_at]
-    slow = [call.due_at for call in calls if call.outcome != "ok" or call.ended_at - call.due_at > SLOW_SECONDS]
+    slow = [it.due_at for it in calls if it.outcome != "ok" or it.ended_at - it.due_at > scenario.SLOW_SECONDS]
     seconds = max([*slow, fault.recovered_at]) - fault.recovered_at
     return "never" if seconds > scenario.CALM_SECONDS - 1 else f"{seconds:.1f}"
 
@@ -93,7 +91,7 @@ Measured with the release build of `{program}` and Python {platform.python_versi
 
 Calls arrive at a fixed rate, without waiting for each other, through one client with TLS, a login, default timeouts and \
 {scenario.DESCRIPTORS:,} descriptors. Half of them are linearizable reads, and half are increments. Every tenth call comes with a local read. The table shows the seconds \
-from the cluster's recovery until no new call fails or takes more than {SLOW_SECONDS} s, in one run. *Never* means not within \
+from the cluster's recovery until no new call fails or takes more than {scenario.SLOW_SECONDS} s, in one run. *Never* means not within \
 {scenario.CALM_SECONDS - 1} s.
 
 | client | calls a second | leader killed | leader frozen | all nodes silent for {scenario.SILENT_SECONDS} s | two nodes down for {scenario.QUORUM_LOSS_SECONDS} s \

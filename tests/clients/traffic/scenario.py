@@ -29,8 +29,10 @@ from testkit import DEADLINE_SECONDS, TARGET, eventually
 
 RATES = {"asyncio": 500, "threads": 200, "rust": 2000}
 DESCRIPTORS = 1024
-# The time after each fault, which is twice what a client may need to recover.
+# The least time after each fault.
 CALM_SECONDS = 10
+# A call that takes longer is slow. An ordinary one takes a few milliseconds.
+SLOW_SECONDS = 0.5
 FROZEN_SECONDS = 5
 SILENT_SECONDS = 15
 # Longer than the clients' timeouts, so that their backlog of writes reaches its full size.
@@ -182,6 +184,8 @@ def play(form: str, directory: Path) -> History:
                 for name, inject in FAULTS.items():
                     history.faults[name] = inject(cluster)
                     time.sleep(CALM_SECONDS)
+                    # Otherwise the backlog of this fault would count against the next one.
+                    eventually(lambda: has_caught_up(output, RATES[form]), what="the client has caught up")
                 client.communicate(timeout=DEADLINE_SECONDS)
                 assert client.returncode == 0
             finally:
@@ -192,6 +196,14 @@ def play(form: str, directory: Path) -> History:
 
     read_output(output, RATES[form], history)
     return history
+
+
+def has_caught_up(output: Path, rate: int) -> bool:
+    """Whether the last call that succeeded was not slow."""
+    first, *lines, _unfinished = output.read_text().split("\n")
+    _, ended_at, number = next(line for line in reversed(lines) if line.startswith("ok ")).split()
+    due_at = float(first.removeprefix("began ")) + int(number) / rate
+    return float(ended_at) - due_at <= SLOW_SECONDS
 
 
 def read_output(output, rate, history):
