@@ -268,7 +268,8 @@ impl<'a> Cluster<'a> {
     /// A port on which the node serves where the grader does not look. A debugger or a build daemon may have others.
     async fn wrong_port(&self, node: usize) -> Option<u16> {
         let this = &self.nodes[node];
-        let ports = this.process.borrow().as_ref()?.listening_ports();
+        let search = this.process.borrow().as_ref()?.listening_ports();
+        let ports = search.await.expect("the search does not panic");
         let Some(ports) = ports else { return self.guess_wrong_port(node).await };
         for port in ports {
             let is_wrong = match port == this.port {

@@ -13,6 +13,7 @@ use bellwether_base::env::platform;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::sleep;
 
 use super::output::Output;
@@ -74,8 +75,12 @@ impl Process {
     }
 
     /// The TCP ports on which the command and its descendants listen, if the system tells.
-    pub(crate) fn listening_ports(&self) -> Option<BTreeSet<u16>> {
-        platform::listening_ports(&self.groups())
+    ///
+    /// On a busy machine, the search takes longer than an election timeout. It gets a thread of its own, because the
+    /// grader's thread carries the messages of the other nodes.
+    pub(crate) fn listening_ports(&self) -> JoinHandle<Option<BTreeSet<u16>>> {
+        let groups = self.groups();
+        spawn_blocking(move || platform::listening_ports(&groups))
     }
 
     pub(crate) async fn wait(&self) -> ExitStatus {
