@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bellwether_base::env::open_files;
 use futures::future::try_join_all;
-use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -49,7 +48,6 @@ struct Node {
     output: Output,
     /// True once it has opened its port, which shows that the program compiles.
     has_listened: Cell<bool>,
-    is_frozen: Cell<bool>,
 }
 
 pub(crate) struct Cluster<'a> {
@@ -177,7 +175,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn is_frozen(&self, node: usize) -> bool {
-        self.nodes[node].is_frozen.get()
+        self.nodes[node].process.borrow().as_ref().is_some_and(Process::is_frozen)
     }
 
     /// Present if the node has exited by itself.
@@ -293,9 +291,9 @@ impl<'a> Cluster<'a> {
                 continue;
             }
             // A peer, or a node that the student has started by hand, goes on answering.
-            self.signal(node, Signal::STOP);
+            self.with_process(node, Process::freeze);
             let is_its = !self.serves_status(port).await;
-            self.signal(node, Signal::CONT);
+            self.with_process(node, Process::thaw);
             if is_its && connect(self.port(node)).await.is_err() && self.serves_status(port).await {
                 return Some(port);
             }
@@ -353,7 +351,6 @@ impl<'a> Cluster<'a> {
     pub(crate) fn kill(&self, node: usize) {
         let this = &self.nodes[node];
         drop(this.process.take());
-        this.is_frozen.set(false);
         this.relays.borrow().iter().for_each(AbortOnDropHandle::abort);
         this.output.add(format!("\n{KILLED}\n").as_bytes());
         self.timeline.note_fault(format!("{} is killed", name(node)));
@@ -361,7 +358,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(crate) fn freeze(&self, node: usize) {
-        self.signal(node, Signal::STOP);
+        self.with_process(node, Process::freeze);
         if self.is_frozen(node) {
             self.timeline.note_phase(node, Phase::Frozen);
         }
@@ -374,13 +371,13 @@ impl<'a> Cluster<'a> {
             self.timeline
                 .note_phase(node, role.map_or(Phase::Started, |(role, term)| Phase::Running { role, term }));
         }
-        self.signal(node, Signal::CONT);
+        self.with_process(node, Process::thaw);
     }
 
-    fn signal(&self, node: usize, signal: Signal) {
-        if let Some(process) = &*self.nodes[node].process.borrow() {
-            process.signal(signal);
-            self.nodes[node].is_frozen.set(signal == Signal::STOP);
+    /// Does nothing if the node is down.
+    fn with_process(&self, node: usize, action: fn(&mut Process)) {
+        if let Some(process) = &mut *self.nodes[node].process.borrow_mut() {
+            action(process);
         }
     }
 }

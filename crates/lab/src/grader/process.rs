@@ -26,6 +26,7 @@ const MAX_BYTES_PER_MS: u64 = 4096;
 pub(crate) struct Process {
     child: Child,
     guard: Option<Guard>,
+    frozen_groups: Vec<Pid>,
 }
 
 impl Process {
@@ -54,7 +55,7 @@ impl Process {
         guard.watch(Pid::from_child(&child));
         output.begin_run();
         tokio::spawn(collect(reader, output.clone()));
-        Ok(Self { child, guard: Some(guard) })
+        Ok(Self { child, guard: Some(guard), frozen_groups: Vec::new() })
     }
 
     /// The descendants of the command may have groups of their own.
@@ -64,14 +65,34 @@ impl Process {
             .collect()
     }
 
-    pub(crate) fn signal(&self, signal: Signal) {
+    /// Returns the groups that it was sent to.
+    fn signal(&self, signal: Signal) -> Vec<Pid> {
         // The search for other groups takes a while, and the node should not run on meanwhile.
         let own = Pid::from_child(&self.child);
         let _ = kill_process_group(own, signal);
-        for group in self.groups().into_iter().filter(|group| *group != own) {
+        let groups = self.groups();
+        for group in groups.iter().filter(|group| **group != own) {
             // A group may have ended since it was found.
-            let _ = kill_process_group(group, signal);
+            let _ = kill_process_group(*group, signal);
         }
+        groups
+    }
+
+    pub(crate) fn freeze(&mut self) {
+        let groups = self.signal(Signal::STOP);
+        self.frozen_groups.extend(groups);
+    }
+
+    /// Frozen processes make no new groups. A search would only hold up the node's first messages, on whose speed some
+    /// stages depend.
+    pub(crate) fn thaw(&mut self) {
+        for group in self.frozen_groups.drain(..) {
+            let _ = kill_process_group(group, Signal::CONT);
+        }
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        !self.frozen_groups.is_empty()
     }
 
     /// The TCP ports on which the command and its descendants listen, if the system tells.
