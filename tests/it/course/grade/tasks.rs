@@ -111,9 +111,9 @@ fn a_node_that_hangs_up_before_a_vote_can_be_late_is_tested() {
 
 #[test]
 #[ignore = "a long stage: .ci/full long"]
-fn linearizability_retries_a_coup_only_once() {
-    // Each attempt has a key of its own. This node spoils each attempt, and crashes in a third one.
-    let spoiling = "        if sum('price' in key for key in self.data) > 2:
+fn linearizability_tries_a_coup_only_three_times() {
+    // Each attempt has a key of its own. This node spoils each attempt, and crashes in a fourth one.
+    let spoiling = "        if sum('price' in key for key in self.data) > 3:
             plumbing.os._exit(1)
         if 'new' in str(command[2]):
             return False

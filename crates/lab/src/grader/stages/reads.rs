@@ -21,9 +21,6 @@ const WORK_TIME: Duration = Duration::from_secs(1);
 /// The chapter's servers ignore a query, and those that offer several kinds of reads need one of these.
 const QUERIES: [&str; 2] = ["?consistency=linearizable", "?consistency=strong"];
 const RANDOM_FAULTS: usize = 12;
-/// Limit of the coups in `linearizability`. A busy machine spoils about one in seven. Further retries would use up the
-/// student's time limit, so they are left to `deposed_leader`.
-const MAX_COUPS: usize = 2;
 
 pub(crate) const STALE_READ: &str = "A leader served a stale read, because it had been replaced without knowing it. Stepping down after a timeout is not enough. Before a leader answers a read, it must hear from a majority that it still leads and must have applied everything that was committed, or it puts the read into its log. A lease instead must count from the sending of a heartbeat, and followers must refuse votes during it, even after a restart. The grader asks with ?consistency=linearizable and ?consistency=strong. In a starter, this is task 11 and task 22.";
 pub(crate) const EARLY_READ: &str = "A new leader served a stale read, because it did not know yet that the entry was committed. Before its first read, a leader must commit an entry of its own term, such as a no-op. In a starter, this is task 22.";
@@ -74,13 +71,9 @@ pub(crate) async fn linearizability(trial: &Trial<'_>) -> Graded<Coverage> {
     clients.check()?;
 
     // A leader that checks its quorum has stepped down on waking, whatever it does about reads. A coup with the
-    // longest delay finds those.
-    for _ in 0..MAX_COUPS {
-        trial.reset();
-        if depose(trial, VoteTrigger::Timeout, ROUNDS - 1).await? == Coverage::Tested {
-            break;
-        }
-    }
+    // longest delay finds those. The other triggers would use up the student's time limit, so they are left to
+    // `deposed_leader`.
+    trial.rounds(async |_| depose(trial, VoteTrigger::Timeout, ROUNDS - 1).await).await?;
     Ok(Coverage::Tested)
 }
 
