@@ -267,7 +267,8 @@ impl<'a> Cluster<'a> {
     async fn wrong_port(&self, node: usize) -> Option<u16> {
         let this = &self.nodes[node];
         let search = this.process.borrow().as_ref()?.listening_ports();
-        let ports = search.await.expect("the search does not panic");
+        // A search that cannot start is left to the next one.
+        let ports = search.await.ok()?;
         let Some(ports) = ports else { return self.guess_wrong_port(node).await };
         for port in ports {
             let is_wrong = match port == this.port {

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread;
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
@@ -13,7 +14,7 @@ use bellwether_base::env::platform;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::output::Output;
@@ -97,11 +98,14 @@ impl Process {
 
     /// The TCP ports on which the command and its descendants listen, if the system tells.
     ///
-    /// On a busy machine, the search takes longer than an election timeout. It gets a thread of its own, because the
-    /// grader's thread carries the messages of the other nodes.
-    pub(crate) fn listening_ports(&self) -> JoinHandle<Option<BTreeSet<u16>>> {
+    /// On a busy machine, reading the sockets takes longer than an election timeout. That gets a thread of its own,
+    /// because the grader's thread carries the messages of the other nodes.
+    pub(crate) fn listening_ports(&self) -> oneshot::Receiver<Option<BTreeSet<u16>>> {
         let groups = self.groups();
-        spawn_blocking(move || platform::listening_ports(&groups))
+        let (sender, receiver) = oneshot::channel();
+        // If the system has no thread left, this drops the sender, whereas `spawn_blocking` would panic.
+        let _ = thread::Builder::new().spawn(move || sender.send(platform::listening_ports(&groups)));
+        receiver
     }
 
     pub(crate) async fn wait(&self) -> ExitStatus {

@@ -137,6 +137,28 @@ fn a_grader_without_files_blames_nobody() {
     assert!(printed.contains("Too many open files") && !printed.contains("FAILED"), "{printed}");
 }
 
+/// A limit of processes would not bind root, so the node leaves the grader too little memory for a thread's stack.
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "waits for the search for a wrong port: .ci/run slow"]
+fn a_grader_without_threads_waits_for_a_slow_start() {
+    const STACK_BYTES: usize = 1 << 28;
+    let slow_start = format!(
+        "    import resource
+    used = int(open(f'/proc/{{os.getppid()}}/statm').read().split()[0]) * resource.getpagesize()
+    resource.prlimit(os.getppid(), resource.RLIMIT_AS, (used + {STACK_BYTES} // 2,) * 2)
+    time.sleep(5)
+    server = "
+    );
+    let dir = tempfile::tempdir().expect("a directory");
+    let source = changed(read("examples/node/node.py"), &[("    server = ", &slow_start)]);
+    fs::write(dir.path().join("node.py"), source).expect("written");
+
+    let mut grader = grader(dir.path(), &["--stage", "routes"], &["python3", "node.py"]);
+    let output = grader.env("RUST_MIN_STACK", STACK_BYTES.to_string()).output().expect("it runs");
+    assert!(output.status.success(), "{}", output_text(&output));
+}
+
 #[test]
 fn a_lab_without_files_blames_neither_the_command_nor_the_ports() {
     let dir = tempfile::tempdir().expect("a directory");

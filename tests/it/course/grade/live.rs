@@ -80,6 +80,30 @@ async fn a_students_cluster_is_shown_and_broken() {
     assert!(Request::get("/").send(page).await.expect("a reply").text().contains("/ui/student/main.js"));
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_in_a_group_of_its_own_is_paused_and_resumed() {
+    let ports = Cluster::new(4, &[]);
+    let page = ports.port(3);
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("node.py"), read("examples/raft/node.py")).expect("written");
+    let mut command = bare_command();
+    command.args(["lab", "up", "--port", &ports.port(0).to_string()]);
+    command.args(["--", "setsid", "--wait", "python3", "node.py"]);
+    command.current_dir(dir.path()).env("TIMEOUT_SECONDS", "1").env("TMPDIR", dir.path());
+    let _lab = Process::spawn(command, &ports.log_path("lab")).expect("it starts");
+
+    let state = wait_nodes(page, |nodes| leader_among(nodes).is_some()).await;
+    let old = leader_among(state["nodes"].as_array().expect("nodes")).expect("a leader");
+
+    // The others elect a leader only if the heartbeats have stopped.
+    assert_eq!(act(page, json!({"action": "pause", "node": old})).await.0, 200);
+    wait_nodes(page, |nodes| leader_among(nodes).is_some_and(|new| new != old)).await;
+
+    assert_eq!(act(page, json!({"action": "resume", "node": old})).await.0, 200);
+    wait_nodes(page, |nodes| nodes[old]["term"].as_u64() > state["nodes"][old]["term"].as_u64()).await;
+}
+
 #[test]
 fn a_node_that_does_not_start_ends_the_lab_with_the_reason() {
     let ports = Cluster::new(4, &[]);
