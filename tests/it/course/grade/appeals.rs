@@ -137,25 +137,32 @@ fn a_grader_without_files_blames_nobody() {
     assert!(printed.contains("Too many open files") && !printed.contains("FAILED"), "{printed}");
 }
 
-/// A limit of processes would not bind root, so the node leaves the grader too little memory for a thread's stack.
+/// A limit of processes would not bind root, so the grader is left too little memory for a thread's stack.
 #[cfg(target_os = "linux")]
-#[test]
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "waits for the search for a wrong port: .ci/run slow"]
-fn a_grader_without_threads_waits_for_a_slow_start() {
-    const STACK_BYTES: usize = 1 << 28;
-    let slow_start = format!(
-        "    import resource
-    used = int(open(f'/proc/{{os.getppid()}}/statm').read().split()[0]) * resource.getpagesize()
-    resource.prlimit(os.getppid(), resource.RLIMIT_AS, (used + {STACK_BYTES} // 2,) * 2)
-    time.sleep(5)
-    server = "
-    );
-    let dir = tempfile::tempdir().expect("a directory");
-    let source = changed(read("examples/node/node.py"), &[("    server = ", &slow_start)]);
-    fs::write(dir.path().join("node.py"), source).expect("written");
+async fn a_grader_without_threads_waits_for_a_slow_start() {
+    use rustix::process::{Resource, Rlimit, prlimit};
 
-    let mut grader = grader(dir.path(), &["--stage", "routes"], &["python3", "node.py"]);
-    let output = grader.env("RUST_MIN_STACK", STACK_BYTES.to_string()).output().expect("it runs");
+    const STACK_KIB: u64 = 256 * 1024;
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("node.py"), read("examples/node/node.py")).expect("written");
+    // The first search comes after `WRONG_PORT_INTERVAL`.
+    let script = "touch $TMPDIR/started; sleep 5; exec python3 node.py";
+    let mut grader = grader(dir.path(), &["--stage", "routes"], &["sh", "-c", script]);
+    grader.env("TMPDIR", dir.path()).env("RUST_MIN_STACK", (STACK_KIB * 1024).to_string());
+    let grader = grader.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let has_started = || async { fs::metadata(dir.path().join("started")).map_err(|it| it.to_string()) };
+    eventually(WAIT_TIMEOUT, has_started).await;
+
+    let status = fs::read_to_string(format!("/proc/{}/status", grader.id())).expect("it runs");
+    let used = status.split_whitespace().skip_while(|word| *word != "VmSize:").nth(1);
+    let used_kib: u64 = used.and_then(|it| it.parse().ok()).expect("a size");
+    let bytes = Some((used_kib + STACK_KIB / 2) * 1024);
+    let limit = Rlimit { current: bytes, maximum: bytes };
+    prlimit(Some(Pid::from_child(&grader)), Resource::As, limit).expect("it is lowered");
+
+    let output = grader.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{}", output_text(&output));
 }
 

@@ -89,7 +89,7 @@ async fn a_node_in_a_group_of_its_own_is_paused_and_resumed() {
     std::fs::write(dir.path().join("node.py"), read("examples/raft/node.py")).expect("written");
     let mut command = bare_command();
     command.args(["lab", "up", "--port", &ports.port(0).to_string()]);
-    command.args(["--", "setsid", "--wait", "python3", "node.py"]);
+    command.args(["--", "sh", "-c", "setsid python3 node.py & wait"]);
     command.current_dir(dir.path()).env("TIMEOUT_SECONDS", "1").env("TMPDIR", dir.path());
     let _lab = Process::spawn(command, &ports.log_path("lab")).expect("it starts");
 
