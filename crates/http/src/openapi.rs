@@ -5,9 +5,13 @@
 //!
 //! [OpenAPI 3.1]: https://spec.openapis.org/oas/v3.1.1.html
 
+use std::sync::OnceLock;
+
+use bytes::Bytes;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
+use crate::reply;
 use crate::reply::error::ApiResult;
 use crate::reply::error_body::{ErrorBody, Problem};
 use crate::request::{Forwarding, Idempotency, Request};
@@ -20,7 +24,15 @@ use bellwether_api::policy::{AccessLevel, Limit};
 const PROBLEM: &str = "application/problem+json";
 
 pub(crate) fn get(request: &Request<'_>) -> ApiResult {
-    Ok(request.reply(&document(request.session.config().lab)))
+    let text = text(request.session.config().lab);
+    Ok(reply::with_node_headers(request.session, reply::json_chunks(vec![text])))
+}
+
+/// The [`document`] as JSON, which is written only once. That takes long, the other clients of this thread wait
+/// meanwhile, and anybody may ask for it without a login or a limit.
+fn text(lab: bool) -> Bytes {
+    static TEXTS: [OnceLock<Bytes>; 2] = [const { OnceLock::new() }; 2];
+    TEXTS[usize::from(lab)].get_or_init(|| document(lab).to_string().into()).clone()
 }
 
 /// The whole description. The lab's requests are in it if they are served.
@@ -300,6 +312,15 @@ mod tests {
         assert_eq!(operations.len(), HTTP.len(), "an id is there twice");
         let plain = super::document(false);
         assert!(plain["paths"].as_object().expect("paths").keys().all(|path| !path.starts_with(LAB_PREFIX)));
+    }
+
+    #[test]
+    fn requests_share_one_text_with_the_lab_and_one_without() {
+        for lab in [true, false] {
+            let (first, second) = (text(lab), text(lab));
+            assert_eq!(first.as_ptr(), second.as_ptr());
+            assert_eq!(serde_json::from_slice::<Value>(&first).expect("JSON"), document(lab));
+        }
     }
 
     /// A gateway that validates requests by the description must let `?forward` pass, as the server does.
