@@ -156,11 +156,7 @@ impl Logins {
         from: Option<IpAddr>,
     ) -> Result<bool> {
         let compared_hash = hash.clone();
-        let job = move || password_matches(&password, &hash);
-        let compared = match turn.is_guesser {
-            true => self.workers.run_in_background("password", job).await,
-            false => self.workers.run("password", job).await,
-        };
+        let compared = self.workers.run("password", move || password_matches(&password, &hash)).await;
         let is_match = compared.map_err(|error| Error::Failed { why: error.to_string() })?;
         if is_match {
             self.known.insert(digest, Arc::new(login));

@@ -10,8 +10,8 @@
 //! - `everybody`: all other clients.
 //!
 //! After a wrong password, the response is delayed, and the next client of that queue waits for that
-//! long. So a guesser is slow and uses only a part of one core. Its passwords are also compared with low
-//! priority, but those of the other queues are not: on a busy machine, an honest login would time out.
+//! long. So a guesser is slow and uses only a part of one core. No password is compared with low priority:
+//! a user who has mistyped it waits among the guessers too, and on a busy machine, that login would time out.
 //!
 //! Example: a client at 10.0.0.1 guesses alice's password and waits in `guessers` after each
 //! attempt. Alice logs in from 10.0.0.2 and uses `guessed_users`, so she does not wait behind the
@@ -88,8 +88,6 @@ pub(crate) struct Turn {
     _permit: OwnedSemaphorePermit,
     /// Delay of the response if the password is wrong.
     pub pause: Duration,
-    /// Whether the client's address is guessing this user's password.
-    pub is_guesser: bool,
 }
 
 impl Default for LoginThrottle {
@@ -128,8 +126,7 @@ impl LoginThrottle {
             // The address may have sent a wrong password while this client waited, which moves the
             // client to another queue.
             if std::ptr::eq(queue, self.queue(name, from, clock.now_ms())) {
-                let is_guesser = std::ptr::eq(queue, &self.guessers);
-                return Ok(Turn { _permit: permit, pause: queue.pause, is_guesser });
+                return Ok(Turn { _permit: permit, pause: queue.pause });
             }
         }
     }
@@ -215,8 +212,8 @@ mod tests {
         (0..MIN_GUESSES).for_each(|_| throttle.note("alice", guesser, SystemClock.now_ms()));
         drop(first);
         let next = next.await.expect("a turn");
-        assert_eq!((next.pause, next.is_guesser), (PAUSE, true));
+        assert_eq!((next.pause, throttle.guessers.turn.available_permits()), (PAUSE, 0));
         let other = throttle.turn("bob", address("10.0.0.2"), &SystemClock).await.expect("a turn");
-        assert_eq!((other.pause, other.is_guesser), (FIRST_PAUSE, false));
+        assert_eq!(other.pause, FIRST_PAUSE);
     }
 }

@@ -147,7 +147,8 @@ async fn a_repeated_wrong_password_waits_longer_but_is_no_further_guess() {
         client.login("root", "outdated", TIMEOUT).await.expect_err("a wrong password");
         assert!(began.elapsed() >= PAUSE);
     }
-    assert!(!logins.throttle.turn("root", client.address(), &*node.clock).await.expect("a turn").is_guesser);
+    let turn = logins.throttle.turn("other", client.address(), &*node.clock).await.expect("a turn");
+    assert!(turn.pause < PAUSE, "this address waits with everybody");
 }
 
 #[tokio::test(start_paused = true)]
