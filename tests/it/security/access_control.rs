@@ -13,7 +13,7 @@ use self::requests::{Attempt, Caller, LEASE, Response, VICTIM, all_attempts};
 use crate::security::users::{base64, call, enable_auth, log_in};
 use crate::support::{
     Cluster, Etcd, ProxiedCluster, Request, Route, WAIT_TIMEOUT, as_user, basic_login, bellwether,
-    eventually, free_ports, output_text,
+    eventually, exclusive, free_ports, output_text,
 };
 
 /// Both are a key and a value. The first is written before authentication is on, and the second after a user with
@@ -28,6 +28,7 @@ const REFUSALS: [&str; 5] =
 in_every_state!(nobody_gets_in);
 
 async fn nobody_gets_in(state: State) {
+    let _exclusive = exclusive().await;
     let Some(scenario) = Scenario::start(state, &[("REQUEST_TIMEOUT_MS", "3000")]).await else { return };
     let cluster = scenario.cluster();
     let port = cluster.port(NODE);
