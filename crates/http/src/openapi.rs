@@ -28,8 +28,8 @@ pub(crate) fn get(request: &Request<'_>) -> ApiResult {
     Ok(reply::with_node_headers(request.session, reply::json_chunks(vec![text])))
 }
 
-/// The [`document`] as JSON, which is written only once. That takes long, the other clients of this thread wait
-/// meanwhile, and anybody may ask for it without a login or a limit.
+/// The [`document`] as JSON, which is written only once. That takes milliseconds, in which the other clients of this
+/// thread wait, and anybody may ask for it without a login or a limit.
 fn text(lab: bool) -> Bytes {
     static TEXTS: [OnceLock<Bytes>; 2] = [const { OnceLock::new() }; 2];
     TEXTS[usize::from(lab)].get_or_init(|| document(lab).to_string().into()).clone()
