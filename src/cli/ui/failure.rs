@@ -189,7 +189,9 @@ impl From<Error> for Failure {
                 Some("the write may or may not have been applied; read the key before you repeat the write"),
             ),
             Error::Timeout { .. } => (Exit::Unknown, Some("try again, or raise --timeout")),
-            Error::Unauthenticated { .. } => (Exit::Authentication, Some("log in with --user NAME")),
+            Error::Unauthenticated { .. } => {
+                (Exit::Authentication, Some("log in with --user NAME and that user's current password"))
+            }
         };
 
         let cause = error.cause();
