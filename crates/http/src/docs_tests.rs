@@ -101,6 +101,7 @@ async fn every_metric_that_is_named() {
     session.metrics().note_certificate("node.crt", 1);
     let reply = scrape::Scrape::new(session.clone(), Default::default())
         .get(&session, &http::HeaderMap::new())
+        .await
         .expect("the metrics");
     let shown = body::to_bytes(reply.into_body(), usize::MAX).await.expect("the whole page");
     let shown = String::from_utf8(shown.into()).expect("text");

@@ -444,7 +444,7 @@ routes! { |request, body, scrape|
         open("metrics for Prometheus"),
         ANY_QUERY,
         text(&["application/openmetrics-text", TEXT]),
-        scrape.get(request.session, request.headers);
+        Box::pin(scrape.get(request.session, request.headers)).await;
 
     Health: GET "/health" [EXCLUDE, SERIALIZABLE],
         open("readiness, in etcd's format"),

@@ -17,6 +17,8 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// The headers of `GET /`, with scheme http and authority a, by their numbers in HPACK's static table.
 const GET: &[u8] = b"\x82\x84\x86\x41\x01a";
+/// The status 200, by its number in that table.
+const STATUS_200: u8 = 0x88;
 /// The number of frames in a flood. A fast client sends them within a moment.
 const FLOOD: usize = 20_000;
 /// Limit of the memory that a node may use for a flood of any length. The buffers of a connection take less
@@ -123,7 +125,6 @@ async fn broken_http2_ends_its_connection_and_changes_nothing() {
 /// etcd's Go client 3.5.0 sends an invalid authority, and etcdctl 3.4 sends a whole URL.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_authority_is_none_is_served() {
-    const STATUS_200: u8 = 0x88;
     let cluster = Cluster::started(1, &[]).await;
     for authority in ["#initially=[127.0.0.1:4001;127.0.0.1:4002]", "http://127.0.0.1:4001", ""] {
         let length = u8::try_from(authority.len()).expect("a short one");
@@ -136,6 +137,30 @@ async fn a_request_whose_authority_is_none_is_served() {
         let heard = client.read_until(|bytes| bytes.windows(head.len()).any(|found| found == head)).await;
         assert!(heard.bytes.windows(head.len()).any(|found| found == head), "{authority:?}: {heard:?}");
     }
+}
+
+/// Scrapes need no login and have no limit, and thousands of them take longer than a liveness probe waits.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_scrapes_does_not_hold_up_later_requests() {
+    const SCRAPES: usize = 100;
+    let cluster = Cluster::started(1, &[]).await;
+    let request = |number, path: &[u8; 8]| {
+        let block = [b"\x82\x86\x04\x08", &path[..], b"\x01\x01a"].concat();
+        frame(HEADERS, END_STREAM | END_HEADERS, stream(number), &block)
+    };
+    let reply_at = |bytes: &[u8], number| {
+        let head = [&[HEADERS, END_HEADERS], &stream(number).to_be_bytes()[..], &[STATUS_200]].concat();
+        bytes.windows(head.len()).position(|found| found == head)
+    };
+
+    let scrapes = (0..SCRAPES).flat_map(|number| request(number, b"/metrics")).collect();
+    let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
+    client.send(&[hello(), scrapes, request(SCRAPES, b"/version")].concat()).await;
+
+    let places = |bytes: &[u8]| reply_at(bytes, SCRAPES).zip(reply_at(bytes, SCRAPES / 2));
+    let heard = client.read_until(|bytes| places(bytes).is_some()).await;
+    let (later_request, middle_scrape) = places(&heard.bytes).expect("both are answered");
+    assert!(later_request < middle_scrape, "the request waited for the scrapes");
 }
 
 /// A flood must end its connection or do no harm. Other clients are served.

@@ -9,6 +9,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use tokio::sync::Mutex;
 
 use super::{scrape_facts, scrape_text};
 use crate::reply;
@@ -24,20 +25,26 @@ const OPENMETRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 
-pub(crate) struct Scrape(Registry);
+pub(crate) struct Scrape(Mutex<Registry>);
 
 impl Scrape {
     pub(crate) fn new(session: Session, mut registry: Registry) -> Self {
         session.metrics().register(&mut registry);
         registry.register_collector(Box::new(NodeCollector(session)));
-        Self(registry)
+        Self(Mutex::new(registry))
     }
 
     /// `headers` are those of the request.
-    pub(crate) fn get(&self, session: &Session, headers: &HeaderMap) -> ApiResult {
+    pub(crate) async fn get(&self, session: &Session, headers: &HeaderMap) -> ApiResult {
         session.require_metrics()?;
+
+        // A scrape costs as much as dozens of reads, and has no limit. So scrapes take turns, and the thread serves
+        // other requests between them: behind a burst, a liveness probe would time out.
+        let registry = self.0.lock().await;
+        tokio::task::yield_now().await;
+
         let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.0)
+        prometheus_client::encoding::text::encode(&mut text, &registry)
             .map_err(|_| ApiError::unexpected("the metrics could not be written"))?;
         Ok(page(text, headers))
     }
