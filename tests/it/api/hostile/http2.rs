@@ -142,7 +142,7 @@ async fn a_request_whose_authority_is_none_is_served() {
 /// Scrapes need no login and have no limit, and thousands of them take longer than a liveness probe waits.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_burst_of_scrapes_does_not_hold_up_later_requests() {
-    const SCRAPES: usize = 100;
+    const SCRAPES: usize = 2000;
     let cluster = Cluster::started(1, &[]).await;
     let request = |number, path: &[u8; 8]| {
         let block = [b"\x82\x86\x04\x08", &path[..], b"\x01\x01a"].concat();
@@ -155,12 +155,14 @@ async fn a_burst_of_scrapes_does_not_hold_up_later_requests() {
 
     let scrapes = (0..SCRAPES).flat_map(|number| request(number, b"/metrics")).collect();
     let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
-    client.send(&[hello(), scrapes, request(SCRAPES, b"/version")].concat()).await;
+    client.send(&[hello(), scrapes].concat()).await;
+    let early = client.read_until(|bytes| reply_at(bytes, 0).is_some()).await;
 
-    let places = |bytes: &[u8]| reply_at(bytes, SCRAPES).zip(reply_at(bytes, SCRAPES / 2));
-    let heard = client.read_until(|bytes| places(bytes).is_some()).await;
-    let (later_request, middle_scrape) = places(&heard.bytes).expect("both are answered");
-    assert!(later_request < middle_scrape, "the request waited for the scrapes");
+    client.send(&request(SCRAPES, b"/version")).await;
+    let late = client.read_until(|bytes| reply_at(bytes, SCRAPES).is_some()).await;
+    let answered_at = reply_at(&late.bytes, SCRAPES).expect("the later request is answered");
+    let before = [&early.bytes, &late.bytes[..answered_at]].concat();
+    assert_eq!(reply_at(&before, SCRAPES - 1), None, "the request waited for the last scrape");
 }
 
 /// A flood must end its connection or do no harm. Other clients are served.
