@@ -215,6 +215,28 @@ def test_a_protected_node_says_why_and_keeps_its_probes(hosts, tmp_path):
         assert "access-control-allow-origin: *" in headers and "vary: Origin" in headers
 
 
+def test_a_client_url_on_one_address_opens_only_itself(hosts, tmp_path):
+    urls = [f"http://{hosts.far(i)}:4000" for i in hosts.all]
+    (tmp_path / "secret").write_text(PASSWORD)
+
+    def node(i):
+        shared = f"--peers={','.join(urls)} --cluster-secret-file={tmp_path}/secret --election=lowest-id"
+        own = f"--node-id=node-{i} --advertise-url={urls[i]} --listen-client-urls=http://{hosts.near(i)}:2379"
+        return running(tmp_path / str(i), f"serve {own} {shared}", on=hosts.inside(i))
+
+    with node(0), node(1), node(2):
+        opened, rebound = f"http://{hosts.near(1)}:2379", ["--header", "Host: news.test"]
+        eventually(lambda: command("status", "--all-ready", on=hosts.inside(0)).returncode == 0)
+        # This node is a follower, and the leader's own port refuses the command.
+        for words in [("put", KEY, f'"{VALUE}"'), ("status", "--all-ready")]:
+            done = command(*words, "--endpoint", opened)
+            assert done.returncode == 0, done
+
+        assert outcome(opened) == outcome(opened, *rebound) == "keys"
+        assert outcome(f"http://{hosts.near(1)}:4000") == "refused"
+        assert outcome("http://localhost:4000", *rebound, on=hosts.inside(1)) == "refused"
+
+
 def test_a_verified_certificate_lets_a_client_in(hosts, tmp_path):
     address, certs = hosts.near(0), tmp_path / "certs"
     assert command("certs", str(certs), "--host", address).returncode == 0

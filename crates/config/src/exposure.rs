@@ -1,6 +1,6 @@
 //! How far the settings open a node to those who have no credentials.
 
-use super::{Config, ListenAddress};
+use super::{Config, ListenAddress, ListenUrl};
 
 /// Who has chosen the value of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,14 +12,15 @@ pub enum ChosenBy {
 }
 
 impl Config {
-    /// Whether the operator has given clients an address beyond loopback, and so has opened the node.
+    /// Whether the operator has opened the whole node: with `LISTEN`, or with a client URL on all addresses. A client URL
+    /// on one address opens only itself, because the machine may be in other networks, too.
     pub fn is_opened(&self) -> bool {
         let is_port_open = self.listen_chosen_by == ChosenBy::Operator
             && !self.listens_on_loopback()
             && !self.separates_clients();
-        let is_beyond_loopback =
-            |address: &ListenAddress| matches!(address, ListenAddress::Tcp(at) if !at.ip().is_loopback());
-        is_port_open || self.listeners.clients.iter().any(|url| is_beyond_loopback(&url.address))
+        let is_everywhere =
+            |address: &ListenAddress| matches!(address, ListenAddress::Tcp(at) if at.ip().is_unspecified());
+        is_port_open || self.listeners.clients.iter().any(|url| is_everywhere(&url.address))
     }
 
     /// Whether `PORT` is in protected mode: it listens beyond loopback only for the sake of members, and refuses
@@ -29,6 +30,11 @@ impl Config {
             && !self.listens_on_loopback()
             && !self.separates_clients()
             && !self.is_opened()
+    }
+
+    /// Whether protected mode leaves clients on other machines no address of this node.
+    pub fn keeps_clients_out(&self) -> bool {
+        self.is_protected() && !self.listeners.clients.iter().any(ListenUrl::is_beyond_loopback)
     }
 
     /// Whether a client can prove who it is with a certificate.
@@ -65,6 +71,7 @@ mod tests {
             (&[("DEFAULT_CLUSTER_SECRET_FILE", "secret")], (true, false)),
             (&[SECRET, ("ADVERTISE_URL", "http://node-1:4000")], (true, false)),
             (&[SECRET, LOCAL_CLIENTS], (true, false)),
+            (&[SECRET, ("LISTEN_CLIENT_URLS", "http://192.0.2.1:1")], (true, false)),
             (&[SECRET, ("DEFAULT_LISTEN", "")], (true, false)),
             (&[SECRET, ("DEFAULT_LISTEN", "::")], (false, false)),
             (&[SECRET, ("LISTEN", "127.0.0.1")], (false, false)),

@@ -62,6 +62,13 @@ pub struct ListenUrl {
     pub uses_tls: bool,
 }
 
+impl ListenUrl {
+    /// Whether other machines can reach it.
+    pub fn is_beyond_loopback(&self) -> bool {
+        matches!(self.address, ListenAddress::Tcp(at) if !at.ip().is_loopback())
+    }
+}
+
 impl FromStr for ListenUrl {
     type Err = String;
 

@@ -456,7 +456,7 @@ impl Peer for PeerService {
         let config = &self.local.config;
         let is_outsider = |client: IpAddr| {
             let is_on_a_node = client.is_loopback() || Some(client) == sender.ip.map(|ip| ip.to_canonical());
-            config.is_protected() && !config.verifies_clients() && !is_on_a_node
+            config.keeps_clients_out() && !config.verifies_clients() && !is_on_a_node
         };
         Ok(Response::new(Box::pin(relay::answer(
             &self.relayed,

@@ -181,7 +181,9 @@ impl Ports {
                 (true, false) => TlsMode::ByCertificate,
                 (false, _) => TlsMode::Plain,
             };
-            let settings = ListenerSettings { audience: Audience::Clients, tls, is_protected: false };
+            let is_opened = url.is_beyond_loopback();
+            let settings =
+                ListenerSettings { audience: Audience::Clients, tls, is_protected: false, is_opened };
             listeners.push(BoundListener { listener, settings });
         }
         let services = Arc::<OnceLock<Services>>::default();
@@ -292,8 +294,12 @@ fn log_startup(config: &Config) {
             config.own_url()
         );
     }
-    if config.is_protected() {
+    if config.keeps_clients_out() {
         tracing::info!("Clients on other machines are served only while authentication is on");
+    } else if config.is_protected() {
+        tracing::info!(
+            "While authentication is off, clients on other machines are served only at the client URLs"
+        );
     }
     // Authentication closes the port of a single node to members, but neither that of a cluster nor one for members.
     let has_members = config.separates_clients() || !config.peers.is_empty();

@@ -82,6 +82,8 @@ pub struct Remote {
     pub address: SocketAddr,
     /// The purpose of the address to which the other end has connected.
     pub audience: Audience,
+    /// Whether that address is a client URL beyond loopback, which serves anybody under any name.
+    pub is_opened: bool,
     pub uses_tls: bool,
     /// A client on another machine, without a verified certificate, at a port in protected mode. It is served only
     /// while authentication is on.
@@ -111,6 +113,7 @@ impl Remote {
             address,
             audience: Audience::default(),
             uses_tls: false,
+            is_opened: false,
             is_outsider: false,
             user: None,
             certificate: None,

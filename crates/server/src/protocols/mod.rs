@@ -110,7 +110,7 @@ impl Protocols {
     pub(crate) fn refuse_name<B>(&self, request: &Request<B>, remote: &Remote) -> Option<Response<Body>> {
         // Asked first, because a store that does not know the users yet says that authentication is off.
         let knows_users = self.session.knows_users();
-        if remote.uses_tls || self.session.auth_enabled() {
+        if remote.uses_tls || remote.is_opened || self.session.auth_enabled() {
             return None;
         }
         let host = self.hosts.refuses(request)?;

@@ -101,8 +101,9 @@ pub(crate) async fn run<A: Application>(
         && connection_kind != ConnectionKind::Member
         && certificate.is_none()
         && !(is_from_itself && server.app.is_own_address(address.ip()).await);
-    let audience = settings.audience;
-    let remote = Remote { user, certificate, audience, uses_tls, is_outsider, ..Remote::new(address) };
+    let ListenerSettings { audience, is_opened, .. } = settings;
+    let remote =
+        Remote { user, certificate, audience, is_opened, uses_tls, is_outsider, ..Remote::new(address) };
     let remote = Arc::new(remote);
     let requests = Requests { server, activity, slot, connection_kind, remote, lacks_tls };
     let serving = serve(io, requests);

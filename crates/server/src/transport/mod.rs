@@ -165,6 +165,8 @@ pub struct ListenerSettings {
     pub tls: TlsMode,
     /// Whether clients on other machines are outsiders, unless they have a verified certificate.
     pub is_protected: bool,
+    /// Whether this is a client URL beyond loopback, which serves anybody under any name.
+    pub is_opened: bool,
 }
 
 /// Whether clients speak TLS at an address.
