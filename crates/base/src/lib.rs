@@ -12,6 +12,7 @@
 //! - `free_space`: the thresholds of free disk space, in their order.
 //! - [`clients`]: each client's share of a node's limits.
 //! - [`at`], [`text`], [`shell`], [`limits`], [`problem`]: what nodes, commands and the crates for files share.
+//! - [`document`], [`json`]: a folder as one nested document, and JSON as it is written.
 //! - [`metrics`]: the counters and histograms to which every crate adds.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
@@ -19,12 +20,14 @@ pub mod advice;
 pub mod at;
 pub mod clients;
 pub mod diff;
+pub mod document;
 pub mod duration;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the seams end in the real world")]
 pub mod env;
 pub mod error;
 pub mod free_space;
 pub mod history;
+pub mod json;
 pub mod limits;
 pub mod metrics;
 pub mod problem;

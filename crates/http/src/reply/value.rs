@@ -16,11 +16,10 @@ use serde_json::value::RawValue;
 use super::error::ApiError;
 use bellwether_api::limits::MAX_VALUE_BYTES;
 use bellwether_base::env::panics;
+pub(crate) use bellwether_base::json::MAX_DEPTH as MAX_JSON_DEPTH;
+use bellwether_base::json::depth;
 use bellwether_base::text::{decode, is_utf16};
 pub use bellwether_base::text::{excerpt, excerpts};
-
-/// How deep JSON may nest: as deep as most parsers allow, ours included.
-pub(crate) const MAX_JSON_DEPTH: usize = 128;
 
 const INCOMPLETE_UTF16: &str =
     "the body is UTF-16 with missing bytes: `curl -d @file` leaves some out, so use --data-binary @file";
@@ -47,38 +46,10 @@ pub fn parse_json(body: &Bytes) -> Result<&RawValue, ApiError> {
         if is_utf16(body) { invalid.with_hint(INCOMPLETE_UTF16) } else { invalid }
     })?;
     // serde_json skips over a raw value without recursion, and therefore without a limit of its own.
-    if depth(raw.get().as_bytes()) > MAX_JSON_DEPTH {
+    if depth(raw) > MAX_JSON_DEPTH {
         return Err(ApiError::too_deep(MAX_JSON_DEPTH));
     }
     Ok(raw)
-}
-
-/// The deepest nesting of valid JSON.
-fn depth(json: &[u8]) -> usize {
-    let (mut depth, mut deepest) = (0_usize, 0);
-    let mut bytes = json.iter();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => skip_string(&mut bytes),
-            b'[' | b'{' => {
-                depth += 1;
-                deepest = deepest.max(depth);
-            }
-            b']' | b'}' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-    deepest
-}
-
-fn skip_string(bytes: &mut std::slice::Iter<'_, u8>) {
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => return,
-            b'\\' => drop(bytes.next()),
-            _ => {}
-        }
-    }
 }
 
 /// The form in which a JSON request or reply has a value.
@@ -260,7 +231,7 @@ mod tests {
         fn any_json_survives(value in json()) {
             let sent = serde_json::to_string_pretty(&value).expect("serialisable");
             prop_assert_eq!(&text(&sent).expect("valid"), &sent);
-            prop_assert_eq!(depth(sent.as_bytes()), true_depth(&value));
+            prop_assert_eq!(depth(serde_json::from_str(&sent).expect("JSON")), true_depth(&value));
         }
 
         #[test]
