@@ -1,7 +1,9 @@
 """Keys, and what a caller learns when a request fails."""
 
 import asyncio
+import copy
 import multiprocessing
+import pickle
 import socket
 import threading
 import time
@@ -281,3 +283,22 @@ def test_a_single_node_is_found_by_its_port_or_by_the_plural_variable(cluster, c
         monkeypatch.setenv("BELLWETHER_ENDPOINTS", plural)
         with Client() as found:
             assert found.get("a") == 1
+
+
+def test_a_tree_that_is_put_back_changes_only_what_was_edited(client):
+    numbers = ["1.10", "1e3", "-0", "1e400", "0.1234567890123456789", "[2.50, 2.5]", '{"b": 1.0, "a": {"é": 1E2}}']
+    stored = {f"app/{place}": text.encode() for place, text in enumerate([*numbers, '"\\u00e9"', "text", ""])}
+    for key, value in (stored | {"app/db": b'{"v":1.10,"port":1}', "app/url": b"http://a", "app/v": b"1.10"}).items():
+        client.put_bytes(key, value)
+    tree = client.tree("app/")
+    assert tree.document["v"] == 1.1
+    for document in (tree.document, copy.deepcopy(tree.document), pickle.loads(pickle.dumps(tree.document))):
+        assert client.apply("app/", document) == bellwether.Release(tree.revision, [])
+
+    tree.document["db"]["port"], tree.document["url"], tree.document["v"] = 2, "http://b", 1.1
+    client.apply("app/", tree.document, since=tree.revision)
+    stored |= {"app/db": b'{"v":1.10,"port":2}', "app/url": b"http://b", "app/v": b"1.1"}
+    assert {key: client.get_bytes(key) for key in client.list("app/")} == stored
+
+    client.apply("app/", {"db": {"port": 2}, "url": "http://b"}, exact=True)
+    assert client.list("app/") == {"app/db/port": 2, "app/url": "http://b"}

@@ -1,5 +1,6 @@
 //! A folder as one document, and its replacement in one revision.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::Method;
@@ -25,13 +26,40 @@ pub struct Tree {
     pub revision: u64,
 }
 
+impl Tree {
+    /// Sets the field at a path such as `db/port`, and adds missing objects on the way. All other values keep their
+    /// text, whereas parsing and printing the document would turn `1.10` into `1.1`.
+    pub fn set(&mut self, path: &str, value: &Value) -> Result<(), Error> {
+        let (value, None | Some("text")) = value.to_json() else {
+            return Err(Error::invalid("a document can hold only JSON and text"));
+        };
+        let document = with_field(&self.document.to_json().0, path, &value);
+        let cannot = |error| Error::invalid(format!("cannot set {path:?} in the document: {error}"));
+        self.document = Value::Json(document.map_err(cannot)?);
+        Ok(())
+    }
+}
+
+fn with_field(object: &str, path: &str, value: &str) -> Result<String, serde_json::Error> {
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(object)?;
+    let (name, json) = match path.split_once('/') {
+        Some((name, rest)) => (name, with_field(fields.get(name).map_or("{}", |it| it.get()), rest, value)?),
+        None => (path, value.to_owned()),
+    };
+    fields.insert(name.to_owned(), serde_json::from_str(&json)?);
+    serde_json::to_string(&fields)
+}
+
 #[derive(Clone, Debug)]
 pub struct ApplyOptions {
     /// Fails with [`Error::PreconditionFailed`] if the folder was changed after this revision.
     pub since: Option<u64>,
     /// Only returns the changes.
     pub dry_run: bool,
-    /// Stores strings as plain text, without quotes.
+    /// Makes a key of each field, and stores strings as JSON, whatever the folder has now. Without this and `raw`, an
+    /// object that is one value stays one, and plain text stays plain.
+    pub exact: bool,
+    /// As `exact`, but stores strings as plain text, without quotes.
     pub raw: bool,
     /// Confirms that you mean the folder `""` or `"/"`.
     pub all: bool,
@@ -40,7 +68,7 @@ pub struct ApplyOptions {
 
 impl Default for ApplyOptions {
     fn default() -> Self {
-        Self { since: None, dry_run: false, raw: false, all: false, timeout: DEFAULT_TIMEOUT }
+        Self { since: None, dry_run: false, exact: false, raw: false, all: false, timeout: DEFAULT_TIMEOUT }
     }
 }
 
@@ -151,11 +179,11 @@ impl Client {
         document: Value,
         options: &ApplyOptions,
     ) -> Result<Release, Error> {
-        let ApplyOptions { since, dry_run, raw, all, timeout } = *options;
+        let ApplyOptions { since, dry_run, exact, raw, all, timeout } = *options;
         let target = target_of(folder)?
             .with_some("since", since)
             .with("dry_run", dry_run)
-            .with("raw", raw)
+            .with_some("raw", (exact || raw).then_some(raw))
             .with("all", all);
         let mut write = Write { repeat: Repeat::Idempotent, ..Write::new(Method::PUT, target, timeout) };
         write.set_value(document);

@@ -146,7 +146,7 @@ impl Apply {
         since: Option<u64>,
         dry_run: bool,
     ) -> Result<Release, Failure> {
-        let options = ApplyOptions { since, dry_run, raw: self.raw, all: self.all, timeout: TIMEOUT };
+        let options = ApplyOptions { since, dry_run, exact: true, raw: self.raw, all: self.all, timeout: TIMEOUT };
         let sent = async {
             client.apply(&self.into, Value::Json(document.to_owned()), &options).await.map_err(|error| {
                 let hint = match &error {

@@ -3,7 +3,7 @@
 use bellwether_client::{ApplyOptions, Error, ReadOptions, Value as Stored};
 use serde_json::{Map, Value, json};
 
-use crate::support::{Cluster, client};
+use crate::support::{Cluster, Request, Rng, client, seed};
 
 async fn release(node: &Cluster, target: &str, document: Value) -> Value {
     node.put(0, &format!("/v1/tree/{target}"), &document.to_string()).await.expect(200).json()
@@ -165,4 +165,74 @@ async fn rust_clients_that_race_release_whole_documents() {
     }
     let late = client.apply("app/", document(9), &ApplyOptions { since: Some(1), ..options }).await;
     assert!(matches!(late, Err(Error::PreconditionFailed { .. })), "{late:?}");
+}
+
+async fn put_bytes(node: &Cluster, key: &str, value: &str) {
+    let key = bellwether_client::internal::encode_key(key).expect("a key");
+    let put = Request::put(format!("/key/{key}"), value.to_owned());
+    node.ask(0, put.header("content-type", "application/octet-stream")).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn putting_back_the_tree_of_any_folder_writes_nothing() {
+    const NAMES: [&str; 6] = ["a", "a-b", "b", "", "ü \"", "0"];
+    const VALUES: [&str; 16] = [
+        "text",
+        "",
+        " a\n\"b\"\u{1}",
+        "1.10",
+        "1e400",
+        "123456789012345678901234567890",
+        " 1\n",
+        "null",
+        r#""\u00e9\/""#,
+        r#""\ud800""#,
+        "[1,  {\"b\": 2.50, \"a\": 1}]",
+        "{ }",
+        "{\n  \"z\": {\"y\": 1},\n  \"a\": \"\\u0041\"\n}\n",
+        r#"{"a/b":1,"a":2,"":{"":{}}}"#,
+        r#"{"a":1,"a":2}"#,
+        "{broken",
+    ];
+    let (node, mut rng) = (Cluster::started(1, &[]).await, Rng::new(seed()));
+    let client = client(&node);
+    let mut documents = 0;
+    for folder in (0..60).map(|number| format!("f{number}/")) {
+        for _ in 0..4 {
+            let names = Vec::from_iter((0..=rng.below(3)).map(|_| NAMES[rng.below(NAMES.len())]));
+            put_bytes(&node, &format!("{folder}{}", names.join("/")), VALUES[rng.below(VALUES.len())]).await;
+        }
+        // Some keys are both a value and a parent.
+        let Ok(mut tree) = client.tree(&folder, &ReadOptions::default()).await else { continue };
+        documents += 1;
+
+        let options = ApplyOptions::default();
+        let release = client.apply(&folder, tree.document.clone(), &options).await.expect("put back");
+        assert_eq!((release.revision, release.changes.len()), (tree.revision, 0), "{tree:?}: {release:?}");
+        tree.set("new/field", &Stored::string("x")).expect("an object");
+        let release = client.apply(&folder, tree.document.clone(), &options).await.expect("edited");
+        let changed = Vec::from_iter(release.changes.iter().map(|it| it.key.to_string()));
+        assert_eq!(changed, [format!("{folder}new/field")], "{tree:?}");
+    }
+    assert!(documents > 15, "only {documents} folders were documents");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_keeps_the_form_of_its_key_unless_the_request_names_raw() {
+    let node = Cluster::started(1, &[]).await;
+    put_bytes(&node, "app/db", r#"{"port": 1, "host": "a"}"#).await;
+    put_bytes(&node, "app/url", "http://a").await;
+    let document = json!({"db": {"host": "a", "port": 2}, "url": "http://b"});
+    let afters = |release: Value| {
+        let changes = release["changes"].as_array().cloned().expect("changes").into_iter();
+        Value::from_iter(
+            changes.map(|row| (row["key"].as_str().expect("a key").to_owned(), row["after"].clone())),
+        )
+    };
+
+    let exact = json!({"app/db": null, "app/db/host": {"value": "a"}, "app/db/port": {"value": 2}, "app/url": {"value": "http://b"}});
+    assert_eq!(afters(release(&node, "app/?raw=false&dry_run=true", document.clone()).await), exact);
+    let kept =
+        json!({"app/db": {"value": document["db"]}, "app/url": {"value": "http://b", "encoding": "text"}});
+    assert_eq!(afters(release(&node, "app/", document).await), kept);
 }

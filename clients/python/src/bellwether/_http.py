@@ -65,9 +65,9 @@ def network_error(node: str, cause: Exception, *, was_sent: bool) -> Error:
     return NoAnswerError(why) if was_sent else UnavailableError(why)
 
 
-def parse(response: Response) -> Json:
+def parse(response: Response, **hooks: Any) -> Json:
     try:
-        return dict(response.json())
+        return dict(json.loads(response.content, **hooks))
     except (ValueError, RecursionError) as error:
         raise Error(f"Python cannot read a value in the response, but `get_bytes` can: {error}") from None
 

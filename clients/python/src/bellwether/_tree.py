@@ -3,12 +3,13 @@
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
+from ._digits import HOOKS, to_json_with_digits
 from ._errors import ConditionFailedError, RefusedError
 from ._http import parse
 from ._keys import consistency, newest_revision, queue_of
 from ._session import REVISION, Call, Session, in_cluster
 from ._steps import Steps
-from ._values import Json, flags, folder_prefix, key_of, segment, to_json, value_of
+from ._values import Json, flags, folder_prefix, key_of, segment, value_of
 
 # How often a release without `since` begins again if another one gets in between.
 ATTEMPTS = 8
@@ -54,7 +55,7 @@ def tree(session: Session, folder: str, *, stale: bool = False) -> Steps[Tree]:
     `RefusedError` is raised if the folder is no document, as with a binary value or both `db` and `db/port`.
     """
     response = yield from session.call(Call("GET", _path(folder), consistency(stale), queue=queue_of(stale)))
-    return Tree(parse(response), int(response.headers[REVISION]))
+    return Tree(parse(response, **HOOKS), int(response.headers[REVISION]))
 
 
 def apply(
@@ -64,20 +65,28 @@ def apply(
     *,
     since: int | None = None,
     dry_run: bool = False,
+    exact: bool = False,
     raw: bool = False,
     all: bool = False,
 ) -> Steps[Release]:
     """Makes a folder equal to a nested document, in one revision or not at all. Keys with a lease stay as they are.
 
     With `since`, `ConditionFailedError` is raised if the folder was changed after that revision, unless it
-    equals the document. `dry_run` only returns the changes, and the revision for `since`. `raw` stores strings as plain
-    text. `all` confirms that you mean the folder `""` or `"/"`.
+    equals the document. `dry_run` only returns the changes, and the revision for `since`. `all` confirms that you mean
+    the folder `""` or `"/"`.
+
+    Whatever you have not edited since `tree` stays as it is, including the digits of `1.10`. An object that is one value
+    stays one, and plain text stays plain. With `exact`, each field becomes a key and each string JSON, whatever the
+    folder has now. `raw` does the same, but stores strings as plain text.
 
     After a lost response, the retry writes only if the folder has not changed meanwhile. If it has, and differs
     from the document, `OutcomeUnknownError` is raised.
     """
     params, headers = flags(dry_run=dry_run, raw=raw, all=all), {"Content-Type": "application/json"}
-    call = Call("PUT", _path(folder), params, to_json(document), headers, "harmless" if dry_run else "conditional")
+    if exact:
+        params.setdefault("raw", "false")
+    body = to_json_with_digits(document)
+    call = Call("PUT", _path(folder), params, body, headers, "harmless" if dry_run else "conditional")
     if since is not None or dry_run:
         return (yield from _put(session, call, since))
 

@@ -130,7 +130,11 @@ pub(crate) const ONLY: Param = param(
 );
 pub const PREFIX: Param = param("prefix", ParamType::Text, "all keys that begin with this text");
 pub const PROBE: Param = param("probe", ParamType::Flag, "first test a commit and a linearizable read");
-pub(crate) const RAW: Param = param("raw", ParamType::Flag, "store strings as plain text, without quotes");
+pub(crate) const RAW: Param = param(
+    "raw",
+    ParamType::Flag,
+    "true stores all strings as plain text, and false as JSON. Both make a key of each field. Without it, stored objects and plain text keep their form",
+);
 pub const RECEIPT: Param = param("receipt", ParamType::Text, "the receipt that came with the backup");
 pub const RECOVER: Param = param("recover", ParamType::Flag, "that node starts a new cluster with its data");
 pub(crate) const REDIRECT: Param =

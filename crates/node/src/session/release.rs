@@ -25,21 +25,20 @@ pub struct Folder {
     pub revision: Revision,
     /// In the order of their names.
     pub keys: Vec<KeyValue>,
+    /// Whether the prefix also has keys with a lease.
+    has_leased: bool,
 }
 
-pub struct ReleaseQuery {
+pub struct ReleaseQuery<'a> {
     pub range: KeyRange,
-    /// All keys that the folder shall have, with their values.
-    pub wanted: BTreeMap<Bytes, Wanted>,
+    /// Returns all keys that the folder shall have. It gets the present ones, whose form a document may leave open.
+    pub wanted: &'a (dyn Fn(&Folder) -> Refusable<Wanted> + Sync),
     /// Refuses the release if the folder was changed after this revision.
     pub since: Option<Revision>,
 }
 
-pub struct Wanted {
-    pub value: Bytes,
-    /// The value with the white space that the client sent. A key that has this spelling keeps it.
-    pub as_sent: Option<Bytes>,
-}
+/// Keys with their values.
+pub type Wanted = BTreeMap<Bytes, Bytes>;
 
 pub struct Release {
     /// The revision that has the changes. For a plan, or without changes, the revision that was read.
@@ -59,6 +58,9 @@ pub struct KeyChange {
 #[derive(Clone, Debug)]
 pub enum FolderRefusal {
     TooLarge,
+    ValueTooLarge,
+    /// The document of the release has this mistake.
+    Invalid(String),
     /// The release names this key, which has a lease.
     Leased(Bytes),
     /// This key was changed after `since`.
@@ -82,40 +84,26 @@ impl Session {
         pace: &impl Pace,
         options: ReadOptions,
     ) -> Refusable<Folder> {
-        self.read_folder(range, at, pace, options, |_| false).await
-    }
-
-    /// `is_wanted` says whether a key with a lease is in the way.
-    async fn read_folder(
-        &self,
-        range: &KeyRange,
-        at: Option<Revision>,
-        pace: &impl Pace,
-        options: ReadOptions,
-        is_wanted: impl Fn(&Bytes) -> bool,
-    ) -> Refusable<Folder> {
         let mut read =
             self.range(RangeQuery { range: range.clone(), at, ..RangeQuery::default() }, options).await?;
-        let (mut keys, mut bytes, mut leased) = (Vec::new(), 0, None);
+        let mut folder =
+            Folder { revision: at.unwrap_or(read.revision()), keys: Vec::new(), has_leased: false };
+        let mut bytes = 0;
         loop {
             let step = read.step(|kv| {
+                folder.has_leased |= kv.lease != 0;
                 if kv.lease == 0 {
                     bytes += kv.key.len() + kv.value.len();
-                    keys.push(kv);
-                } else if is_wanted(&kv.key) {
-                    leased = Some(kv.key);
+                    folder.keys.push(kv);
                 }
             });
             let has_more = step.map_err(|error| error.at(at))?;
 
-            if let Some(key) = leased {
-                return Ok(Err(FolderRefusal::Leased(key)));
-            }
-            if keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
+            if folder.keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
                 return Ok(Err(FolderRefusal::TooLarge));
             }
             if !has_more {
-                return Ok(Ok(Folder { revision: at.unwrap_or(read.revision()), keys }));
+                return Ok(Ok(folder));
             }
             pace.next_step().await;
         }
@@ -124,7 +112,7 @@ impl Session {
     /// Returns what [`Session::release`] would change. This needs only the permission to read.
     pub async fn plan_release(
         &self,
-        query: &ReleaseQuery,
+        query: &ReleaseQuery<'_>,
         pace: &impl Pace,
         options: ReadOptions,
     ) -> Refusable<Release> {
@@ -133,24 +121,32 @@ impl Session {
 
     async fn plan(
         &self,
-        ReleaseQuery { range, wanted, since }: &ReleaseQuery,
+        ReleaseQuery { range, wanted, since }: &ReleaseQuery<'_>,
         pace: &impl Pace,
         options: ReadOptions,
     ) -> Refusable<(Folder, Release)> {
+        let folder = match self.folder(range, None, pace, options).await? {
+            Ok(folder) => folder,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        pace.next_step().await;
+        let wanted = match wanted(&folder)? {
+            Ok(wanted) => wanted,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
         debug_assert!(wanted.keys().all(|key| range.contains(key)), "a release stays in its folder");
-        if !fit(wanted.iter().map(|(key, wanted)| key.len() + wanted.value.len())) {
+        if !fit(wanted.iter().map(|(key, value)| key.len() + value.len())) {
             return Ok(Err(FolderRefusal::TooLarge));
         }
-        let folder =
-            match self.read_folder(range, None, pace, options, |key| wanted.contains_key(key)).await? {
-                Ok(folder) => folder,
-                Err(refusal) => return Ok(Err(refusal)),
-            };
 
         let changes = changes(&folder, wanted);
         let size = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
         if !fit(changes.iter().map(|it| it.key.len() + size(&it.before) + size(&it.after))) {
             return Ok(Err(FolderRefusal::TooLarge));
+        }
+
+        if let Some(key) = self.first_leased(&folder, &changes)? {
+            return Ok(Err(FolderRefusal::Leased(key)));
         }
 
         // A folder that is as wanted is a success in any case, because this may be a retry.
@@ -168,6 +164,18 @@ impl Session {
         Ok(Ok((folder, release)))
     }
 
+    /// Finds a key that is missing in the folder only because it has a lease.
+    fn first_leased(&self, folder: &Folder, changes: &[KeyChange]) -> Result<Option<Bytes>> {
+        for added in changes.iter().filter(|change| folder.has_leased && change.before.is_none()) {
+            // A key that was created after the read fails the transaction instead.
+            let newest = self.change_after(0, &added.key)?.and_then(|last| last.kv);
+            if newest.is_some_and(|kv| kv.create_revision <= folder.revision) {
+                return Ok(Some(added.key.clone()));
+            }
+        }
+        Ok(None)
+    }
+
     /// A key that was added and removed again leaves no trace in the folder. That may have been an earlier attempt of this
     /// release and its undo, which a retry must not overturn.
     fn first_deleted_after(&self, since: Revision, changes: &[KeyChange]) -> Result<Option<Bytes>> {
@@ -182,7 +190,7 @@ impl Session {
     /// Makes a folder equal to the wanted keys, in one revision or not at all.
     pub async fn release(
         &self,
-        query: &ReleaseQuery,
+        query: &ReleaseQuery<'_>,
         pace: &impl Pace,
         options: WriteOptions,
     ) -> Refusable<Release> {
@@ -210,18 +218,19 @@ impl Session {
     }
 }
 
-fn changes(folder: &Folder, wanted: &BTreeMap<Bytes, Wanted>) -> Vec<KeyChange> {
-    let present: BTreeMap<&Bytes, &Bytes> = folder.keys.iter().map(|kv| (&kv.key, &kv.value)).collect();
-    let puts = wanted.iter().filter_map(|(key, Wanted { value, as_sent })| {
-        let before = present.get(key).copied();
-        let stays = before.is_some_and(|before| before == value || Some(before) == as_sent.as_ref());
-        (!stays).then(|| KeyChange { key: key.clone(), before: before.cloned(), after: Some(value.clone()) })
-    });
-    let others = folder.keys.iter().filter(|kv| !wanted.contains_key(&kv.key));
-    let deletions =
-        others.map(|kv| KeyChange { key: kv.key.clone(), before: Some(kv.value.clone()), after: None });
-
-    let mut changes: Vec<KeyChange> = puts.chain(deletions).collect();
+fn changes(folder: &Folder, mut wanted: Wanted) -> Vec<KeyChange> {
+    let mut changes = Vec::new();
+    for KeyValue { key, value, .. } in &folder.keys {
+        let after = wanted.remove(key);
+        if after.as_ref() != Some(value) {
+            changes.push(KeyChange { key: key.clone(), before: Some(value.clone()), after });
+        }
+    }
+    changes.extend(wanted.into_iter().map(|(key, value)| KeyChange {
+        key,
+        before: None,
+        after: Some(value),
+    }));
     changes.sort_by(|one, other| one.key.cmp(&other.key));
     changes
 }

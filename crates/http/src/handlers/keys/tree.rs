@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::document::shown;
+use self::document::{Form, shown};
 use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::value::{self, ShownValue};
@@ -19,7 +19,7 @@ use bellwether_base::env::panics;
 use bellwether_base::error::Result;
 use bellwether_base::types::{Consistency, Revision};
 use bellwether_node::session::ops::KeyRange;
-use bellwether_node::session::{FolderRefusal, KeyChange, ReadOptions, Release, ReleaseQuery};
+use bellwether_node::session::{Folder, FolderRefusal, KeyChange, ReadOptions, Release, ReleaseQuery};
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ReleaseReply<'a> {
@@ -80,6 +80,8 @@ impl From<FolderRefusal> for ApiError {
     fn from(refusal: FolderRefusal) -> Self {
         match refusal {
             FolderRefusal::TooLarge => Self::release_too_large(),
+            FolderRefusal::ValueTooLarge => Self::too_large(),
+            FolderRefusal::Invalid(why) => Self::invalid(why),
             FolderRefusal::Leased(key) => Self::conflict(format!("the key {} has a lease", shown(&key)))
                 .with_hint(
                     "it belongs to a running program, so leave it out of the document, or delete it first",
@@ -113,7 +115,7 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     Ok(response)
 }
 
-struct Replace<'a>(ReleaseQuery, &'a LongReadQueue);
+struct Replace<'a>(ReleaseQuery<'a>, &'a LongReadQueue);
 
 impl Write for Replace<'_> {
     type Result = Result<Release, FolderRefusal>;
@@ -137,9 +139,16 @@ pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiRes
     let permit = pace.acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
     let json = value::parse_json(&body)?;
-    let wanted = panics::catch_in_parser(|| document::keys(&prefix, json, request.query.flag(RAW)))??;
-    let query = ReleaseQuery { range, wanted, since: request.query.number(SINCE) };
     drop(permit);
+
+    let form = match request.query.chosen_flag(RAW) {
+        None => Form::AsStored,
+        Some(false) => Form::Json,
+        Some(true) => Form::PlainText,
+    };
+    let wanted =
+        |folder: &Folder| panics::catch_in_parser(|| document::keys(&prefix, json, form, &folder.keys));
+    let query = ReleaseQuery { range, wanted: &wanted, since: request.query.number(SINCE) };
 
     let _entered = pace.enter()?;
     if request.query.flag(DRY_RUN) {

@@ -1,28 +1,37 @@
-//! Converts between the keys of a folder and one JSON document: the key `db/port` is the field `port` of the field `db`.
-
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+//! The document of a folder, and the keys that a document stands for.
+//!
+//! A document does not show everything. `{"db":{"port":1}}` is the key `db/port`, but also the key `db` with an object,
+//! and `"a"` is a JSON string or plain text. So a document that is put back takes these forms from the folder.
 
 use bytes::Bytes;
-use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::reply::error::ApiError;
-use crate::reply::value::{self, Encoding, ShownValue};
+use crate::reply::value::{self, ShownValue};
 use crate::reply::write_json;
 use bellwether_base::diff::compact;
-use bellwether_base::limits::{MAX_KEY_BYTES, MAX_RELEASE_KEYS};
+use bellwether_base::document::{self, Leaf, Mistake, Nesting, Place};
+use bellwether_base::json;
+use bellwether_base::limits::{MAX_KEY_BYTES, MAX_RELEASE_BYTES, MAX_RELEASE_KEYS, MAX_VALUE_BYTES};
 use bellwether_base::text::truncated;
 use bellwether_node::session::ops::KeyValue;
 use bellwether_node::session::{FolderRefusal, Wanted};
 
-/// The document of a folder whose keys are in order. All keys below `a/` then follow each other.
-pub(super) fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
-    if let Some((parent, child)) = parent_with_value(keys.iter().map(|kv| &kv.key)) {
-        return Err(ApiError::no_document(describe_parent(parent, child)));
-    }
+/// The form in which the values of a document are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    /// An object that is one value stays one, and plain text stays plain. Anything new is as with `Json`.
+    AsStored,
+    /// Each field of an object is a key, and strings have quotes. The result depends only on the document.
+    Json,
+    /// As `Json`, but strings have no quotes.
+    PlainText,
+}
 
-    let (mut text, mut open) = (b"{".to_vec(), Vec::new());
+/// The document of a folder whose keys are in order.
+pub(super) fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
+    let mut text = b"{".to_vec();
+    let mut nesting = Nesting::default();
     for kv in keys {
         let (name, (value, _)) = (str::from_utf8(&kv.key[prefix.len()..]), value::show(&kv.value));
         let (Ok(name), ShownValue::Json(_) | ShownValue::Text(_)) = (name, &value) else {
@@ -31,148 +40,165 @@ pub(super) fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
                 shown(&kv.key)
             )));
         };
-        let mut parents: Vec<&str> = name.split('/').collect();
-        let name = parents.pop().expect("a split has a part");
+        let Place { closed, opened, name } =
+            nesting.place(name).map_err(|keys| ApiError::no_document(keys.describe(prefix)))?;
 
-        let shared = open.iter().zip(&parents).take_while(|(open, parent)| open == parent).count();
-        text.extend(std::iter::repeat_n(b'}', open.len() - shared));
+        text.extend(std::iter::repeat_n(b'}', closed));
         // Only the first key follows the opening brace.
         text.extend((text.len() > 1).then_some(b','));
-        for parent in &parents[shared..] {
-            write_json(&mut text, parent);
+        for parent in opened {
+            write_json(&mut text, &parent);
             text.extend(b":{");
         }
         write_json(&mut text, &name);
         text.push(b':');
         write_json(&mut text, &value);
-        open = parents;
     }
-    text.extend(std::iter::repeat_n(b'}', open.len() + 1));
+    text.extend(std::iter::repeat_n(b'}', nesting.depth() + 1));
     Ok(text)
 }
 
-/// The keys of a document. An array and an empty object are values. With `is_raw`, strings become plain text.
+/// The keys of a document, for a folder that has the `present` keys, in order.
 pub(super) fn keys(
     prefix: &str,
     document: &RawValue,
-    is_raw: bool,
-) -> Result<BTreeMap<Bytes, Wanted>, ApiError> {
-    if !document.get().starts_with('{') {
-        return Err(ApiError::invalid("the document must be a JSON object"));
+    form: Form,
+    present: &[KeyValue],
+) -> Result<Wanted, FolderRefusal> {
+    let mut keys = Wanted::new();
+    let mut bytes = 0;
+    let is_whole = |key: &str| form == Form::AsStored && is_stored_whole(present, key);
+    let read = document::flatten(document, prefix, is_whole, |leaf| {
+        let value = wanted(&leaf, form, value_of(present, leaf.key))?;
+        bytes += leaf.key.len() + value.len();
+        if keys.insert(Bytes::copy_from_slice(leaf.key.as_bytes()), value).is_some() {
+            return Err(twice(leaf.key));
+        }
+        // Each key repeats the names of its parents, so many of them can be far larger than the document.
+        if keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
+            return Err(FolderRefusal::TooLarge);
+        }
+        Ok(())
+    })?;
+    read.map_err(|mistake| match mistake {
+        Mistake::NoObject => FolderRefusal::Invalid("the document must be a JSON object".to_owned()),
+        Mistake::NoText { .. } => {
+            FolderRefusal::Invalid("a name in the document is not valid text".to_owned())
+        }
+        Mistake::Twice { key, .. } => twice(&key),
+    })?;
+
+    // Names with a slash can make one key the parent of another.
+    let mut nesting = Nesting::default();
+    for key in keys.keys() {
+        let key = str::from_utf8(key).expect("a document has only text");
+        nesting.place(key).map_err(|keys| FolderRefusal::Invalid(keys.describe("")))?;
     }
+    Ok(keys)
+}
 
-    let (mut keys, mut objects) = (BTreeMap::new(), vec![(prefix.to_owned(), document)]);
-    while let Some((prefix, object)) = objects.pop() {
-        let mut names = BTreeSet::new();
-        for (name, value) in fields_of(object)? {
-            let key = format!("{prefix}{name}");
-            if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
-                let why = format!(
-                    "a key has 1 to {MAX_KEY_BYTES} bytes, and {} has {}",
-                    shown(key.as_bytes()),
-                    key.len()
-                );
-                return Err(ApiError::invalid(why));
-            }
-            let twice =
-                || ApiError::invalid(format!("the document has the key {} twice", shown(key.as_bytes())));
-            if !names.insert(name) {
-                return Err(twice());
-            }
+fn twice(key: &str) -> FolderRefusal {
+    FolderRefusal::Invalid(format!("the document has the key {} twice", shown(key.as_bytes())))
+}
 
-            let inner = value.get().strip_prefix('{');
-            if inner.is_some_and(|inner| inner.trim_ascii_start() != "}") {
-                objects.push((format!("{key}/"), value));
-            } else if keys.insert(Bytes::from(key.clone()), wanted(value, is_raw)?).is_some() {
-                return Err(twice());
+/// The keys from this one on.
+fn from<'a>(keys: &'a [KeyValue], key: &str) -> &'a [KeyValue] {
+    &keys[keys.partition_point(|kv| kv.key < key.as_bytes())..]
+}
+
+fn value_of<'a>(keys: &'a [KeyValue], key: &str) -> Option<&'a Bytes> {
+    from(keys, key).first().filter(|kv| kv.key == key).map(|kv| &kv.value)
+}
+
+/// Whether the key has an object, and no keys below it. `{}` does not count: it marks a section that has no keys yet.
+fn is_stored_whole(present: &[KeyValue], key: &str) -> bool {
+    let is_object =
+        |value: &Bytes| matches!(value::show(value).0, ShownValue::Json(it) if json::has_fields(it.get()));
+    value_of(present, key).is_some_and(is_object) && {
+        let below = format!("{key}/");
+        !from(present, &below).first().is_some_and(|kv| kv.key.starts_with(below.as_bytes()))
+    }
+}
+
+/// The bytes to store for a value of the document.
+fn wanted(
+    Leaf { key, json, .. }: &Leaf<'_>,
+    form: Form,
+    present: Option<&Bytes>,
+) -> Result<Bytes, FolderRefusal> {
+    let mut is_plain = form == Form::PlainText;
+    if let Some(present) = present.filter(|_| form == Form::AsStored) {
+        let is_unedited = match value::show(present).0 {
+            ShownValue::Json(old) => {
+                serde_json::from_str(json).is_ok_and(|new| json::is_equivalent(old, new))
             }
-            // Each key repeats the names of its parents, so many of them can be far larger than the document.
-            if keys.len() + objects.len() > MAX_RELEASE_KEYS {
-                return Err(FolderRefusal::TooLarge.into());
+            ShownValue::Text(old) => {
+                is_plain = true;
+                json::text_of(json).is_some_and(|new| new == old)
             }
+            ShownValue::Base64(_) => false,
+        };
+        // Not even the limits below apply, because etcd's clients can write longer keys and values.
+        if is_unedited {
+            return Ok(present.clone());
         }
     }
-    match parent_with_value(keys.keys()) {
-        Some((parent, child)) => Err(ApiError::invalid(describe_parent(parent, child))),
-        None => Ok(keys),
+
+    if !(1..=MAX_KEY_BYTES).contains(&key.len()) {
+        let why =
+            format!("a key has 1 to {MAX_KEY_BYTES} bytes, and {} has {}", shown(key.as_bytes()), key.len());
+        return Err(FolderRefusal::Invalid(why));
     }
-}
-
-fn wanted(value: &RawValue, is_raw: bool) -> Result<Wanted, ApiError> {
-    let is_text = is_raw && value.get().starts_with('"');
-    let stored = value::stored(value, if is_text { Encoding::Text } else { Encoding::Json })?;
-    // Programs lay an array out in different ways, which would look like changes.
-    Ok(match value.get().starts_with(['[', '{']) {
-        true => Wanted { value: compact(value.get()).into(), as_sent: Some(stored) },
-        false => Wanted { value: stored, as_sent: None },
-    })
-}
-
-/// Finds two keys such as `db` and `db/port`, among keys that are in order.
-fn parent_with_value<'a>(keys: impl Iterator<Item = &'a Bytes>) -> Option<(&'a Bytes, &'a Bytes)> {
-    // Each of these is the beginning of the next one. `db-2` comes between `db` and `db/port`.
-    let mut beginnings: Vec<&Bytes> = Vec::new();
-    for key in keys {
-        while beginnings.pop_if(|last| !key.starts_with(last)).is_some() {}
-        if let Some(parent) = beginnings.last().filter(|last| key[last.len()] == b'/') {
-            return Some((parent, key));
-        }
-        beginnings.push(key);
-    }
-    None
-}
-
-fn describe_parent(parent: &[u8], child: &[u8]) -> String {
-    format!("{} has a value, and is also the parent of {}", shown(parent), shown(child))
+    let value = if is_plain && json.starts_with('"') {
+        let no_text =
+            || FolderRefusal::Invalid(format!("the value of {} is not valid text", shown(key.as_bytes())));
+        json::text_of(json).ok_or_else(no_text)?.into_owned().into()
+    } else {
+        // Programs lay an array out in different ways, which would look like changes.
+        present.filter(|present| *present == json).cloned().unwrap_or_else(|| compact(json).into())
+    };
+    if value.len() > MAX_VALUE_BYTES { Err(FolderRefusal::ValueTooLarge) } else { Ok(value) }
 }
 
 pub(super) fn shown(key: &[u8]) -> String {
     format!("{:?}", truncated(&String::from_utf8_lossy(key)))
 }
 
-/// The fields of an object. A map would keep only one of two fields with the same name.
-fn fields_of(object: &RawValue) -> Result<Vec<(String, &RawValue)>, ApiError> {
-    struct Fields;
-
-    impl<'a> Visitor<'a> for Fields {
-        type Value = Vec<(String, &'a RawValue)>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("an object")
-        }
-
-        fn visit_map<A: MapAccess<'a>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-            // One more than a folder may have is enough for the refusal. The others would only take memory.
-            let first = std::iter::from_fn(|| fields.next_entry().transpose())
-                .take(MAX_RELEASE_KEYS + 1)
-                .collect::<Result<_, _>>()?;
-            while fields.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
-            Ok(first)
-        }
-    }
-
-    let fields = serde_json::Deserializer::from_str(object.get()).deserialize_map(Fields);
-    fields.map_err(|error| ApiError::invalid(format!("a name in the document is not valid text: {error}")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn folder(keys: Wanted) -> Vec<KeyValue> {
+        let row =
+            |(key, value)| KeyValue { key, value, create_revision: 2, mod_revision: 2, version: 1, lease: 0 };
+        keys.into_iter().map(row).collect()
+    }
+
+    fn put(document: &str, form: Form, present: &[KeyValue]) -> Result<Wanted, String> {
+        keys("p/", serde_json::from_str(document).expect("JSON"), form, present)
+            .map_err(|refusal| ApiError::from(refusal).text())
+    }
+
     fn stored(document: &str, is_raw: bool) -> Result<Vec<KeyValue>, String> {
-        let keys =
-            keys("p/", serde_json::from_str(document).expect("JSON"), is_raw).map_err(|it| it.text())?;
-        Ok(keys
-            .into_iter()
-            .map(|(key, it)| KeyValue {
-                key,
-                value: it.value,
-                create_revision: 2,
-                mod_revision: 2,
-                version: 1,
-                lease: 0,
-            })
-            .collect())
+        put(document, if is_raw { Form::PlainText } else { Form::Json }, &[]).map(folder)
+    }
+
+    fn pairs(keys: &[(&str, &'static str)]) -> Wanted {
+        keys.iter().map(|(key, value)| (format!("p/{key}").into(), Bytes::from(*value))).collect()
+    }
+
+    #[test]
+    fn an_edit_keeps_the_form_unless_the_request_names_one() {
+        let present = folder(pairs(&[("db", "{ \"port\": 1 }"), ("new", "{}"), ("url", "a"), ("v", "1.10")]));
+        let edited = r#"{"db": {"port": 2, "x/y": {}}, "new": {"a": "b"}, "url": "b", "v": 1.1}"#;
+        let kept = [("db", r#"{"port":2,"x/y":{}}"#), ("new/a", r#""b""#), ("url", "b"), ("v", "1.1")];
+        assert_eq!(put(edited, Form::AsStored, &present), Ok(pairs(&kept)));
+        for form in [Form::Json, Form::PlainText] {
+            assert_eq!(put(edited, form, &present), put(edited, form, &[]));
+        }
+
+        let both = folder(pairs(&[("db", r#"{"port":1}"#), ("db-2", "1"), ("db/port", "1")]));
+        assert_eq!(put(r#"{"db":{"port":1}}"#, Form::AsStored, &both), Ok(pairs(&[("db/port", "1")])));
     }
 
     #[test]
