@@ -8,6 +8,7 @@ import bellwether
 import httpx
 import pytest
 from bellwether import Op
+from bellwether.testing import Cluster
 from support import kill_leader
 from testkit import DEADLINE_SECONDS, eventually
 
@@ -127,3 +128,18 @@ def test_a_slow_callback_runs_once_for_a_backlog(client):
         client.txn(then=[Op.put(f"c/{batch}/{number}", 0) for number in range(125)])
     may_return.set()
     assert eventually(lambda: sizes[1:]) == [2501]
+
+
+def test_a_stale_view_opens_without_a_quorum_and_says_so_until_it_is_current():
+    with Cluster() as cluster, bellwether.Client(cluster.endpoints[2]) as client:
+        client.put("c/a", 1)
+        assert client.view("c/", stale=True).error is None
+        for node in ("node-1", "node-2"):
+            cluster.cli("node", "kill", node)
+
+        view = client.view("c/", stale=True)
+        assert view == {"a": 1} and view.error
+
+        cluster.cli("node", "start", "node-1")
+        eventually(lambda: client.put("c/a", 2), ignoring=(bellwether.Error,))
+        eventually(lambda: view == {"a": 2} and view.error is None)

@@ -3,7 +3,7 @@
 use tokio::sync::watch;
 
 use crate::view::Feed;
-use crate::{Client, Error, KeyRange, KeyValue, Snapshot, View};
+use crate::{Client, Error, KeyRange, KeyValue, ReadOptions, Snapshot, View};
 
 /// The current keys of a range. Reading them sends no request, and clones share one watch, which ends with the last.
 #[derive(Clone)]
@@ -18,7 +18,16 @@ struct State {
 impl Client {
     /// Reads the keys of a range, and keeps them current in the background.
     pub async fn shared_view(&self, range: &KeyRange) -> Result<SharedView, Error> {
-        let View { snapshot, feed } = self.view(range).await?;
+        self.shared_view_with(range, &ReadOptions::default()).await
+    }
+
+    /// As [`Client::shared_view`], with the options of [`Client::view_with`].
+    pub async fn shared_view_with(
+        &self,
+        range: &KeyRange,
+        options: &ReadOptions,
+    ) -> Result<SharedView, Error> {
+        let View { snapshot, feed } = self.view_with(range, options).await?;
         let (state, view) = watch::channel(State { snapshot, error: None });
         tokio::spawn(follow(feed, state));
         Ok(SharedView(view))

@@ -64,8 +64,14 @@ impl Client {
     /// # }
     /// ```
     pub async fn view(&self, range: &KeyRange) -> Result<View, Error> {
+        self.view_with(range, &ReadOptions::default()).await
+    }
+
+    /// As [`Client::view`], with options for the first read. Unless that is linearizable, the view opens without a
+    /// quorum, with keys that may be old. [`View::changed`] then returns errors until it can follow the cluster.
+    pub async fn view_with(&self, range: &KeyRange, options: &ReadOptions) -> Result<View, Error> {
         let mut feed = Feed { client: self.clone(), range: range.clone(), watch: None };
-        Ok(View { snapshot: feed.load().await?, feed })
+        Ok(View { snapshot: feed.load(options).await?, feed })
     }
 
     /// Follows an election without taking part in it.
@@ -147,15 +153,17 @@ impl Feed {
             }
         }
         tokio::time::sleep(jittered(RETRY_INTERVAL)).await;
-        self.load().await.map(Update::Reload)
+        self.load(&ReadOptions::default()).await.map(Update::Reload)
     }
 
-    async fn load(&mut self) -> Result<Snapshot, Error> {
-        let options = ReadOptions::default();
-        let listing = self.client.without_queue().list(&self.range, &options).await?;
-        let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
-        watch.set_reconnect_timeout(STALE_AFTER);
-        self.watch = Some(watch);
+    async fn load(&mut self, options: &ReadOptions) -> Result<Snapshot, Error> {
+        let listing = self.client.without_queue().list(&self.range, options).await?;
+        // Keys that may be old are not followed. `next` reads them again, which tells when a quorum is back.
+        if options.linearizable {
+            let mut watch = self.client.watch(&self.range, Some(listing.revision)).await?;
+            watch.set_reconnect_timeout(STALE_AFTER);
+            self.watch = Some(watch);
+        }
 
         let entries = listing.entries.into_iter().map(|entry| (entry.key.as_bytes().to_vec(), entry));
         Ok(Snapshot { entries: Arc::new(entries.collect()), revision: listing.revision })

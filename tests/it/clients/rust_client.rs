@@ -119,6 +119,25 @@ async fn a_registration_keeps_its_new_value_and_still_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_view_can_open_without_a_quorum_and_says_so_until_it_is_current() {
+    let cluster = Cluster::started(3, &[]).await;
+    cluster.ask_until(0, Request::put("/key/a?forward=true&ack=all", "1"), 200).await;
+    cluster.get(0, "/key/a").await.expect(200);
+    cluster.kill9(1);
+    cluster.kill9(2);
+
+    let local = ReadOptions { linearizable: false, ..ReadOptions::default() };
+    let mut view = client(&cluster).shared_view_with(&KeyRange::All, &local).await.expect("a view");
+    assert!(view.get("a").is_some());
+    timeout(WAIT_TIMEOUT, view.changed()).await.expect("in time").expect_err("stale");
+
+    cluster.start(1).await;
+    cluster.ask_until(0, Request::put("/key/b?forward=true", "1"), 200).await;
+    eventually(WAIT_TIMEOUT, || async { view.get("b").ok_or(format!("{view:?}")) }).await;
+    assert_eq!(view.error(), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_shared_view_and_a_stream_go_on_after_an_outage() {
     let cluster = Cluster::started(1, &[]).await;
     let client = client(&cluster);

@@ -15,6 +15,8 @@ from ._values import Change, check_prefix
 from ._watch import Cursor
 
 RETRY_SECONDS = 1.0
+# The time in which a view that has opened with a local read tries to catch up.
+CATCH_UP_SECONDS = 1.0
 
 
 class View(Mapping[str, Any]):
@@ -88,15 +90,25 @@ class View(Mapping[str, Any]):
             self._task.resume(self._is_current)
         return self._values
 
-    def _load(self) -> Steps[None]:
-        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=False, queue=None)
+    def _load(self, stale: bool = False) -> Steps[None]:
+        listing, cluster = yield from list_in_cluster(self._session, self._prefix, stale=stale, queue=None)
         values = {key.removeprefix(self._prefix): value for key, value in listing.items()}
         # `==` would take 1 for True.
         if {key: repr(it) for key, it in values.items()} != {key: repr(it) for key, it in self._values.items()}:
             self._values = values
         self.revision = listing.revision
         self._cursor = Cursor(self._session, {"prefix": self._prefix}, listing.revision, cluster)
-        self._confirm()
+        if stale:
+            yield from self._catch_up(self._cursor)
+        else:
+            self._confirm()
+
+    def _catch_up(self, cursor: Cursor) -> Steps[None]:
+        """Values from a local read may be old, so `error` must say so from the start unless a quorum confirms them."""
+        try:
+            yield from self._poll(cursor, 0, CATCH_UP_SECONDS)
+        except (UnavailableError, CompactedError) as error:
+            self._freshness.fail(error)
 
     def _confirm(self) -> None:
         self._freshness.confirm()
@@ -135,9 +147,12 @@ class View(Mapping[str, Any]):
         if self._cursor is None:
             yield from self._load()
             return
-        if changes := (yield from self._cursor.poll(self._freshness.wait() if self._is_current() else 0)):
+        yield from self._poll(self._cursor, self._freshness.wait() if self._is_current() else 0)
+
+    def _poll(self, cursor: Cursor, wait: float, timeout: float | None = None) -> Steps[None]:
+        if changes := (yield from cursor.poll(wait, timeout)):
             self._apply(changes)
-        if not self._cursor.has_more:
+        if not cursor.has_more:
             self._confirm()
 
     def _tell(self) -> None:
@@ -153,12 +168,17 @@ class View(Mapping[str, Any]):
             self._telling = None
 
 
-def view(session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None) -> Steps[View]:
-    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each later update."""
+def view(
+    session: Session, prefix: str, *, on_change: Callable[[View], object] | None = None, stale: bool = False
+) -> Steps[View]:
+    """Returns a mapping of the keys with this prefix that stays current. `on_change` runs after each later update.
+
+    With `stale`, the view also opens without a quorum, with the values of one node, and `error` is set until it is current.
+    """
     if inspect.iscoroutinefunction(on_change):
         raise TypeError("on_change must not be async; let it start a task")
     result = View(session, check_prefix(prefix), on_change)
-    yield from result._load()
+    yield from result._load(stale)
     result._told = result._values
     result._task = yield Job(result._follow, is_inherited=True, is_eager=on_change is not None)
     return result
