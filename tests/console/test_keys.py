@@ -132,6 +132,19 @@ def test_a_time_to_live_stays_until_somebody_changes_it(page, cluster):
     expect(choice).to_have_value("none")
 
 
+@pytest.mark.parametrize("is_registration", [False, True])
+def test_a_restored_version_loses_a_ttl_but_no_lease_of_a_program(page, cluster, is_registration):
+    key = f"hotfixed/{is_registration}"
+    cluster.put(key, 1)
+    holder = cluster.run("lease", "grant", "--ttl", "1h").strip()
+    cluster.run("put", key, "2", *(["--lease", holder] if is_registration else ["--ttl", "1h"]))
+    open_key(page, cluster, key)
+    page.get_by_text("History: 2 versions").click()
+    page.get_by_role("button", name="Restore this version").click()
+    expect(page.get_by_text("Saved." if is_registration else "Saved, without a time to live.")).to_be_visible()
+    assert (cluster.get(key), lease(cluster, key)) == (1, holder if is_registration else None)
+
+
 def test_a_folder_is_exported_deleted_and_imported(page, cluster, tmp_path):
     cluster.put("folder/a", {"long": 12345678901234567890})
     cluster.put("folder/b/c", "text")

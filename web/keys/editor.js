@@ -227,8 +227,8 @@ export function makeEditor(desk, { open, changed, leave }) {
     return whileBusy((own) => write(own, field.value(), base));
   }
 
-  /** `value` was the key's value at `revision`. */
-  async function restore(value, revision) {
+  /** The key had this value and this lease at `revision`. */
+  async function restore({ value, lease }, revision) {
     // Behind the dialog, a refresh goes on, and the browser's Back can open another key.
     const [own, base] = [visit, conflict.newest(stored)];
     if (field.isEdited() && !(await confirmDiscard())) return;
@@ -236,6 +236,7 @@ export function makeEditor(desk, { open, changed, leave }) {
     await whileBusy(async () => {
       const discarded = field.content();
       const exact = await withBytes(desk, key, value, { revision });
+      if (own === visit && exact.ok && !lease) await ttl.chooseRemoval();
       if (own !== visit) return;
       if (!exact.ok) return notice.show(`The version was not restored: ${why(exact)}`);
       if (field.content().text !== discarded.text) return write(own, exact.value, base, discarded);
@@ -282,7 +283,8 @@ export function makeEditor(desk, { open, changed, leave }) {
     if (own !== visit) return;
     draw();
     const isOvertaken = own.written && hasResult(current) && current.stored?.revision !== own.written;
-    const outcome = isOvertaken ? "Saved, but the key has changed again since." : "Saved.";
+    const done = base?.lease && !query?.ttl ? "Saved, without a time to live." : "Saved.";
+    const outcome = isOvertaken ? "Saved, but the key has changed again since." : done;
     setText(saved, field.isEdited() ? "Saved, without what you have typed since." : outcome);
     keepFocus();
   }

@@ -11,7 +11,7 @@ import { compare, whenAndWho } from "./version-parts.js";
 
 const AT_ONCE = 5;
 
-/** `putBack(value, revision)` saves a value again, which the key had at that revision. */
+/** `putBack(version, revision)` saves a version again, which the key had at that revision. */
 export function makeHistory(desk, putBack) {
   const summary = el("summary");
   const versions = el("ol", { class: "versions" });
@@ -42,7 +42,7 @@ export function makeHistory(desk, putBack) {
     const page = rows.slice(0, AT_ONCE);
     const canReturn = ({ revision, value }) => value && revision !== newest.revision && mayWrite(newest.key);
     // A version that has outlived a compaction can be read only from there on.
-    const restore = (row) => () => putBack(row.value, Math.max(row.revision, reply.json.oldestRevision));
+    const restore = (row) => () => putBack(row, Math.max(row.revision, reply.json.oldestRevision));
     versions.append(...page.map((row, index) => makeVersion(row, rows[index + 1], canReturn(row) ? restore(row) : null)));
     oldest = page.at(-1)?.revision ?? oldest;
     if (newest.isMissing) element.open = true;

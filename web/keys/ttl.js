@@ -59,6 +59,16 @@ export function makeTimeToLive(nodeOf) {
     query() {
       return { keep: { ttl: "keep" }, none: {}, new: { ttl: `${seconds.value}s` } }[choice.value];
     },
+    /**
+     * Lets the next write remove a time to live, unless the user has made another choice. The lease of a program, such
+     * as that of a registration, stays.
+     */
+    async chooseRemoval() {
+      const asked = lease;
+      if (choice.value !== "keep") return;
+      const reply = await ask(nodeOf(), `/v1/leases/${asked}`, { quiet: true });
+      if (asked === lease && choice.value === "keep" && reply.json?.implicit) choice.value = "none";
+    },
     /** After a write, and for another key, the next write leaves the time to live alone. */
     reset() {
       choice.replaceChildren();

@@ -12,7 +12,7 @@ use crate::request::Request;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use bellwether_base::error::{Error, Refusal, Result};
 use bellwether_base::types::Revision;
-use bellwether_node::session::{LeaseState, ReadOptions};
+use bellwether_node::session::{LeaseState, ReadOptions, is_implicit_lease};
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct LeaseReply {
@@ -34,6 +34,9 @@ pub(crate) struct StateReply<'a> {
     remaining: i64,
     /// The keys that are attached to the lease.
     keys: Vec<Cow<'a, str>>,
+    /// True if a write with `ttl` has created the lease for these keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    implicit: Option<bool>,
     /// The store's revision.
     revision: Revision,
 }
@@ -132,8 +135,9 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let state = state.ok_or_else(|| ApiError::from(Error::Refused(Refusal::LeaseNotFound)).by_design())?;
 
     let LeaseState { left_s: remaining, ttl_s: ttl, keys } = &state;
+    let implicit = keys.iter().any(|key| is_implicit_lease(key, lease.0)).then_some(true);
     let keys = keys.iter().map(|key| value::show_key(key).0).collect();
-    Ok(request.reply(&StateReply { lease, ttl: *ttl, remaining: *remaining, keys, revision }))
+    Ok(request.reply(&StateReply { lease, ttl: *ttl, remaining: *remaining, keys, implicit, revision }))
 }
 
 pub(crate) async fn list(request: &Request<'_>) -> ApiResult {
