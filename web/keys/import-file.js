@@ -10,6 +10,9 @@ export async function readFile(file, folder) {
   const entryOf = ({ key, value, encoding, lease }) => ({ key: folder + key, value, encoding, lease, isExact: true });
   if (rows) return rows.map(entryOf);
   if (!text.trim().startsWith("{")) throw new Error("it is no JSON object");
+  if (text.includes('"ENC[AES256_GCM,data:') && JSON.parse(text).sops?.mac) {
+    throw new Error("it is encrypted with sops; use a decrypted copy");
+  }
   return fieldsOf(text, folder);
 }
 

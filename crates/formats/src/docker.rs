@@ -3,7 +3,7 @@
 
 use bellwether_client::Value;
 
-use super::env::Names;
+use super::env::{Names, name_of};
 use super::writer::is_string;
 use super::{Entry, Problem, typed};
 
@@ -14,7 +14,7 @@ pub(crate) fn line(names: &mut Names, key: &str, value: &Value) -> Result<String
     let text = String::from_utf8_lossy(&value.plain()).into_owned();
     // JSON has line ends only between its parts, where a space means the same.
     let text = if is_string(value) { text } else { text.replace(['\n', '\r'], " ") };
-    let line = format!("{}={text}", names.add(key, &text)?);
+    let line = format!("{}={text}", names.add(name_of(key), key, &text)?);
 
     let why = match () {
         () if line.contains(['\n', '\r']) => "has a line end",

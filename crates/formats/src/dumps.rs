@@ -89,7 +89,13 @@ fn entry(row: &Json, line: Option<usize>) -> Result<Entry, String> {
     // etcd leaves out the lease 0, and Consul a missing session.
     let is_leased =
         field(["lease", "Session"]).is_some_and(|lease| *lease != 0 && *lease != "0" && *lease != "");
-    Ok(Entry { key, value: Value::bytes(value.unwrap_or_default()), line, is_leased })
+    Ok(Entry {
+        key,
+        value: Value::bytes(value.unwrap_or_default()),
+        line,
+        is_leased,
+        slashes_in_names: Vec::new(),
+    })
 }
 
 #[cfg(test)]

@@ -21,12 +21,11 @@ pub struct Names(BTreeMap<String, String>);
 impl Names {
     /// The line for a key. `text` is a string without its quotes, or other JSON.
     pub fn line(&mut self, key: &str, text: &str, is_string: bool) -> Result<String, Problem> {
-        Ok(format!("{}={}\n", self.add(key, text)?, quoted(text, is_string)))
+        Ok(format!("{}={}\n", self.add(name_of(key), key, text)?, quoted(text, is_string)))
     }
 
-    /// The name of the variable for a key with this value.
-    pub fn add(&mut self, key: &str, text: &str) -> Result<String, Problem> {
-        let name = name_of(key);
+    /// Returns the name, if the variable for a key with this value can have it.
+    pub fn add(&mut self, name: String, key: &str, text: &str) -> Result<String, Problem> {
         if text.contains('\0') {
             return Err(Problem::error(format!(
                 "the value of {key:?} has a zero byte, which {name} cannot have"
@@ -42,7 +41,12 @@ impl Names {
 
 /// The name of the variable for a key.
 pub fn name_of(key: &str) -> String {
-    let fit = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
+    name_with_case(key).to_ascii_uppercase()
+}
+
+/// As [`name_of`], but small letters stay.
+pub fn name_with_case(key: &str) -> String {
+    let fit = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     let name: String = key.chars().map(fit).collect();
     if name.starts_with(|first: char| !first.is_ascii_digit()) { name } else { format!("_{name}") }
 }

@@ -51,7 +51,7 @@ fn an_imported_file_gives_valid_values_or_is_refused() {
         let document = Some(options / 3 % 4).filter(|number| *number > 0);
 
         if format == FileFormat::Yaml {
-            drop(notes_on_yaml(text, document));
+            drop(notes_on_yaml(text, document, |_| false));
         }
         let read = || read_document(format, text, objects, document, &mut |_| false);
         for entry in dumps::read(text, drop).unwrap_or_else(read).unwrap_or_default() {

@@ -66,6 +66,11 @@ pub fn is_json_string(value: &Value) -> bool {
     matches!(value, Value::Json(json) if json.starts_with('"'))
 }
 
+/// Whether the value is JSON's `null`, which means that a setting has no value.
+pub fn is_null(value: &Value) -> bool {
+    matches!(value, Value::Json(json) if json == "null")
+}
+
 fn is_unedited(format: FileFormat, in_file: &Value, present: &Value) -> bool {
     // An editor or `jq` may have changed the layout of the whole file.
     if matches!((in_file, present), (Value::Json(one), Value::Json(other)) if json::is_same(one, other)) {

@@ -4,7 +4,10 @@
 //! replaces what they have, and `null` removes it. The first layer has nothing to remove, so there `null` is a value.
 //!
 //! The result is kept as keys such as `db/port`. An object is then all keys below its name, and no key is the parent of
-//! another.
+//! another. A slash in a name also makes levels, so the fields `/api` and `/api/admin` look like a parent and its
+//! child. In their files they are neighbours, so neither may replace the other.
+
+mod spellings;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Range;
@@ -13,14 +16,17 @@ use std::rc::Rc;
 use bellwether_base::text::truncated;
 use bellwether_client::Value;
 
+use self::spellings::Spelling;
 use super::nested::{Nested, Style};
-use super::{Entry, FileFormat, variable_name};
+use super::{Entry, FileFormat};
+
+type Settings = BTreeMap<String, Setting>;
 
 #[derive(Default)]
 pub struct Layers {
-    merged: BTreeMap<String, Setting>,
+    merged: Settings,
     /// The files of the layer that has not ended yet.
-    layer: BTreeMap<String, Setting>,
+    layer: Settings,
     has_base: bool,
 }
 
@@ -28,6 +34,23 @@ struct Setting {
     json: String,
     file: Rc<str>,
     line: Option<usize>,
+    name: Name,
+}
+
+/// The way in which a file has written a key.
+#[derive(Clone)]
+struct Name {
+    spelling: Spelling,
+    /// The bytes of the key that are the folder of the file.
+    folder_bytes: usize,
+    /// The offsets of the slashes in the key that belong to a name.
+    slashes: Vec<usize>,
+}
+
+impl Name {
+    fn slashes_before(&self, end: usize) -> &[usize] {
+        &self.slashes[..self.slashes.partition_point(|offset| *offset < end)]
+    }
 }
 
 impl Setting {
@@ -50,42 +73,20 @@ impl Layers {
         entries: Vec<Entry>,
     ) -> Result<(), String> {
         assert!(folder.is_empty() || folder.ends_with('/'), "{folder:?} is no folder");
-        let has_variables = matches!(format, FileFormat::Env | FileFormat::DockerEnv);
-        let variables = if has_variables { self.variables_in(folder) } else { BTreeMap::new() };
-
         let file: Rc<str> = file.into();
-        for Entry { key: name, value, line, .. } in entries {
+        for Entry { key, value, line, mut slashes_in_names, .. } in entries {
             let Value::Json(json) = value else { unreachable!("only dumps and JSON Lines have bytes") };
-            let setting = Setting { json, file: file.clone(), line };
-            let own = format!("{folder}{name}");
-            let key =
-                match variables.get(&name).filter(|_| !self.merged.contains_key(&own)).map(Vec::as_slice) {
-                    Some([key]) => key.clone(),
-                    Some([one, other, ..]) => {
-                        return Err(format!(
-                            "{}: {name} could stand for {one:?} or for {other:?}",
-                            setting.place()
-                        ));
-                    }
-                    _ => own,
-                };
-            self.add_key(key, setting)?;
+            if !format.is_nested() {
+                slashes_in_names = parents(&key).map(str::len).collect();
+            }
+            let name = Name {
+                spelling: Spelling::of(format, &key),
+                folder_bytes: folder.len(),
+                slashes: slashes_in_names.iter().map(|offset| folder.len() + offset).collect(),
+            };
+            self.add_key(format!("{folder}{key}"), Setting { json, file: file.clone(), line, name })?;
         }
         Ok(())
-    }
-
-    /// The keys of the earlier layers in this folder, by the names of their variables.
-    fn variables_in(&self, folder: &str) -> BTreeMap<String, Vec<String>> {
-        let mut variables: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for key in self
-            .merged
-            .range(folder.to_owned()..)
-            .map(|(key, _)| key)
-            .take_while(|key| key.starts_with(folder))
-        {
-            variables.entry(variable_name(&key[folder.len()..])).or_default().push(key.clone());
-        }
-        variables
     }
 
     /// The files of one layer have no order, so they must not contradict each other.
@@ -113,20 +114,36 @@ impl Layers {
         Ok(())
     }
 
-    pub fn end_layer(&mut self) {
-        for (key, setting) in std::mem::take(&mut self.layer) {
-            let below: Vec<String> = children(&self.merged, &key).map(|(child, _)| child.clone()).collect();
-            if setting.is_empty_object() && !below.is_empty() {
+    pub fn end_layer(&mut self) -> Result<(), String> {
+        self.unite_spellings()?;
+        for (key, mut setting) in std::mem::take(&mut self.layer) {
+            if setting.is_empty_object() && children(&self.merged, &key).next().is_some() {
                 continue;
             }
-            for replaced in below.iter().map(String::as_str).chain(parents(&key)).chain([key.as_str()]) {
-                self.merged.remove(replaced);
+
+            let below = children(&self.merged, &key).map(|(child, _)| child.as_str());
+            let related = Vec::from_iter(below.chain(parents(&key)).chain([key.as_str()]).map(str::to_owned));
+            for (other, replaced) in related.iter().filter_map(|other| self.merged.remove_entry(other)) {
+                if rests_on_slash((&key, &setting), (&other, &replaced)) {
+                    return Err(format!(
+                        "{}: {:?} would replace {:?} of {}, but only because a / in a name makes levels; rename one of them, or \
+                         write both with the same objects",
+                        setting.place(),
+                        truncated(&key),
+                        truncated(&other),
+                        replaced.place()
+                    ));
+                }
+                if other == key && replaced.name.spelling > setting.name.spelling {
+                    setting.name = replaced.name;
+                }
             }
             if !(self.has_base && setting.json == "null") {
                 self.merged.insert(key, setting);
             }
         }
         self.has_base = true;
+        Ok(())
     }
 
     /// The merged document as JSON, or `None` if it has no key.
@@ -141,32 +158,51 @@ impl Layers {
     }
 }
 
+/// Whether a setting replaces an earlier one although neither is in the other, as their files have written them.
+fn rests_on_slash((key, later): (&str, &Setting), (other, earlier): (&str, &Setting)) -> bool {
+    if earlier.is_empty_object() && other.len() < key.len() {
+        return false;
+    }
+    // A format without objects has no other way to name `db/port`.
+    if key == other && (later.name.spelling != Spelling::Path || earlier.name.spelling != Spelling::Path) {
+        return false;
+    }
+    // Both keys must consist of the same names, up to and including the slash that follows the shorter one.
+    let end = key.len().min(other.len()) + 1;
+    later.name.slashes_before(end) != earlier.name.slashes_before(end)
+}
+
 /// `a` and `a/b` for `a/b/c`.
 fn parents(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(|(end, _)| &key[..end])
 }
 
-fn children<'a>(keys: &'a BTreeMap<String, Setting>, key: &str) -> Range<'a, String, Setting> {
+fn children<'a>(keys: &'a Settings, key: &str) -> Range<'a, String, Setting> {
     // `0` is the character after `/`.
     keys.range(format!("{key}/")..format!("{key}0"))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use std::cell::Cell;
+
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+    use serde_json::{Value as Json, json};
 
     use super::*;
+    use crate::tests::seeded_runner;
     use crate::{Objects, read};
 
     /// Each layer has files, each of which has a name, a folder and a text.
-    fn merge(all: &[&[(&str, &str, &str)]]) -> Result<serde_json::Value, String> {
+    pub(super) fn merge(all: &[&[(&str, &str, &str)]]) -> Result<serde_json::Value, String> {
         let mut layers = Layers::default();
         for layer in all {
             for (file, folder, text) in *layer {
                 let format = FileFormat::of(file.as_ref());
                 layers.add(file, format, folder, read(format, text, Objects::Split)?)?;
             }
-            layers.end_layer();
+            layers.end_layer()?;
         }
         Ok(layers.document().map_or(json!(null), |text| serde_json::from_str(&text).expect("JSON")))
     }
@@ -182,12 +218,74 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_means_an_earlier_key_of_its_folder() {
-        let base = [("web.yaml", "web/", "db: {host: a}"), ("x.yaml", "", "db_host: b\ndb: {host: c}")];
-        let merged = merge(&[&base, &[("web.env", "web/", "DB_HOST=d\nNEW=1")]]).expect("valid");
-        assert_eq!(merged["web"], json!({"db": {"host": "d"}, "NEW": 1}));
-        let why = merge(&[&base, &[(".env", "", "\nDB_HOST=d")]]).expect_err("ambiguous");
-        assert!(why.starts_with(".env: line 2: DB_HOST could stand for"), "{why}");
+    fn a_slash_in_a_name_replaces_no_other_name() {
+        let two = |base, later| merge(&[&[("a.yaml", "", base)], &[("b.yaml", "", later)]]);
+        for (one, other) in [("/api: 1", "/api/admin: 2"), ("a/b: 1", "a: null"), ("a: {b: 1}", "a/b: 2")] {
+            let why = two(one, other).expect_err(one);
+            assert!(why.contains("would replace") && why.contains("a.yaml: line 1"), "{why}");
+        }
+
+        assert_eq!(two("a/b: {c: 1}", "a/b: 2"), Ok(json!({"a": {"b": 2}})));
+        assert_eq!(two("a: {b/c: 1}", "a: 2"), Ok(json!({"a": 2})));
+        let flat = |text| merge(&[&[("a.yaml", "", "a: {b: 1}")], &[("b.properties", "", text)]]);
+        assert_eq!(flat("a/b=2"), Ok(json!({"a": {"b": 2}})));
+        assert!(flat("a/b/c=2").is_err());
+    }
+
+    /// The merge by the names in the documents, which knows nothing of slashes.
+    fn merge_by_names(base: &mut Json, layer: &Json) {
+        let Some(fields) = layer.as_object() else { return layer.clone_into(base) };
+        if !base.is_object() {
+            *base = json!({});
+        }
+        for (name, value) in fields {
+            match value {
+                Json::Null => drop(base.as_object_mut().expect("an object").remove(name)),
+                value => merge_by_names(&mut base[name], value),
+            }
+        }
+    }
+
+    /// The keys and values of a document, in order, but without empty objects.
+    fn settings(document: &Json) -> Vec<(String, Value)> {
+        let text = if document.is_null() { "{}".to_owned() } else { document.to_string() };
+        let entries = read(FileFormat::Json, &text, Objects::Split).expect("a document");
+        entries
+            .into_iter()
+            .map(|it| (it.key, it.value))
+            .filter(|(_, value)| value.as_bytes() != b"{}")
+            .collect()
+    }
+
+    fn any_document() -> impl Strategy<Value = Json> {
+        let object = |values| {
+            btree_map("a|b|a/b|/a|a/|b/a/b|a.b|A_B|", values, 0..3).prop_map(Json::from_iter).boxed()
+        };
+        let leaf = prop_oneof![1 => Just(Json::Null), 1 => Just(json!([{}])), 6 => any::<u32>().prop_map(Json::from)];
+        object(leaf.prop_recursive(2, 8, 3, object).boxed())
+    }
+
+    #[test]
+    fn the_folder_has_the_settings_of_any_merge_unless_it_is_refused() {
+        let (accepted, refused) = (Cell::new(0), Cell::new(0));
+        let outcome = seeded_runner(3000).run(&vec(any_document(), 2..4), |documents| {
+            let texts = Vec::from_iter(documents.iter().map(Json::to_string));
+            let files = Vec::from_iter(texts.iter().map(|text| [("a.json", "", text.as_str())]));
+            let Ok(merged) = merge(&Vec::from_iter(files.iter().map(|file| &file[..]))) else {
+                // Only a slash can make documents ambiguous.
+                prop_assert!(texts.concat().contains('/'));
+                refused.update(|count| count + 1);
+                return Ok(());
+            };
+            accepted.update(|count| count + 1);
+
+            let mut expected = documents[0].clone();
+            documents[1..].iter().for_each(|layer| merge_by_names(&mut expected, layer));
+            prop_assert_eq!(settings(&merged), settings(&expected));
+            Ok(())
+        });
+        outcome.expect("no setting is lost");
+        assert!(accepted.get() > 1500 && refused.get() > 50, "{accepted:?} {refused:?}");
     }
 
     #[test]

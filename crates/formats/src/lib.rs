@@ -25,7 +25,9 @@ mod layers;
 mod losses;
 mod nested;
 pub mod properties;
+pub mod secrets;
 mod toml;
+mod unfinished;
 mod writer;
 mod yaml;
 mod yaml_documents;
@@ -38,8 +40,10 @@ use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
-pub use self::env::{Names as VariableNames, name_of as variable_name};
-pub use self::kinds::{Kinds, is_json_string, is_plain_text};
+pub use self::env::{
+    Names as VariableNames, name_of as variable_name, name_with_case as variable_name_with_case,
+};
+pub use self::kinds::{Kinds, is_json_string, is_null, is_plain_text};
 pub use self::layers::Layers;
 pub use self::losses::Losses;
 use self::nested::Lines;
@@ -116,11 +120,14 @@ pub struct Entry {
     pub line: Option<usize>,
     /// Whether the file says that the key had a lease.
     pub is_leased: bool,
+    /// In a file with nested objects, the offsets of the key's slashes that belong to a name, as in `/api`. The others
+    /// lead from an object to its field.
+    pub slashes_in_names: Vec<usize>,
 }
 
 impl Entry {
     pub fn new(key: String, value: Value, line: usize) -> Self {
-        Self { key, value, line: Some(line), is_leased: false }
+        Self { key, value, line: Some(line), is_leased: false, slashes_in_names: Vec::new() }
     }
 
     /// Refuses a key or a value that no node would take. The key gets a prefix of this length.
@@ -184,7 +191,8 @@ pub fn read_document(
     document: Option<usize>,
     is_value: &mut dyn FnMut(&str) -> bool,
 ) -> Result<Vec<Entry>, String> {
-    match format {
+    unfinished::refuse_text(format, text)?;
+    let entries = match format {
         FileFormat::Properties => properties::read(text, document),
         FileFormat::Json => nested::read(text, &Lines::of(text), objects, is_value),
         FileFormat::Yaml => yaml_documents::to_json(text, document)
@@ -194,8 +202,10 @@ pub fn read_document(
         }
         FileFormat::Env => env::read(&with_line_feeds(text)),
         FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
-        FileFormat::Jsonl => read_lines(text.as_bytes()).collect(),
-    }
+        FileFormat::Jsonl => return read_lines(text.as_bytes()).collect(),
+    };
+    unfinished::refuse_sops(text, entries.as_deref().ok())?;
+    entries
 }
 
 fn no_such_document(number: usize, documents: usize) -> String {
@@ -228,6 +238,9 @@ fn read_line(bytes: &[u8], line: usize) -> Result<Option<Entry>, String> {
     let text = decoded.trim();
     if text.is_empty() {
         return Ok(None);
+    }
+    if !text.starts_with('{') {
+        unfinished::refuse_text(FileFormat::Jsonl, text).map_err(|why| why.replacen("line 1: ", "", 1))?;
     }
     if let Some(row) = dumps::read_line(text, line) {
         return row.map(Some);
@@ -333,8 +346,8 @@ mod tests {
             text(FileFormat::Yaml),
             "db:\n  host: \"a b\"\n  ports:\n    \"1\": 5432\n    \"2\": null\n\"on\": 1.00\n"
         );
-        assert_eq!(text(FileFormat::Env), "DB_HOST='a b'\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
-        assert_eq!(text(FileFormat::DockerEnv), "DB_HOST=a b\nDB_PORTS_1=5432\nDB_PORTS_2=null\nON=1.00\n");
+        assert_eq!(text(FileFormat::Env), "DB_HOST='a b'\nDB_PORTS_1=5432\nON=1.00\n");
+        assert_eq!(text(FileFormat::DockerEnv), "DB_HOST=a b\nDB_PORTS_1=5432\nON=1.00\n");
         assert!(text(FileFormat::Jsonl).starts_with("{\"key\":\"db/host\",\"value\":\"a b\"}\n"));
         for format in [FileFormat::Json, FileFormat::Yaml] {
             assert_eq!(write(format, false, &BTreeMap::new()).expect("text"), "{}\n");
@@ -471,17 +484,20 @@ mod tests {
         one.keys().eq(other.keys()) && one.values().zip(other.values()).all(is_same)
     }
 
-    #[test]
-    fn an_export_comes_back_unless_it_warns() {
+    pub(crate) fn seeded_runner(cases: u32) -> TestRunner {
         let seed = std::env::var("TEST_SEED").map_or(1, |seed| seed.parse().expect("a number"));
         println!("TEST_SEED={seed}");
-        let config = Config {
-            cases: 500,
+        TestRunner::new(Config {
+            cases,
             rng_seed: RngSeed::Fixed(seed),
             failure_persistence: None,
             ..Config::default()
-        };
-        let outcome = TestRunner::new(config).run(&(any_keys(), any::<bool>()), |(keys, is_flat)| {
+        })
+    }
+
+    #[test]
+    fn an_export_comes_back_unless_it_warns() {
+        let outcome = seeded_runner(500).run(&(any_keys(), any::<bool>()), |(keys, is_flat)| {
             for format in FileFormat::WRITTEN {
                 let Ok(text) = write(format, is_flat, &keys) else { continue };
                 let mut losses = Losses::new(format, is_flat);
@@ -542,9 +558,10 @@ mod tests {
         fn env_files_give_their_values_back(value in value()) {
             // Such a number comes back as text, of which an export warns.
             let value = if is_inexact(&value) { Value::string(&value.to_json().0) } else { value };
-            let keys = BTreeMap::from([("A".to_owned(), value)]);
+            let mut keys = BTreeMap::from([("A".to_owned(), value)]);
             // A shell has no zero bytes.
             let Ok(text) = write(FileFormat::Env, false, &keys) else { return Ok(()) };
+            keys.retain(|_, value| !is_null(value));
             prop_assert_eq!(read_back(FileFormat::Env, false, &text), keys);
         }
     }

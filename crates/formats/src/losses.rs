@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bellwether_client::{Key, Value};
 
-use super::{FileFormat, Objects, Writer, json, read};
+use super::{FileFormat, Objects, Writer, is_null, json, read};
 use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text;
 
@@ -15,6 +15,8 @@ use bellwether_base::text;
 enum Loss {
     /// An import would refuse the file.
     Refused,
+    /// The format has no line for a key with `null`.
+    Null,
     Name,
     /// An object becomes one key for each of its fields.
     Split,
@@ -53,6 +55,10 @@ impl Losses {
             return Vec::new();
         }
 
+        if is_null(value) && !self.format.is_nested() {
+            return vec![Loss::Null];
+        }
+
         let (mut writer, mut text) = (Writer::new(self.format, self.is_flat), String::new());
         let written = writer.add(name, value, None, &mut text);
         writer.end(&mut text);
@@ -85,8 +91,9 @@ impl Losses {
             match loss {
                 Loss::Refused => format!(
                     "an import will refuse this file because of {keys}: a name or a value is too long, is not \
-                     text, or has a field twice. `bellwether snapshot save` keeps everything"
+                     text, has a field twice, or looks encrypted or unmerged. `bellwether snapshot save` keeps everything"
                 ),
+                Loss::Null => format!("left out, because this format has no null: {keys}. {EXACT} such keys"),
                 Loss::Name => format!(
                     "where they do not exist, an import will not restore the names of {keys}. {EXACT} them"
                 ),

@@ -1,17 +1,16 @@
-//! Keys as one object: the value of `a/b` is in the field `b` of the field `a`.
+//! Files with nested objects, in which the value of `a/b` is in the field `b` of the field `a`.
 //!
-//! Keys come in their order, in which all keys below `a/` follow each other. So the object is written as the keys
-//! come, and only the names of the open objects are in memory.
+//! [`bellwether_base::document`] decides which keys they stand for. This module adds their layout and their lines.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 
 use bellwether_client::Value;
-use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{Entry, Objects, Problem, yaml};
-use bellwether_base::limits::MAX_KEY_BYTES;
+use bellwether_base::document::{self, Leaf, Mistake, Nesting, Place};
+use bellwether_base::json::{Tokens, has_fields};
 use bellwether_base::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,37 +19,37 @@ pub enum Style {
     Yaml,
 }
 
+/// Writes the object while its keys come, in their order.
 pub struct Nested {
     style: Style,
-    is_flat: bool,
-    /// The names of the open objects.
-    open: Vec<String>,
+    /// `None` if each key is one field.
+    nesting: Option<Nesting>,
+    /// The number of open objects inside the outermost one.
+    depth: usize,
     /// Whether the innermost object has no fields yet.
     is_first: bool,
-    /// Keys with a value. Each is the beginning of the next one, and maybe of the next key to come.
-    values: Vec<String>,
 }
 
 impl Nested {
     /// With `is_flat`, each key is one field.
     pub fn new(style: Style, is_flat: bool) -> Self {
-        Self { style, is_flat, open: Vec::new(), is_first: true, values: Vec::new() }
+        Self { style, nesting: (!is_flat).then(Nesting::default), depth: 0, is_first: true }
     }
 
     pub fn add(&mut self, key: &str, json: &str, text: &mut String) -> Result<(), Problem> {
-        let mut parts = vec![key];
-        if !self.is_flat {
-            self.check(key)?;
-            parts = key.split('/').collect();
-        }
-        let name = parts.pop().unwrap_or_default();
-        let shared = self.open.iter().zip(&parts).take_while(|(open, part)| open == *part).count();
-        self.close(shared, text);
-        for part in &parts[shared..] {
-            self.begin(part, text);
-            self.open.push((*part).to_owned());
+        let Place { closed, opened, name } = match &mut self.nesting {
+            Some(nesting) => nesting
+                .place(key)
+                .map_err(|keys| Problem::error(keys.describe("")).hint("use --output jsonl, or --flat"))?,
+            None => Place { closed: 0, opened: Vec::new(), name: key },
+        };
+        self.close(closed, text);
+        for parent in opened {
+            self.begin(parent, text);
+            self.depth += 1;
             self.is_first = true;
         }
+
         self.begin(name, text);
         self.is_first = false;
         match self.style {
@@ -63,22 +62,9 @@ impl Nested {
         Ok(())
     }
 
-    /// Refuses a key below another one that has a value.
-    fn check(&mut self, key: &str) -> Result<(), Problem> {
-        while self.values.last().is_some_and(|value| !key.starts_with(value.as_str())) {
-            self.values.pop();
-        }
-        if let Some(value) = self.values.iter().find(|value| key[value.len()..].starts_with('/')) {
-            let why = format!("{value:?} has a value, and is also the parent of {key:?}");
-            return Err(Problem::error(why).hint("use --output jsonl, or --flat"));
-        }
-        self.values.push(key.to_owned());
-        Ok(())
-    }
-
     /// Writes the name of a field.
     fn begin(&self, name: &str, text: &mut String) {
-        let depth = self.open.len();
+        let depth = self.depth;
         match self.style {
             Style::Json => {
                 text.push(if self.is_first { '{' } else { ',' });
@@ -96,18 +82,17 @@ impl Nested {
         }
     }
 
-    /// Closes all objects but the outermost `depth`.
-    fn close(&mut self, depth: usize, text: &mut String) {
-        while self.open.len() > depth {
-            self.open.pop();
+    fn close(&mut self, objects: usize, text: &mut String) {
+        for _ in 0..objects {
             if self.style == Style::Json {
-                text.push_str(&format!("\n{}}}", indent(self.open.len() + 1)));
+                text.push_str(&format!("\n{}}}", indent(self.depth)));
             }
+            self.depth -= 1;
         }
     }
 
     pub fn end(mut self, text: &mut String) {
-        self.close(0, text);
+        self.close(self.depth, text);
         text.push_str(match self.style {
             _ if self.is_first => "{}\n",
             Style::Json => "\n}\n",
@@ -130,35 +115,9 @@ impl Lines {
         Self(json.match_indices('\n').map(|(offset, _)| offset).zip(2..).collect())
     }
 
-    /// The line in which `part`, a slice of `json`, begins.
-    fn find(&self, json: &str, part: &RawValue) -> usize {
-        let offset = part.get().as_ptr().addr() - json.as_ptr().addr();
+    fn find(&self, offset: usize) -> usize {
         self.0[..self.0.partition_point(|(from, _)| *from <= offset)].last().map_or(1, |(_, line)| *line)
     }
-}
-
-/// The names and values of an object. A map would keep only one of two fields with the same name.
-struct Fields<'a>(Vec<(&'a RawValue, &'a RawValue)>);
-
-impl<'a> Visitor<'a> for Fields<'a> {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_map<A: MapAccess<'a>>(mut self, mut fields: A) -> Result<Self, A::Error> {
-        while let Some(field) = fields.next_entry()? {
-            self.0.push(field);
-        }
-        Ok(self)
-    }
-}
-
-/// `None` if the text is no object.
-pub(crate) fn fields_of(json: &str) -> Option<Vec<(&RawValue, &RawValue)>> {
-    let Fields(fields) = serde_json::Deserializer::from_str(json).deserialize_map(Fields(Vec::new())).ok()?;
-    Some(fields)
 }
 
 /// The reason for refusing a name that an object has already. Most readers would silently drop the first value.
@@ -177,45 +136,73 @@ pub(crate) fn read(
     inner: Objects,
     is_value: &mut dyn FnMut(&str) -> bool,
 ) -> Result<Vec<Entry>, String> {
-    let (mut entries, mut objects) = (Vec::new(), vec![(String::new(), super::json::check(json)?)]);
-    let mut add = |key: String, value: &str, line: usize| {
-        entries.push(Entry::new(key, Value::Json(value.to_owned()), line));
+    let document = super::json::check(json)?;
+    let space = json.len() - json.trim_ascii_start().len();
+    let line = |offset| lines.find(space + offset);
+    let explain = |mistake| match mistake {
+        Mistake::NoObject => {
+            format!("line {}: expected names with their values, not a list or a single value", line(0))
+        }
+        Mistake::NoText { offset } => format!("line {}: a name has half a character", line(offset)),
+        Mistake::Twice { key, first, offset } => {
+            format!("line {}: {}", line(offset), duplicate_name(&key, line(first)))
+        }
     };
-    while let Some((prefix, object)) = objects.pop() {
-        let line = lines.find(json, object);
-        let fields = fields_of(object.get()).ok_or_else(|| {
-            format!("line {line}: expected names with their values, not a list or a single value")
-        })?;
-        let has_slash = |(name, _): &(&RawValue, &RawValue)| {
-            serde_json::from_str::<String>(name.get()).is_ok_and(|name| name.contains('/'))
-        };
-        let stays_whole = fields.is_empty() || (inner == Objects::KeepNames && fields.iter().any(has_slash));
-        if let Some(key) = prefix.strip_suffix('/').filter(|key| stays_whole || is_value(key)) {
-            add(key.to_owned(), if fields.is_empty() { "{}" } else { object.get() }, line);
-            continue;
-        }
 
-        let mut names = BTreeMap::new();
-        for (name, value) in fields {
-            let line = lines.find(json, name);
-            let name: String = serde_json::from_str(name.get())
-                .map_err(|_| format!("line {line}: the name {name} has half a character"))?;
-            let key = format!("{prefix}{name}");
-            if let Some(first) = names.insert(name, line) {
-                return Err(format!("line {line}: {}", duplicate_name(&key, first)));
-            }
-            // No server accepts a longer key. Without this limit, a deep object would take forever.
-            let is_parent =
-                value.get().starts_with('{') && inner != Objects::Whole && key.len() <= MAX_KEY_BYTES;
-            if is_parent { objects.push((key + "/", value)) } else { add(key, value.get(), line) }
-        }
-    }
+    let kept = if inner == Objects::KeepNames { objects_with_slashes(document) } else { BTreeSet::new() };
+    let is_whole = |key: &str| inner == Objects::Whole || kept.contains(key) || is_value(key);
+    let mut entries = Vec::new();
+    let Ok(read) = document::flatten(document, "", is_whole, |leaf| {
+        let is_empty_object = leaf.json.starts_with('{') && !has_fields(leaf.json);
+        let value = Value::Json(if is_empty_object { "{}" } else { leaf.json }.to_owned());
+        let entry = Entry::new(leaf.key.to_owned(), value, line(leaf.offset));
+        entries.push(Entry { slashes_in_names: slashes_in_names(&leaf).collect(), ..entry });
+        Ok::<_, Infallible>(())
+    });
+    read.map_err(explain)?;
     entries.sort_by(|a, b| (&a.key, a.line).cmp(&(&b.key, b.line)));
     Ok(entries)
 }
 
+fn slashes_in_names(Leaf { key, name_starts, .. }: &Leaf<'_>) -> impl Iterator<Item = usize> {
+    let slashes = key.match_indices('/').map(|(offset, _)| offset);
+    slashes.filter(|offset| name_starts.binary_search(&(offset + 1)).is_err())
+}
+
+/// The keys of the objects that have a name with a slash. [`read`] reports any mistake.
+fn objects_with_slashes(document: &RawValue) -> BTreeSet<String> {
+    let mut objects = BTreeSet::new();
+    let Ok(_) = document::flatten(
+        document,
+        "",
+        |_| false,
+        |leaf| {
+            for slash in slashes_in_names(&leaf) {
+                let name_start =
+                    leaf.name_starts[leaf.name_starts.partition_point(|start| *start <= slash) - 1];
+                objects.extend(leaf.key[..name_start].strip_suffix('/').map(str::to_owned));
+            }
+            Ok::<_, Infallible>(())
+        },
+    );
+    objects
+}
+
+/// The names and values of an object, as they are written.
+pub(crate) fn fields_of(object: &RawValue) -> impl Iterator<Item = (&str, &str)> {
+    let mut tokens = Tokens::of(object);
+    assert_eq!(tokens.next(), Some("{"));
+    std::iter::from_fn(move || {
+        let name = bellwether_base::json::has_next_part(&mut tokens).then(|| tokens.value())?;
+        tokens.next();
+        Some((name, tokens.value()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
+    use bellwether_base::limits::MAX_KEY_BYTES;
+
     use super::*;
 
     fn read(json: &str, is_flat: bool) -> Result<Vec<Entry>, String> {

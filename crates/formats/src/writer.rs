@@ -8,7 +8,7 @@ use bellwether_client::{Key, LeaseId, Value};
 use serde::Serialize;
 
 use crate::nested::{Nested, Style};
-use crate::{FileFormat, docker, env, properties};
+use crate::{FileFormat, docker, env, is_null, properties};
 
 /// Turns keys into the text of a file. The keys must come in their order.
 pub enum Writer {
@@ -46,6 +46,8 @@ impl Writer {
                 let (name, json) = as_text(name, value)?;
                 nested.add(name, &json, text)?;
             }
+            // A format without types would give a program the text `null`, for example as its password.
+            _ if is_null(value) => {}
             Self::Env(names) => {
                 let (name, _) = as_text(name, value)?;
                 text.push_str(&names.line(

@@ -71,7 +71,14 @@ pub(crate) fn collection(bracket: &str, kind: &str, tag: Option<&Tag>) -> Result
     }
 }
 
-pub(crate) fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+/// The reason why a scalar with a tag is refused, in two wordings.
+pub(crate) struct BadTag {
+    pub quoting: String,
+    /// For a value that may be a secret.
+    pub discreet: String,
+}
+
+pub(crate) fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, BadTag> {
     let Some(tag) = tag.map(spelled) else {
         return Ok(if style == ScalarStyle::Plain { plain(text) } else { Value::string(text) });
     };
@@ -82,9 +89,20 @@ pub(crate) fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Resul
         "!!bool" => one_of(&[b"true", b"false"]),
         "!!int" => integer(text),
         "!!float" => decimal(text),
-        _ => return Err(unknown(&tag)),
+        "!vault" => {
+            let why = "the value is encrypted with ansible-vault (!vault); use a decrypted copy outside the repository";
+            return Err(BadTag { quoting: why.to_owned(), discreet: why.to_owned() });
+        }
+        _ => {
+            let discreet =
+                "the value begins with !, which YAML reads as a tag; put the value in quotes".to_owned();
+            return Err(BadTag { quoting: unknown(&tag), discreet });
+        }
     };
-    value.ok_or_else(|| format!("{:?} is no {tag} that JSON can hold", text::truncated(text)))
+    value.ok_or_else(|| BadTag {
+        quoting: format!("{:?} is no {tag} that JSON can hold", text::truncated(text)),
+        discreet: format!("the value is no {tag} that JSON can hold"),
+    })
 }
 
 fn integer(text: &str) -> Option<Value> {

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
+use serde_json::value::RawValue;
 
 use super::nested::{Lines, duplicate_name, fields_of};
-use super::{no_such_document, yaml};
+use super::{no_such_document, secrets, yaml};
 use bellwether_base::text;
 
 /// The most text that anchors and aliases may copy. Each level of aliases can multiply the size of a file.
@@ -20,9 +21,16 @@ pub(crate) fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Line
     Ok((json, lines))
 }
 
-/// A sentence for the first value of each kind that may not mean what its author thinks.
-pub fn notes(text: &str, chosen: Option<usize>) -> Vec<String> {
-    convert(text, chosen).map(|converter| converter.notes.into_values().collect()).unwrap_or_default()
+/// A sentence for the first value of each kind that may not mean what its author thinks. `is_hidden` says, by a key,
+/// whether its value must not be quoted.
+pub fn notes(text: &str, chosen: Option<usize>, is_hidden: impl Fn(&str) -> bool) -> Vec<String> {
+    let note = |(advice, Doubt { line, key, value })| {
+        let shown = if is_hidden(&key) { format!("the value of {:?}", text::truncated(&key)) } else { value };
+        format!("line {line}: {shown} {advice}")
+    };
+    convert(text, chosen)
+        .map(|converter| converter.doubts.into_iter().map(note).collect())
+        .unwrap_or_default()
 }
 
 /// The names that nothing follows, as in `db:`, each with its line. YAML reads their values as null.
@@ -103,10 +111,19 @@ struct OpenCollection {
     parts: usize,
     /// The names so far, each with its line.
     names: BTreeMap<String, usize>,
+    /// The last of them.
+    name: String,
     /// Whether the next value is that of a merge key.
     is_merging: bool,
     /// The objects whose fields it inherits, as JSON. An earlier one wins.
-    merged: Vec<String>,
+    merged: Vec<Box<RawValue>>,
+}
+
+/// A value that other programs read in another way.
+struct Doubt {
+    line: usize,
+    key: String,
+    value: String,
 }
 
 #[derive(Default)]
@@ -116,10 +133,8 @@ struct Converter {
     open: Vec<OpenCollection>,
     anchors: BTreeMap<usize, String>,
     copied_bytes: usize,
-    /// The notes, keyed by their advice.
-    notes: BTreeMap<&'static str, String>,
-    /// The last name, with its line.
-    name: (usize, String),
+    /// The first value that needs each advice.
+    doubts: BTreeMap<&'static str, Doubt>,
     names_without_value: Vec<(usize, String)>,
 }
 
@@ -131,17 +146,26 @@ impl Converter {
             Event::DocumentStart(_) => Ok(()),
             event if is_name => self.add_name(event, line),
             Event::Scalar(text, style, anchor, tag) => {
-                if let Some(ambiguity) =
-                    yaml::ambiguity(&text).filter(|_| style == ScalarStyle::Plain && tag.is_none())
+                let is_bare = style == ScalarStyle::Plain && tag.is_none();
+                if let Some(advice) =
+                    yaml::ambiguity(&text).filter(|it| is_bare && !self.doubts.contains_key(it))
                 {
-                    let note = || format!("line {line}: {} {ambiguity}", text::truncated(&text));
-                    self.notes.entry(ambiguity).or_insert_with(note);
+                    let value = text::truncated(&text).into_owned();
+                    self.doubts.insert(advice, Doubt { line, key: self.key(), value });
                 }
-                let is_field = self.open.last().is_some_and(|it| it.is_object);
-                if is_field && text.is_empty() && style == ScalarStyle::Plain && tag.is_none() {
-                    self.names_without_value.push(self.name.clone());
+                if let Some(object) = self.open.last().filter(|it| it.is_object && !it.is_merging)
+                    && is_bare
+                    && text.is_empty()
+                {
+                    self.names_without_value.push((object.names[&object.name], object.name.clone()));
                 }
-                let start = self.write(&yaml::scalar(&text, style, tag.as_deref())?.to_json().0, line);
+
+                let value = yaml::scalar(&text, style, tag.as_deref()).map_err(|why| {
+                    // An unquoted password that begins with `!` is read as a tag.
+                    let may_be_secret = text.is_empty() || secrets::is_secret_name(&self.key());
+                    if may_be_secret { why.discreet } else { why.quoting }
+                })?;
+                let start = self.write(&value.to_json().0, line);
                 self.complete(start, anchor)
             }
             Event::Alias(anchor) => {
@@ -179,7 +203,7 @@ impl Converter {
                 return Ok(());
             }
             Event::Scalar(name, style, anchor, tag) => {
-                yaml::scalar(&name, style, tag.as_deref())?;
+                yaml::scalar(&name, style, tag.as_deref()).map_err(|why| why.quoting)?;
                 (name.into_owned(), anchor)
             }
             Event::Alias(anchor) => match self.alias(anchor)? {
@@ -192,8 +216,13 @@ impl Converter {
             return Err(duplicate_name(&name, first));
         }
         let start = self.write(&serde_json::Value::from(name.as_str()).to_string(), line);
-        self.name = (line, name);
+        self.innermost().name = name;
         self.complete(start, anchor)
+    }
+
+    /// The names that lead to the next value.
+    fn key(&self) -> String {
+        Vec::from_iter(self.open.iter().filter(|it| it.is_object).map(|it| it.name.as_str())).join("/")
     }
 
     fn innermost(&mut self) -> &mut OpenCollection {
@@ -218,8 +247,8 @@ impl Converter {
 
     fn close(&mut self) -> Result<(), String> {
         let mut open = self.open.pop().expect("the parser pairs its events");
-        for (name, value) in open.merged.iter().flat_map(|object| fields_of(object)).flatten() {
-            let text: String = serde_json::from_str(name.get()).expect("this module has written it");
+        for (name, value) in open.merged.iter().flat_map(|object| fields_of(object)) {
+            let text: String = serde_json::from_str(name).expect("this module has written it");
             if open.names.insert(text, 0).is_none() {
                 let comma = if open.names.len() > 1 { "," } else { "" };
                 self.json.push_str(&format!("{comma}{name}:{value}"));
@@ -242,11 +271,9 @@ impl Converter {
         self.count_copy(self.json.len() - start)?;
         let value = self.json.split_off(start);
         self.lines.0.truncate(self.lines.0.partition_point(|(offset, _)| *offset < start));
-        let objects = match serde_json::from_str::<Vec<&serde_json::value::RawValue>>(&value) {
-            Ok(list) => list.iter().map(|object| object.get().to_owned()).collect(),
-            Err(_) => vec![value.clone()],
-        };
-        if !objects.iter().all(|object| object.starts_with('{')) {
+        let objects: Vec<Box<RawValue>> = serde_json::from_str(&value)
+            .unwrap_or_else(|_| vec![RawValue::from_string(value).expect("this module has written it")]);
+        if !objects.iter().all(|object| object.get().starts_with('{')) {
             return Err("<< takes an object such as *defaults, or a list of them".to_owned());
         }
         let open = self.innermost();
@@ -313,13 +340,32 @@ mod tests {
 
     #[test]
     fn values_that_programs_read_in_another_way_get_a_note() {
-        let notes = super::notes("on: [3.10, 3.20]\nb: no\nc: 0644\n", None).join("\n");
+        let notes = super::notes("on: [3.10, 3.20]\nb: no\nc: 0644\n", None, |_| false).join("\n");
         assert!(
             ["line 1: 3.10", "line 2: no", "line 3: 0644"].iter().all(|it| notes.contains(it)),
             "{notes}"
         );
         assert!(!notes.contains("3.20"), "{notes}");
-        assert_eq!(super::notes("on: ['3.10', 1.0, 'no', !!str 0644, 0, 0.5, 089]", None), [""; 0]);
+        assert_eq!(
+            super::notes("on: ['3.10', 1.0, 'no', !!str 0644, 0, 0.5, 089]", None, |_| false),
+            [""; 0]
+        );
+    }
+
+    #[test]
+    fn notes_and_errors_quote_no_secret() {
+        let notes = super::notes("a: {pin: [0644]}\nb: no", None, |key| key == "a/pin").join("\n");
+        assert!(
+            notes.contains("line 2: no") && notes.contains("a/pin") && !notes.contains("0644"),
+            "{notes}"
+        );
+
+        for yaml in
+            ["db: !hunter2", "password: !hunter2 b", "secrets: {a: !!int hunter2}", "a: !vault |\n  hunter2"]
+        {
+            let why = to_json(yaml, None).expect_err(yaml);
+            assert!(why.starts_with("line ") && !why.contains("hunter2"), "{why}");
+        }
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(super) fn merge(paths: &[PathBuf], format: Option<FileFormat>, into: &str) -
                 .hint("if this layer should change nothing, put an empty file such as none.yaml in it"));
         }
         reader.earlier_files = reader.files;
-        reader.layers.end_layer();
+        reader.layers.end_layer().map_err(Failure::usage)?;
     }
 
     for path in &reader.skipped {
@@ -129,7 +129,7 @@ impl Reader<'_> {
                 )
                 .hint("write null if you mean that, or else remove the line"));
             }
-            formats::notes_on_yaml(&text, None)
+            formats::notes_on_yaml(&text, None, |_| false)
                 .iter()
                 .for_each(|note| output::note(format_args!("note: {name}: {note}")));
         }

@@ -172,7 +172,7 @@ impl Document {
             false
         })?;
         if format == FileFormat::Yaml {
-            for note in formats::notes_on_yaml(&document.text, number) {
+            for note in formats::notes_on_yaml(&document.text, number, |_| false) {
                 output::note(format_args!("note: {note}"));
             }
         }

@@ -117,7 +117,7 @@ fn of_folder(folder: &str, keys: &Keys) -> Result<Vec<(String, String, Key)>, St
                 "the value of {key:?} has {bytes} bytes, and a variable can have {MAX_VARIABLE_BYTES}"
             ));
         }
-        let name = names.add(key, &value).map_err(|problem| problem.message)?;
+        let name = names.add(bellwether_formats::variable_name(key), key, &value).map_err(|problem| problem.message)?;
         match why_reserved(&name) {
             Some(why) => Err(format!("the key {key:?} would become {name}, which {why}")),
             None => Ok((name, value, Key::from(Bytes::from(format!("{folder}{key}"))))),
