@@ -22,6 +22,7 @@ use crate::cli::connect::revisions::{Revisions, note_undo};
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
 use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 
 /// The time for each request. It is longer than any election.
@@ -38,8 +39,11 @@ Afterwards, the folder has exactly the keys of the files. Only locks and other k
 In a directory, web/db.yaml becomes the folder web/db/, and a file named .env belongs to the directory's own folder. \
 Hidden files and other kinds of file are skipped. Files are read as by `import`.
 
-Each later argument is a layer: its objects merge with the earlier ones, anything else replaces, and null removes. In a \
-.env file, DB_PORT stands for db/port if an earlier layer has that key.";
+Each later argument is a layer: its objects merge with the earlier ones, anything else replaces, and null removes. A / \
+in a name makes levels, too, but a layer that would replace another name only for that reason is refused.
+
+DB_PORT in a .env file, db.port in a .properties file and db/port in the other formats are one setting. It gets the \
+value of the later layer, and of these three keys the last that any layer has. A name that could stand for two keys is refused.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -86,6 +90,9 @@ pub(crate) struct Apply {
     yes: bool,
 
     #[command(flatten)]
+    secrecy: Secrecy,
+
+    #[command(flatten)]
     output: FormatArgs,
 
     #[command(flatten)]
@@ -106,7 +113,7 @@ impl Apply {
             return Err(Failure::usage("a layer is the root directory").hint("is a variable not set?"));
         }
         check::refuse_empty(self.check.as_ref())?;
-        let document = files::merge(&self.paths, self.format, &self.into)?;
+        let document = files::merge(&self.paths, self.format, &self.into, self.secrecy)?;
         let client = self.endpoints.client()?;
 
         endpoints::block_on(async {
@@ -146,7 +153,9 @@ impl Apply {
         since: Option<u64>,
         dry_run: bool,
     ) -> Result<Release, Failure> {
-        let options = ApplyOptions { since, dry_run, exact: true, raw: self.raw, all: self.all, timeout: TIMEOUT };
+        // The result must depend only on the files, not on the form that the keys happen to have.
+        let options =
+            ApplyOptions { since, dry_run, exact: true, raw: self.raw, all: self.all, timeout: TIMEOUT };
         let sent = async {
             client.apply(&self.into, Value::Json(document.to_owned()), &options).await.map_err(|error| {
                 let hint = match &error {
@@ -168,9 +177,9 @@ impl Apply {
     async fn confirm(&self, plan: &Release) -> Result<(), Failure> {
         let asks = !self.yes && io::stdin().is_terminal();
         if self.output.format() == Format::Table {
-            list(plan, Format::Table, summary(plan, ["to add", "to change", "to delete"]))?;
+            self.list(plan, Format::Table, summary(plan, ["to add", "to change", "to delete"]))?;
         } else if asks {
-            plan.changes.iter().for_each(|change| output::note(difference(change)));
+            plan.changes.iter().for_each(|change| output::note(self.difference(change)));
         }
 
         let question = format!("Release this to {}?", output::cell(&self.into));
@@ -225,21 +234,22 @@ impl Apply {
         match self.output.format() {
             format if format.is_json() => output::json(&Report {
                 revision: release.revision,
-                changes: release.changes.iter().map(difference).collect(),
+                changes: release.changes.iter().map(|change| self.difference(change)).collect(),
             }),
-            format => list(release, format, summary),
+            format => self.list(release, format, summary),
         }
     }
-}
 
-fn difference(ReleasedKey { key, before, after }: &ReleasedKey) -> Difference {
-    Difference::new(key, before.as_ref().map(Value::as_bytes), after.as_ref().map(Value::as_bytes))
-}
+    fn difference(&self, ReleasedKey { key, before, after }: &ReleasedKey) -> Difference {
+        let [from, to] = [before, after].map(|value| value.as_ref().map(Value::as_bytes));
+        Difference::new(key, from, to, self.secrecy)
+    }
 
-fn list(release: &Release, format: Format, summary: String) -> Result<(), Failure> {
-    let mut preview = Preview::new(format);
-    release.changes.iter().try_for_each(|change| preview.add(&difference(change)))?;
-    preview.end(summary)
+    fn list(&self, release: &Release, format: Format, summary: String) -> Result<(), Failure> {
+        let mut preview = Preview::new(format, self.secrecy);
+        release.changes.iter().try_for_each(|change| preview.add(&self.difference(change)))?;
+        preview.end(summary)
+    }
 }
 
 fn summary(release: &Release, [add, change, delete]: [&str; 3]) -> String {

@@ -11,6 +11,7 @@ use crate::cli::Failure;
 use crate::cli::connect::endpoints::{self, Call, Endpoints, WriteArgs};
 use crate::cli::connect::ranges;
 use crate::cli::ui::preview::Preview;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::ui::{complete, input, output, pointers};
 
 const EXAMPLES: &str = "\
@@ -48,6 +49,9 @@ pub(crate) struct Del {
     /// Allow the prefix '', which is the whole store, or /
     #[arg(long, requires = "prefix")]
     all: bool,
+
+    #[command(flatten)]
+    secrecy: Secrecy,
 
     #[command(flatten)]
     write: WriteArgs,
@@ -105,7 +109,7 @@ impl Del {
 
     async fn preview(&self, client: &Client, range: &KeyRange) -> Result<(), Failure> {
         let options = ReadOptions { timeout: self.write.timeout, ..ReadOptions::default() };
-        let mut preview = Preview::new(self.write.format.format());
+        let mut preview = Preview::new(self.write.format.format(), self.secrecy);
         preview.add_deletions(client.pages(range, &options).with_rows(ranges::PAGE_ROWS)).await?;
         if preview.count() == 0 && !self.prefix {
             return Err(Failure::not_a_key(&self.key));

@@ -28,9 +28,10 @@ use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::ranges::{PAGE_ROWS, check_scope, is_queue_entry};
 use crate::cli::ui::output::{self, FormatArgs, shell};
 use crate::cli::ui::preview::Preview;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 use bellwether_base::limits::MAX_TXN_OPS;
-use bellwether_formats::{Entry, FileFormat, Kinds, Objects};
+use bellwether_formats::{Entry, FileFormat, Kinds, Objects, is_null};
 
 /// The number of batches in flight. Each has at most one value of the largest size, or several smaller ones.
 const MAX_CONCURRENT_BATCHES: usize = 8;
@@ -62,7 +63,7 @@ Other strings become JSON strings. With --raw, every string in the file becomes 
 The dumps of `etcdctl get -w json` and `consul kv export` are recognised and decoded. In .env and .properties files, a \
 value is a number only if programs print it with the same digits, so 3.10 stays text.
 
-A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
+A file that is encrypted, as by sops or ansible-vault, or that has git's conflict markers is refused. A name must not appear twice. YAML is read by the core schema of YAML 1.2, so yes and no are text. Numbers that JSON \
 cannot write as they are stay text, too: 0x1F, 0o17, 007, +1, .5, 1., .inf and .nan. A tag such as !!int 0x1F \
 converts them. Other tags than those of the core schema are refused. Aliases and merge keys are expanded. $NAME in a .env file is text.";
 
@@ -129,6 +130,9 @@ pub(crate) struct Import {
     since: Option<u64>,
 
     #[command(flatten)]
+    secrecy: Secrecy,
+
+    #[command(flatten)]
     output: FormatArgs,
 
     #[command(flatten)]
@@ -155,6 +159,7 @@ impl Import {
         };
         let mut source =
             Source::open(&self.file, self.format, objects, self.document.map(usize::from), self.prefix())?;
+        source.note_doubts(self.secrecy);
         let tally = endpoints::block_on(self.import_until_signal(&client, &mut source));
         let tally = tally.map_err(|failure| self.incomplete(failure))?;
         if tally.ephemeral > 0 {
@@ -195,8 +200,12 @@ impl Import {
             endpoints::until_signal_with(signals, Call::Read, Mirror::new(&from, &to, prefix, self.delete));
         let mirror = mirror.await?;
         if self.dry_run {
-            return endpoints::until_signal_with(signals, Call::Read, mirror.preview(self.output.format()))
-                .await;
+            return endpoints::until_signal_with(
+                signals,
+                Call::Read,
+                mirror.preview(Preview::new(self.output.format(), self.secrecy)),
+            )
+            .await;
         }
         mirror.run(signals, self.until_caught_up, self.output).await
     }
@@ -250,7 +259,7 @@ impl Import {
             client,
             options,
             since: self.since,
-            preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format()))),
+            preview: self.dry_run.then(|| RefCell::new(Preview::new(self.output.format(), self.secrecy))),
             kinds: Kinds { format: source.inexact_format(), is_raw: self.raw },
             variables: &source.variables,
             quotes: RefCell::default(),
@@ -295,13 +304,19 @@ impl Import {
     async fn delete_others(&self, writes: &Writes<'_>, names: &Names) -> Result<Tally, Failure> {
         let range = KeyRange::prefix(self.prefix());
         let options = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
-        let mut pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS).keys_only();
+        let pages = writes.client.pages(&range, &options).with_rows(PAGE_ROWS);
+        // An export leaves a key with `null` out of such a format, so the file's silence says the same as that key.
+        let lacks_null = writes.kinds.format.is_some_and(|format| !format.is_nested());
+        let mut pages = if lacks_null { pages } else { pages.keys_only() };
         let mut tally = Tally::default();
         let mut spared = 0;
         while let Some(page) = pages.next().await? {
             // No file has the queue entries of locks and elections, and their holders are still running.
-            let mut others =
-                page.entries.into_iter().filter(|entry| !is_queue_entry(entry)).filter_map(|entry| {
+            let mut others = page
+                .entries
+                .into_iter()
+                .filter(|entry| !is_queue_entry(entry) && !is_null(&entry.value))
+                .filter_map(|entry| {
                     // Only clients of etcd can delete a key that is not text.
                     let key = entry.key.as_str().filter(|key| !names.contains(key))?.to_owned();
                     // Only an exact format can mark a lease, so an export leaves such keys out of the others.

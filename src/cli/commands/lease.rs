@@ -12,7 +12,8 @@ use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::connect::follow::StartArgs;
 use crate::cli::ui::output::{self, Format, FormatArgs};
-use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::preview::Preview;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 
 const EXAMPLES: &str = "\
@@ -103,8 +104,8 @@ impl Lease {
             Action::Revoke { lease, dry_run: true } => {
                 let keys =
                     endpoints::request(Call::Read, client.lease(lease))?.ok_or_else(|| missing(lease))?.keys;
-                let mut preview = Preview::new(format.format());
-                keys.iter().try_for_each(|key| preview.add(&Difference::deletion(key)))?;
+                let mut preview = Preview::new(format.format(), Secrecy::default());
+                keys.iter().try_for_each(|key| preview.add_values(key, None, None))?;
                 preview.end(format_args!("{} would be deleted", output::keys(keys.len() as u64)))
             }
             Action::Revoke { lease, dry_run: false } => {

@@ -27,6 +27,7 @@ use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::complete;
 use crate::cli::ui::output::{self, Format, FormatArgs};
 use crate::cli::ui::preview::Difference;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 use bellwether_backup::{History, KeyFilter, Keys};
 
@@ -45,7 +46,8 @@ Examples:
                                             put config/ back as it is in a backup
 
 If the key did not exist at that revision, it is deleted. If somebody changes the key at the same time, nothing \
-is written, and the exit code is 4. A key with a time to live keeps it, and a deleted one gets the time that is left.
+is written, and the exit code is 4. A version without a time to live (TTL) comes back without one. Otherwise the key \
+keeps its TTL, and a deleted one gets the time that is left. A registration keeps its lease in any case.
 
 With --prefix or --only, the command shows the difference first, and asks if it runs on a terminal. Keys get their old \
 values and leases, and newer keys are deleted. A key stays as it is, and is named, if its old lease has ended, or if \
@@ -92,6 +94,9 @@ pub(crate) struct Revert {
     /// Leave keys that were changed after this revision, such as that of a dry run [default: the newest]
     #[arg(long, value_name = "REVISION", requires = "prefix")]
     since: Option<u64>,
+
+    #[command(flatten)]
+    secrecy: Secrecy,
 
     #[command(flatten)]
     format: FormatArgs,
@@ -177,6 +182,7 @@ impl Revert {
             is_dry: self.dry_run,
             is_confirmed: self.yes,
             format: self.format,
+            secrecy: self.secrecy,
         };
         endpoints::block_on(async {
             let mut signals = Signals::ending()?;
@@ -244,10 +250,27 @@ impl Revert {
             }),
             ..WriteOptions::default()
         };
+        let present_lease = lease::of(client, key, present.as_ref()).await?;
+        let is_permanent_again = old.is_some() && leased.is_none();
+        let lease = match (present_lease, &leased) {
+            (Some(lease), _) if is_permanent_again && lease::is_ttl(client, key, lease).await? => None,
+            (None, Some(old)) => lease::living(client, old).await?,
+            (kept, _) => kept,
+        };
+        let loses_ttl = present_lease.is_some() && lease.is_none();
+        let ttl = match lease {
+            None if loses_ttl => ", without a time to live (TTL)".to_owned(),
+            Some(lease) if is_permanent_again => format!(", but still with the lease {lease}"),
+            _ => String::new(),
+        };
+
         let shown = output::cell(key);
         let [from, to] =
             [present.as_ref().map(|it| &it.value), old.as_ref()].map(|it| it.map(Value::as_bytes));
-        let planned = (self.dry_run && from != to).then(|| Difference::new(key, from, to));
+        let planned = (self.dry_run && (from != to || loses_ttl)).then(|| {
+            Difference::new(key, from, to, self.secrecy)
+                .with_leases(present_lease.filter(|_| loses_ttl), None)
+        });
         let done = match (old, present) {
             (None, None) if self.from.from.is_some() && !key.ends_with('/') => Err(Failure::key_not_found(key)
                 .hint("--at selects an earlier state of the backup, as `bellwether history KEY --from BACKUP` lists them")),
@@ -257,50 +280,28 @@ impl Revert {
                 client.delete(key, &options).await?;
                 Ok(format!("{shown} was deleted, because it did not exist {when}"))
             }
-            (Some(old), Some(present)) if old.as_bytes() == present.value.as_bytes() => {
+            (Some(old), Some(present)) if old.as_bytes() == present.value.as_bytes() && !loses_ttl => {
                 Ok(format!("{shown} already has its value of revision {revision}"))
             }
-            (Some(_), _) if self.dry_run => Ok(format!("{shown} would get its value of revision {revision} again")),
+            (Some(_), _) if self.dry_run => Ok(format!("{shown} would get its value of revision {revision} again{ttl}")),
             (Some(old), present) => {
-                self.write(client, old, leased.as_ref(), present.as_ref(), options).await?;
-                Ok(format!("{shown} has its value of revision {revision} again"))
+                if old.as_bytes().len() > MAX_VALUE_BYTES {
+                    put_large(client, key, &old, lease, present.and_then(|present| present.revision)).await?;
+                } else {
+                    let ttl = match lease {
+                        None => Ttl::Forever,
+                        Some(_) if lease == present_lease => Ttl::Keep,
+                        Some(lease) => Ttl::Lease(lease),
+                    };
+                    client.put(key, old, &WriteOptions { ttl, ..options }).await?;
+                }
+                if leased.is_some() && lease.is_none() {
+                    output::note(best_effort::removed_ttl(key));
+                }
+                Ok(format!("{shown} has its value of revision {revision} again{ttl}"))
             }
         };
         Ok((done?, planned))
-    }
-
-    /// Writes the old value. The key keeps its present lease, or else gets its old one if that still lives.
-    async fn write(
-        &self,
-        client: &Client,
-        value: Value,
-        leased: Option<&KeyValue>,
-        present: Option<&Entry>,
-        options: WriteOptions,
-    ) -> Result<(), Failure> {
-        let (key, seen) = (&self.key, present.and_then(|present| present.revision));
-        // The revision of the last write may be compacted, so this reads at the one that has shown it.
-        let present_lease = match present.and_then(|present| present.store_revision) {
-            Some(revision) => lease::key_at(client, key, revision).await?.and_then(|it| it.lease),
-            None => None,
-        };
-        let old_lease = match leased.filter(|_| present_lease.is_none()) {
-            Some(old) => lease::living(client, old).await?,
-            None => None,
-        };
-
-        if value.as_bytes().len() > MAX_VALUE_BYTES {
-            put_large(client, key, &value, present_lease.or(old_lease), seen).await?;
-        } else {
-            let unchanged = if present.is_some() { Ttl::Keep } else { Ttl::Forever };
-            client
-                .put(key, value, &WriteOptions { ttl: old_lease.map_or(unchanged, Ttl::Lease), ..options })
-                .await?;
-        }
-        if leased.is_some() && present_lease.or(old_lease).is_none() {
-            output::note(best_effort::removed_ttl(key));
-        }
-        Ok(())
     }
 
     /// Returns the last revision at which the deleted key existed.

@@ -20,6 +20,7 @@ use crate::cli::connect::best_effort;
 use crate::cli::connect::endpoints::{self, Call, Endpoints};
 use crate::cli::ui::input::read_stdin;
 use crate::cli::ui::output::{self, Format, FormatArgs, shell};
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::ui::value::{CORRECT_IT, looks_like_json};
 use crate::cli::{Exit, Failure, cannot};
 
@@ -54,6 +55,9 @@ pub(crate) struct Txn {
     /// Check the conditions and list the operations that would run, but run none
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    secrecy: Secrecy,
 
     #[command(flatten)]
     format: FormatArgs,
@@ -166,13 +170,16 @@ impl Txn {
             Failure::usage(format!("the transaction is invalid: {cause}"))
         })?;
         if self.dry_run {
-            return endpoints::run(Call::Read, preview::run(&client, &text, self.format.format()));
+            return endpoints::run(
+                Call::Read,
+                preview::run(&client, &text, self.format.format(), self.secrecy),
+            );
         }
         endpoints::run(Call::Write, async {
             let reply = client.txn(&txn, &WriteOptions::default()).await?;
             print(&reply, self.format.format())?;
             if let Ok(request) = serde_json::from_str(&text) {
-                explain(&client, &request, &reply).await;
+                explain(&client, &request, &reply, self.secrecy).await;
             }
             match reply.succeeded {
                 true => Ok(()),
@@ -238,9 +245,9 @@ struct Operation {
 }
 
 /// Prints what the reply does not say: the conditions that failed, and the keys that lost their time to live.
-async fn explain(client: &Client, request: &TxnRequest, reply: &TxnReply) {
+async fn explain(client: &Client, request: &TxnRequest, reply: &TxnReply, secrecy: Secrecy) {
     if !reply.succeeded {
-        conditions::failed(client, &request.r#if, reply).await.iter().for_each(output::note);
+        conditions::failed(client, &request.r#if, reply, secrecy).await.iter().for_each(output::note);
     }
 
     let branch = if reply.succeeded { &request.then } else { &request.r#else };

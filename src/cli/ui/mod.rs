@@ -10,5 +10,6 @@ pub(crate) mod log_format;
 pub(crate) mod output;
 pub(crate) mod pointers;
 pub(crate) mod preview;
+pub(crate) mod secrecy;
 pub(crate) mod suggestions;
 pub(crate) mod value;

@@ -1,7 +1,7 @@
 //! The output of `--dry-run`: each key that would change, and a summary.
 //!
-//! A person approves what a preview shows, so it hides nothing. A table has every changed field, item and line, and JSON
-//! has whole values.
+//! A person approves what a preview shows, so it hides no change. A table has every changed field, item and line, and
+//! JSON has whole values. But previews also end up in logs, so a table masks secrets, and JSON omits their values.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -10,13 +10,14 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bellwether_base::diff::{self, Part};
 use bellwether_base::text::{self, EXCERPT_CHARS};
-use bellwether_client::{LeaseId, Pages, Value};
+use bellwether_client::{LeaseId, Pages};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::cli::Failure;
 use crate::cli::ui::output::{self, Format, List};
+use crate::cli::ui::secrecy::{Masked, Secrecy};
 
 const ADDED: Style = AnsiColor::Green.on_default();
 const CHANGED: Style = AnsiColor::Yellow.on_default();
@@ -33,21 +34,21 @@ pub(crate) struct Difference {
     to: Option<Vec<u8>>,
     from_lease: Option<LeaseId>,
     lease: Option<LeaseId>,
+    masked: Option<Masked>,
 }
 
 impl Difference {
     /// Takes the stored bytes of the old and the new value.
-    pub(crate) fn new(key: &(impl ToString + ?Sized), from: Option<&[u8]>, to: Option<&[u8]>) -> Self {
+    pub(crate) fn new(
+        key: &(impl ToString + ?Sized),
+        from: Option<&[u8]>,
+        to: Option<&[u8]>,
+        secrecy: Secrecy,
+    ) -> Self {
+        let key = key.to_string();
+        let masked = secrecy.mask(&key, [from, to]);
         let [from, to] = [from, to].map(|value| value.map(<[u8]>::to_vec));
-        Self { key: key.to_string(), from, to, from_lease: None, lease: None }
-    }
-
-    pub(crate) fn put(key: &str, before: Option<&Value>, after: &Value) -> Self {
-        Self::new(key, before.map(Value::as_bytes), Some(after.as_bytes()))
-    }
-
-    pub(crate) fn deletion(key: &impl ToString) -> Self {
-        Self::new(key, None, None)
+        Self { key, from, to, from_lease: None, lease: None, masked }
     }
 
     /// Adds the leases of the old and the new value.
@@ -67,9 +68,13 @@ impl Difference {
     /// The old and the new value for the line of the key, and the parts for the lines below it.
     fn layout(&self) -> ([Option<String>; 2], Vec<Part>) {
         let values = [&self.from, &self.to].map(Option::as_deref);
-        let [from, to] = match values.map(|value| value.map(str::from_utf8).transpose()) {
-            [Ok(from), Ok(to)] => [from, to],
-            _ => return (binary_excerpts(values), Vec::new()),
+        let [from, to] = match (&self.masked, values.map(|value| value.map(str::from_utf8).transpose())) {
+            (Some(Masked::Whole(words)), _) => {
+                return (words.clone(), Vec::new());
+            }
+            (Some(Masked::Parts(texts)), _) => texts.each_ref().map(Option::as_deref),
+            (None, [Ok(from), Ok(to)]) => [from, to],
+            (None, _) => return (binary_excerpts(values), Vec::new()),
         };
 
         let lines = [from, to].map(|text| text.and_then(in_one_line));
@@ -143,13 +148,17 @@ impl Serialize for Difference {
         fields.serialize_entry("action", self.action().0)?;
         fields.serialize_entry("key", &self.key)?;
         for (name, value) in [("from", &self.from), ("to", &self.to)] {
-            let Some(value) = value else { continue };
+            // A placeholder could be written back.
+            let (Some(value), None) = (value, &self.masked) else { continue };
             if let Ok(text) = str::from_utf8(value) {
                 fields.serialize_entry(name, text)?;
             } else {
                 fields.serialize_entry(name, &BASE64_STANDARD.encode(value))?;
                 fields.serialize_entry(&format!("{name}Encoding"), "base64")?;
             }
+        }
+        if self.masked.is_some() {
+            fields.serialize_entry("hidden", &true)?;
         }
         for (name, lease) in [("fromLease", self.from_lease), ("lease", self.lease)] {
             lease.iter().try_for_each(|lease| fields.serialize_entry(name, lease))?;
@@ -161,13 +170,23 @@ impl Serialize for Difference {
 /// Prints the differences while they are found, so that they may be more than the memory holds.
 pub(crate) struct Preview {
     format: Format,
+    secrecy: Secrecy,
     list: List,
     count: u64,
 }
 
 impl Preview {
-    pub(crate) fn new(format: Format) -> Self {
-        Self { format, list: List::new(format), count: 0 }
+    pub(crate) fn new(format: Format, secrecy: Secrecy) -> Self {
+        Self { format, secrecy, list: List::new(format), count: 0 }
+    }
+
+    pub(crate) fn add_values(
+        &mut self,
+        key: &(impl ToString + ?Sized),
+        from: Option<&[u8]>,
+        to: Option<&[u8]>,
+    ) -> Result<(), Failure> {
+        self.add(&Difference::new(key, from, to, self.secrecy))
     }
 
     pub(crate) fn add(&mut self, difference: &Difference) -> Result<(), Failure> {
@@ -188,7 +207,7 @@ impl Preview {
 
     /// A table only names the key, because all of its value goes.
     pub(crate) fn add_deletion(&mut self, key: &impl ToString, value: &[u8]) -> Result<(), Failure> {
-        self.add(&Difference::new(key, self.has_deleted_values().then_some(value), None))
+        self.add_values(key, self.has_deleted_values().then_some(value), None)
     }
 
     pub(crate) async fn add_deletions(&mut self, pages: Pages) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! A preview hides nothing, and a line of the history says what it leaves out.
+//! A preview hides no change, but shows no secret, and a line of the history says what it leaves out.
 
 use serde_json::{Value, json};
 
@@ -120,4 +120,82 @@ async fn a_line_of_the_history_says_that_it_leaves_a_change_out() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_preview_hides_secrets_but_shows_that_they_change() {
+    let (user, other) = (User::new().await, User::new().await);
+    let document = |n: u8| {
+        json!({
+            "accounts": [{"name": "a", "token": format!("SECRET{n}")}],
+            "host": n,
+            "password": format!("SECRET{n}"),
+            "tls": format!("-----BEGIN PRIVATE KEY-----\nSECRET{n}\n-----END PRIVATE KEY-----\n"),
+            "url": format!("pg://a:SECRET@db-{n}"),
+        })
+    };
+    let release =
+        async |user: &User, n| user.node.put(0, "/v1/tree/c/", &document(n).to_string()).await.expect(200);
+    release(&other, 2).await;
+    release(&user, 2).await;
+    user.run_ok("bellwether snapshot save b.db").await;
+    release(&user, 1).await;
+    user.write("c.json", document(2).to_string());
+    let fields = document(2).as_object().cloned().expect("an object").into_iter();
+    let puts =
+        Vec::from_iter(fields.map(|(name, value)| json!({"put": format!("c/{name}"), "value": value})));
+    user.write("txn.json", json!({"then": puts}).to_string());
+
+    let table = r#"~ c/accounts  [{"name":"a","token":"(hidden 1)"}] -> [{"name":"a","token":"(hidden 2)"}]
+~ c/host  1 -> 2
+~ c/password  (hidden) -> (hidden)
+~ c/tls  "(hidden 1)" -> "(hidden 2)"
+~ c/url  "pg://a:(hidden 1)@db-1" -> "pg://a:(hidden 1)@db-2"
+"#;
+    for command in [
+        "apply c.json --into c/",
+        "import c.json --into c/",
+        &format!("import --etcd {} c/", other.node.url(0)),
+        "txn txn.json",
+        "revert --prefix c/ --only 3",
+        "revert --prefix c/ --from b.db",
+    ] {
+        let preview = async |flags: &str| {
+            user.run_ok(&format!("bellwether {command} --dry-run {flags} 2>&1")).await.out
+        };
+        let shown = preview("").await;
+        assert!(shown.contains(table) && !shown.contains("SECRET"), "{command}: {shown}");
+        assert!(
+            preview("--show-secrets").await.contains(r#"~ c/password  "SECRET1" -> "SECRET2""#),
+            "{command}"
+        );
+        assert_eq!(
+            preview("--hide-values").await.matches("  (hidden) -> (hidden)\n").count(),
+            5,
+            "{command}"
+        );
+
+        let json = printed_json(&user, &format!("{command} --dry-run")).await;
+        let rows = json.get("changes").unwrap_or(&json);
+        assert_eq!(rows[4], json!({"action": "change", "key": "c/url", "hidden": true}), "{command}");
+        assert!(rows[1]["to"] == "2" && !json.to_string().contains("SECRET"), "{command}: {json}");
+    }
+
+    user.write("octal.yaml", "password: 01234567\n");
+    for command in [
+        "del --prefix c/ --dry-run -o json",
+        "revert c/password --dry-run",
+        "revert c/password --dry-run -o json",
+        r#"txn --if-value 'c/password="SECRET3"' --put a=1"#,
+        "import octal.yaml --into d/ --dry-run",
+        "apply octal.yaml --into d/",
+        "revert --prefix c/ --only 3",
+    ] {
+        let shown = user.run(&format!("bellwether {command} 2>&1")).await.out;
+        assert!(
+            shown.contains("/password") && !shown.contains("SECRET") && !shown.contains("1234"),
+            "{shown}"
+        );
+    }
+    assert_eq!(user.run_ok("bellwether get c/password").await.out, "\"SECRET2\"\n");
 }

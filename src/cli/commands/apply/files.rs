@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use bellwether_formats::{self as formats, Entry, FileFormat, Layers, Objects};
 
 use crate::cli::ui::output;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Failure, cannot};
 
 const NO_DUMPS: &str = "`bellwether import` reads dumps and JSON Lines";
@@ -14,6 +15,8 @@ const NO_DUMPS: &str = "`bellwether import` reads dumps and JSON Lines";
 struct Reader<'a> {
     layers: Layers,
     into: &'a str,
+    secrecy: Secrecy,
+    has_noted_slash: bool,
     skipped: Vec<PathBuf>,
     /// The directories that are being read, so that a link to one of them is noticed.
     open: Vec<PathBuf>,
@@ -23,10 +26,17 @@ struct Reader<'a> {
 }
 
 /// Each path is a layer. `format` is for the paths that are files, and `into` is the folder of the release.
-pub(super) fn merge(paths: &[PathBuf], format: Option<FileFormat>, into: &str) -> Result<String, Failure> {
+pub(super) fn merge(
+    paths: &[PathBuf],
+    format: Option<FileFormat>,
+    into: &str,
+    secrecy: Secrecy,
+) -> Result<String, Failure> {
     let mut reader = Reader {
         layers: Layers::default(),
         into,
+        secrecy,
+        has_noted_slash: false,
         skipped: Vec::new(),
         open: Vec::new(),
         files: 0,
@@ -129,9 +139,19 @@ impl Reader<'_> {
                 )
                 .hint("write null if you mean that, or else remove the line"));
             }
-            formats::notes_on_yaml(&text, None, |_| false)
+            let is_hidden = |key: &str| self.secrecy.hides_key(&format!("{}{folder}{key}", self.into));
+            formats::notes_on_yaml(&text, None, is_hidden)
                 .iter()
                 .for_each(|note| output::note(format_args!("note: {name}: {note}")));
+        }
+        if let Some(entry) =
+            entries.iter().find(|it| !it.slashes_in_names.is_empty() && !self.has_noted_slash)
+        {
+            let note = entry.describe(
+                "a name with a / is split into levels, so the folder has another shape than the file",
+            );
+            output::note(format_args!("note: {name}: {note}"));
+            self.has_noted_slash = true;
         }
         self.files += 1;
         self.layers.add(&name, format, folder, entries).map_err(Failure::usage)

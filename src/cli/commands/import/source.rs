@@ -13,6 +13,7 @@ use std::path::Path;
 use super::existing::Existing;
 use crate::cli::Failure;
 use crate::cli::ui::output;
+use crate::cli::ui::secrecy::Secrecy;
 use bellwether_base::text::{self, is_utf16};
 use bellwether_client::Client;
 use bellwether_formats::{self as formats, Entry, FileFormat, Objects};
@@ -75,6 +76,15 @@ impl Source {
             }
         };
         Ok(Self { name, prefix: prefix.to_owned(), content, document, variables: BTreeMap::new() })
+    }
+
+    /// Points out the values in YAML that may not mean what their author thinks.
+    pub(crate) fn note_doubts(&self, secrecy: Secrecy) {
+        let Some(Document { text, format: FileFormat::Yaml, number, .. }) = &self.document else { return };
+        let is_hidden = |name: &str| secrecy.hides_key(&format!("{}{name}", self.prefix));
+        for note in formats::notes_on_yaml(text, *number, is_hidden) {
+            output::note(format_args!("note: {note}"));
+        }
     }
 
     pub(crate) fn inexact_format(&self) -> Option<FileFormat> {
@@ -171,11 +181,6 @@ impl Document {
             parents.push(parent.to_owned());
             false
         })?;
-        if format == FileFormat::Yaml {
-            for note in formats::notes_on_yaml(&document.text, number, |_| false) {
-                output::note(format_args!("note: {note}"));
-            }
-        }
         Ok((Self { parents, ..document }, entries))
     }
 

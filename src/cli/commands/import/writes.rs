@@ -23,7 +23,7 @@ use super::quotes::AddedQuotes;
 use super::release::Release;
 use super::undo::UndoRecord;
 use crate::cli::ui::output;
-use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::preview::Preview;
 use crate::cli::{Exit, Failure};
 use bellwether_base::limits::MAX_TXN_OPS;
 use bellwether_formats::{Entry, Kinds};
@@ -73,7 +73,7 @@ impl Change {
     fn show(&self, preview: &mut Preview) -> Result<(), Failure> {
         let before = self.before.as_ref().map(|before| &before.value);
         match &self.after {
-            Some(after) => preview.add(&Difference::put(&self.key, before, after)),
+            Some(after) => preview.add_values(&self.key, before.map(Value::as_bytes), Some(after.as_bytes())),
             None => preview.add_deletion(&self.key, before.expect("a deleted key exists").as_bytes()),
         }
     }

@@ -1,7 +1,9 @@
 //! Finds the lease with which an old value can come back, by the rule of a node's revert.
 
-use bellwether_client::{Client, Error, KeyRange, KeyValue, LeaseId, ReadOptions};
+use bellwether_client::{Client, Entry, Error, KeyRange, KeyValue, LeaseId, ReadOptions};
 use bellwether_node::session::{TTL_VERSIONS, is_implicit_lease};
+
+use crate::cli::connect::ranges::unless_denied;
 
 /// The key at this revision, without its value. `None` also if that revision is compacted.
 pub(crate) async fn key_at(client: &Client, key: &str, revision: u64) -> Result<Option<KeyValue>, Error> {
@@ -11,6 +13,28 @@ pub(crate) async fn key_at(client: &Client, key: &str, revision: u64) -> Result<
         Err(Error::Compacted { .. }) => Ok(None),
         page => Ok(page?.and_then(|page| page.entries.into_iter().next())),
     }
+}
+
+/// The lease of a key that was read as bytes, which do not come with it.
+pub(crate) async fn of(
+    client: &Client,
+    key: &str,
+    present: Option<&Entry>,
+) -> Result<Option<LeaseId>, Error> {
+    // The revision of the last write may be compacted, so this reads at the one that has shown it.
+    let Some(revision) = present.and_then(|present| present.store_revision) else { return Ok(None) };
+    Ok(key_at(client, key, revision).await?.and_then(|it| it.lease))
+}
+
+/// Whether the key's lease is only its time to live, rather than that of a program which renews it.
+pub(crate) async fn is_ttl(client: &Client, key: &str, lease: LeaseId) -> Result<bool, Error> {
+    if is_implicit_lease(key.as_bytes(), lease.number()) {
+        return Ok(true);
+    }
+    // The keys of a transaction share their TTL, whose id names only the first of them.
+    let mut keys =
+        unless_denied(client.lease(lease).await)?.flatten().into_iter().flat_map(|lease| lease.keys);
+    Ok(keys.any(|key| is_implicit_lease(key.as_bytes(), lease.number())))
 }
 
 /// The lease of a time to live ends when its key is written with a newer one. Returns the last of those, if it lives.

@@ -17,6 +17,7 @@ use crate::cli::connect::revisions::Revisions;
 use crate::cli::ui::input;
 use crate::cli::ui::output::{self, FormatArgs};
 use crate::cli::ui::preview::{self, Preview};
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 
 /// The keys of a preview, unless it is a dry run. More would push the question off the screen.
@@ -30,6 +31,7 @@ pub(crate) struct PrefixRevert {
     pub is_dry: bool,
     pub is_confirmed: bool,
     pub format: FormatArgs,
+    pub secrecy: Secrecy,
 }
 
 pub(crate) enum Goal {
@@ -156,7 +158,7 @@ struct Tally {
 
 impl PrefixRevert {
     pub(crate) async fn run(&self, mut revert: impl Parts, signals: &mut Signals) -> Result<(), Failure> {
-        let mut listed = Preview::new(self.format.format());
+        let mut listed = Preview::new(self.format.format(), self.secrecy);
         let planned =
             endpoints::until_signal_with(signals, Call::Read, self.preview(&mut revert, &mut listed)).await?;
         let (goal, keys) = (self.goal.describe(), planned.writes());
@@ -228,8 +230,9 @@ impl PrefixRevert {
         while let Some(part) = revert.next().await.map_err(|stopped| stopped.failure)? {
             let room = usize::try_from(most.saturating_sub(tally.writes())).unwrap_or(usize::MAX);
             let lines = stream::iter(part.iter().filter(|it| is_written(&it.action)).take(room));
-            let mut lines =
-                lines.map(|difference| shown(&self.client, difference)).buffered(CONCURRENT_READS);
+            let mut lines = lines
+                .map(|difference| shown(&self.client, difference, self.secrecy))
+                .buffered(CONCURRENT_READS);
             while let Some(line) = lines.try_next().await? {
                 // The list would end the command as soon as nobody reads, as if it had done its work.
                 if self.is_dry { listed.add(&line)? } else { self.announce(line)? }
@@ -293,7 +296,11 @@ fn is_written(action: &RevertAction) -> bool {
     !matches!(action, RevertAction::Conflict | RevertAction::LeaseGone)
 }
 
-async fn shown(client: &Client, difference: &Difference) -> Result<preview::Difference, Error> {
+async fn shown(
+    client: &Client,
+    difference: &Difference,
+    secrecy: Secrecy,
+) -> Result<preview::Difference, Error> {
     let Difference { key, from, to, from_lease, lease, .. } = difference;
     let read = async |value: &Option<ComparedValue>| match value {
         Some(value) => value.read(client, key).await.map(Some),
@@ -301,7 +308,7 @@ async fn shown(client: &Client, difference: &Difference) -> Result<preview::Diff
     };
     let values = [read(from).await?, read(to).await?];
     let [from, to] = values.each_ref().map(|value| value.as_ref().map(Value::as_bytes));
-    Ok(preview::Difference::new(key, from, to).with_leases(*from_lease, *lease))
+    Ok(preview::Difference::new(key, from, to, secrecy).with_leases(*from_lease, *lease))
 }
 
 impl Tally {

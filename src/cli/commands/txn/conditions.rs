@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::connect::best_effort;
 use crate::cli::ui::output::value_excerpt;
+use crate::cli::ui::secrecy::{HIDDEN, Secrecy};
 
 /// A condition, as `POST /v1/txn` takes it.
 #[derive(Deserialize)]
@@ -27,7 +28,12 @@ struct Condition {
 }
 
 /// One line for each condition that did not hold. `conditions` are in JSON.
-pub(crate) async fn failed(client: &Client, conditions: &[Box<RawValue>], reply: &TxnReply) -> Vec<String> {
+pub(crate) async fn failed(
+    client: &Client,
+    conditions: &[Box<RawValue>],
+    reply: &TxnReply,
+    secrecy: Secrecy,
+) -> Vec<String> {
     let has_written =
         reply.results.iter().any(|result| matches!(result, OpReply::Put | OpReply::Deleted(1..)));
     let Some(revision) = reply.revision.map(|revision| revision - u64::from(has_written)) else {
@@ -37,7 +43,7 @@ pub(crate) async fn failed(client: &Client, conditions: &[Box<RawValue>], reply:
     let explain = async |(number, json): (usize, &RawValue)| {
         let condition: Condition = serde_json::from_str(json.get()).ok()?;
         let found = best_effort::key_at(client, &condition.key, revision).await?;
-        let why = condition.why_not(json.get(), found.as_ref())?;
+        let why = condition.why_not(json.get(), found.as_ref(), secrecy)?;
         Some(format!("condition {number} does not hold: {:?} {why}", condition.key))
     };
     let numbered = (1..).zip(conditions.iter().map(Box::as_ref));
@@ -46,7 +52,7 @@ pub(crate) async fn failed(client: &Client, conditions: &[Box<RawValue>], reply:
 
 impl Condition {
     /// Returns `None` if the condition holds. The numbers of a missing key are 0.
-    fn why_not(&self, json: &str, found: Option<&KeyValue>) -> Option<String> {
+    fn why_not(&self, json: &str, found: Option<&KeyValue>, secrecy: Secrecy) -> Option<String> {
         let number = |name: &str, wanted: u64, of: fn(&KeyValue) -> u64| {
             let has = found.map_or(0, of);
             (has.cmp(&wanted), format!("has {name} {has}"), wanted.to_string())
@@ -65,10 +71,13 @@ impl Condition {
             }
             (_, Some(wanted)) => {
                 let Some(KeyValue { value, .. }) = found else { return Some(MISSING.to_owned()) };
+                let is_hidden =
+                    secrecy.mask(&self.key, [value, &wanted].map(|it| Some(it.as_bytes()))).is_some();
+                let shown = |value| if is_hidden { HIDDEN.to_owned() } else { value_excerpt(value) };
                 (
                     value.as_bytes().cmp(wanted.as_bytes()),
-                    format!("has the value {}", value_excerpt(value)),
-                    value_excerpt(&wanted),
+                    format!("has the value {}", shown(value)),
+                    shown(&wanted),
                 )
             }
             (Self { lease: wanted, .. }, None) => {

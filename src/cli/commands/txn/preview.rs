@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Txn, WriteOptions};
+use bellwether_client::{Client, KeyRange, KeyValue, ReadOptions, Txn, Value, WriteOptions};
 use bellwether_http::validate_txn;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -12,7 +12,8 @@ use serde_json::value::RawValue;
 use super::conditions;
 use crate::cli::connect::ranges::PAGE_ROWS;
 use crate::cli::ui::output::{self, Format};
-use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::preview::Preview;
+use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Exit, Failure};
 
 #[derive(Default, Deserialize)]
@@ -35,7 +36,12 @@ fn invalid(error: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("the transaction is invalid: {error}"))
 }
 
-pub(crate) async fn run(client: &Client, text: &str, format: Format) -> Result<(), Failure> {
+pub(crate) async fn run(
+    client: &Client,
+    text: &str,
+    format: Format,
+    secrecy: Secrecy,
+) -> Result<(), Failure> {
     validate_txn(text).map_err(invalid)?;
     let request: Request = serde_json::from_str(text).map_err(invalid)?;
     let mut holds = true;
@@ -46,11 +52,11 @@ pub(crate) async fn run(client: &Client, text: &str, format: Format) -> Result<(
             client.txn(&Txn::json(&only_conditions).map_err(invalid)?, &WriteOptions::default()).await?;
         holds = reply.succeeded;
         if !holds {
-            conditions::failed(client, &request.r#if, &reply).await.iter().for_each(output::note);
+            conditions::failed(client, &request.r#if, &reply, secrecy).await.iter().for_each(output::note);
         }
     }
 
-    let mut preview = Preview::new(format);
+    let mut preview = Preview::new(format, secrecy);
     for operation in if holds { &request.then } else { &request.r#else } {
         add(client, operation, &mut preview).await?;
     }
@@ -67,7 +73,7 @@ async fn add(client: &Client, json: &RawValue, preview: &mut Preview) -> Result<
             let listed = format!("{{\"key\":\"k\",{}", &json.get()[1..]);
             let value = KeyValue::from_json(&listed).map_err(invalid)?.value;
             let present = client.get(&key, &newest).await?.map(|present| present.value);
-            return preview.add(&Difference::put(&key, present.as_ref(), &value));
+            return preview.add_values(&key, present.as_ref().map(Value::as_bytes), Some(value.as_bytes()));
         }
         Operation { delete: Some(key), .. } => KeyRange::key(&key),
         Operation { delete_prefix: Some(prefix), .. } => KeyRange::prefix(&prefix),

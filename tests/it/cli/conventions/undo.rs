@@ -271,3 +271,30 @@ async fn the_summary_of_an_import_includes_the_revisions_that_fit_into_the_list(
         assert!(listed.stderr.contains("  2..80: 10010 keys"), "{}", listed.stderr);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_takes_a_ttl_back_but_leaves_a_registration_its_lease() {
+    let user = User::new().await;
+    user.run_ok(
+        "set -e; for key in other same first second held; do bellwether put $key 1; done; bellwether put beat 1 --ttl 1h
+         bellwether put other 2 --ttl 1h; bellwether put same 1 --ttl 1h; bellwether txn --put first=2 --put second=2 --ttl 1h
+         bellwether put held 2 --lease $(bellwether lease grant --ttl 1h); bellwether put beat 2 --ttl 1h",
+    )
+    .await;
+
+    for (key, keeps_lease) in [
+        ("other", false),
+        ("same", false),
+        ("second", false),
+        ("first", false),
+        ("held", true),
+        ("beat", true),
+    ] {
+        for flag in ["--dry-run", ""] {
+            let said = user.run_ok(&format!("bellwether revert {key} {flag}")).await.out;
+            assert_eq!(said.contains("without a time to live"), !keeps_lease, "{said}");
+        }
+        let stored = user.node.get(0, &format!("/key/{key}")).await.expect(200).json();
+        assert!(stored["value"] == 1 && stored["lease"].is_string() == keeps_lease, "{key}: {stored}");
+    }
+}

@@ -88,6 +88,11 @@ async fn an_imported_export_changes_exactly_the_edited_key() {
 
         let import = |file| format!("bellwether import {file} --into {prefix} --format {format} --delete");
         let edit = BTreeMap::from([(name.to_owned(), kind[at % kind.len()].to_vec())]);
+        // A format without types has no line for `null`, so an export cannot stand for that edit.
+        if edit[name] == b"null" && !["json", "jsonl", "yaml"].contains(&format) {
+            assert_eq!(changes_of(&user, prefix, &import("unedited")).await, BTreeMap::new());
+            continue;
+        }
         for (file, changes) in [("unedited", BTreeMap::new()), ("edited", edit)] {
             assert_eq!(
                 changes_of(&user, prefix, &import(file)).await,

@@ -10,13 +10,12 @@ use super::super::writes::Tally;
 use super::cluster::Cluster;
 use super::{FIRST_ROWS, Mirror, rows_after};
 use crate::cli::Failure;
-use crate::cli::ui::output::Format;
-use crate::cli::ui::preview::{Difference, Preview};
+use crate::cli::ui::preview::Preview;
 
 impl Mirror {
-    pub(crate) async fn preview(self, format: Format) -> Result<(), Failure> {
+    pub(crate) async fn preview(self, mut preview: Preview) -> Result<(), Failure> {
         let (mut source, mut target) = (Rows::new(self.from, &self.range), Rows::new(self.to, &self.range));
-        let (mut preview, mut tally) = (Preview::new(format), Tally::default());
+        let mut tally = Tally::default();
         while let Some(key) =
             [source.first_key().await?, target.first_key().await?].into_iter().flatten().min()
         {
@@ -25,7 +24,7 @@ impl Mirror {
                 (old, new) if old == new => tally.unchanged += 1,
                 (old, Some(new)) => {
                     *(if old.is_some() { &mut tally.changed } else { &mut tally.added }) += 1;
-                    preview.add(&Difference::new(&name, old.as_deref(), Some(&new)))?;
+                    preview.add_values(&name, old.as_deref(), Some(&new))?;
                 }
                 (Some(old), None) if self.deletes => {
                     tally.removed += 1;
