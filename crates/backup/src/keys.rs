@@ -70,13 +70,16 @@ fn value_of(bytes: Bytes) -> Value {
 }
 
 pub(super) fn version_of(change: Change, time_ms: Option<u64>, author: Option<&Author>) -> KeyVersion {
-    let (revision, value, version, create_revision) = match change {
-        Change::Put(kv) => (kv.mod_revision, Some(value_of(kv.value)), kv.version, kv.create_revision),
-        Change::Delete { revision, .. } => (revision, None, 0, 0),
+    let (revision, value, version, create_revision, lease) = match change {
+        Change::Put(kv) => {
+            (kv.mod_revision, Some(value_of(kv.value)), kv.version, kv.create_revision, kv.lease)
+        }
+        Change::Delete { revision, .. } => (revision, None, 0, 0, 0),
     };
+    let lease = LeaseId::new(lease);
     let user = if let Some(Author::User(name)) = author { Some(name.clone()) } else { None };
     let expired = author == Some(&Author::Expiry);
-    KeyVersion { revision, time: time_ms.map(time), value, version, create_revision, user, expired }
+    KeyVersion { revision, time: time_ms.map(time), value, version, create_revision, lease, user, expired }
 }
 
 impl Backup {

@@ -15,7 +15,9 @@ use crate::requests::{Read, Repeat, Write};
 use crate::rows::{Row, present};
 use crate::target::Target;
 use crate::value::{Encoding, OCTETS};
-use crate::{Ack, Client, Entry, Error, KeyRange, KeyValue, ReadOptions, Value, WriteOptions, Written};
+use crate::{
+    Ack, Client, Entry, Error, KeyRange, KeyValue, LeaseId, ReadOptions, Value, WriteOptions, Written,
+};
 
 /// The rows of a page, unless the caller chooses another number. The server also ends a page after some
 /// megabytes.
@@ -99,6 +101,8 @@ pub struct KeyVersion {
     /// The number of writes since the key was missing.
     pub version: u64,
     pub create_revision: u64,
+    /// The lease that the key had in this version.
+    pub lease: Option<LeaseId>,
     /// The user who made the change. `None` if authentication was off.
     pub user: Option<String>,
     /// Whether the key was deleted because its lease had expired.
@@ -151,6 +155,7 @@ pub(crate) struct VersionRow<'a> {
     version: u64,
     #[serde(default)]
     create_revision: u64,
+    lease: Option<LeaseId>,
     user: Option<String>,
     #[serde(default)]
     expired: bool,
@@ -165,6 +170,7 @@ impl VersionRow<'_> {
             value: self.value.map(|value| Value::from_fields(value, self.encoding)).transpose()?,
             version: self.version,
             create_revision: self.create_revision,
+            lease: self.lease,
             user: self.user,
             expired: self.expired,
         })

@@ -5,6 +5,9 @@
 //!
 //! If a lock is lost, everything that the command started must end, too. So the command has a process group of its
 //! own. A [`Guard`] ends that group if this process is killed, and [`terminal`] lets it ask for a password.
+//!
+//! A *service* holds no lock, and knows best how to stop or reload its own workers. So, as under a supervisor, only its
+//! first process gets such a signal, and the others get SIGTERM once that has ended.
 
 pub(crate) mod check;
 pub(crate) mod hold;
@@ -21,7 +24,7 @@ use std::time::Duration;
 use bellwether_base::env::guard::Guard;
 use bellwether_client::Error;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process_group,
+    Pid, Signal, WaitId, WaitIdOptions, kill_current_process_group, kill_process, kill_process_group,
     test_kill_process_group, waitid,
 };
 use tokio::io::AsyncWriteExt;
@@ -37,8 +40,10 @@ use crate::cli::ui::output;
 pub(crate) const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
-/// The time between SIGTERM and SIGKILL before a restart, in which a server finishes its requests. Docker waits as long.
-const RESTART_GRACE: Duration = Duration::from_secs(10);
+/// The least time for the processes that outlive the first one of a service, such as a server behind a shell script.
+const LEFTOVERS_GRACE: Duration = Duration::from_secs(30);
+/// The signals that only the first process of a service gets. The others are those of a terminal.
+const SERVICE_SIGNALS: [Signal; 5] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH];
 /// Even after its lease has expired, a command gets a moment to handle SIGTERM.
 const MIN_GRACE: Duration = Duration::from_millis(200);
 /// How often to check whether all processes of a stopped command have exited.
@@ -61,11 +66,17 @@ pub(crate) struct Job<'a> {
     pub input: Option<Vec<u8>>,
     /// Ends the processes that the command leaves in the background, even if it has succeeded.
     pub ends_leftovers: bool,
+    /// Leaves it to the command's first process to pass signals on.
+    pub is_service: bool,
 }
 
 impl<'a> Job<'a> {
     pub(crate) fn new(command: &'a [OsString], env: Vec<(&'a str, Option<OsString>)>) -> Self {
-        Self { command, env, input: None, ends_leftovers: false }
+        Self { command, env, input: None, ends_leftovers: false, is_service: false }
+    }
+
+    pub(crate) fn service(command: &'a [OsString], env: Vec<(&'a str, Option<OsString>)>) -> Self {
+        Self { is_service: true, ..Self::new(command, env) }
     }
 }
 
@@ -95,8 +106,11 @@ pub(crate) async fn run_until_outdated<T>(
     job: Job<'_>,
     signals: &mut Signals,
     outdated: impl Future<Output = T>,
+    stop_timeout: Duration,
 ) -> Result<End<T>, Failure> {
-    let end = supervise(job, signals, outdated, Stop::ForRestart, RESTART_GRACE, || RESTART_GRACE).await?;
+    // A short limit for restarts must not cut a stop short.
+    let grace = stop_timeout.max(LEFTOVERS_GRACE);
+    let end = supervise(job, signals, outdated, Stop::ForRestart, grace, || stop_timeout).await?;
     Ok(match (end, signals.final_exit_code()) {
         (End::Stopped(_), Some(code)) => End::Exited(code),
         (end, _) => end,
@@ -121,6 +135,9 @@ async fn supervise<T>(
     let terminal = Terminal::open();
     if terminal.is_some() {
         signals.add(&[Signal::TSTP, Signal::CHILD])?;
+    }
+    if job.is_service {
+        signals.add(&[Signal::WINCH])?;
     }
     let mut running = RunningJob::start(job, terminal, grace)?;
 
@@ -192,6 +209,7 @@ struct RunningJob {
     /// The command was sent any signal that asks it to end.
     is_asked_to_end: bool,
     ends_leftovers: bool,
+    is_service: bool,
 }
 
 impl RunningJob {
@@ -216,7 +234,11 @@ impl RunningJob {
             ));
         };
         let mut guard = Guard::start(grace).inspect_err(unguarded).ok();
-        command.envs(guard.as_ref().map(Guard::variable));
+        if let Some((name, mark)) = guard.as_ref().map(Guard::variable) {
+            // The mark of a lock around this process stays, so that its loss reaches all processes of a service.
+            let outer = std::env::var(name).ok().filter(|_| job.is_service);
+            command.env(name, outer.map_or(mark.to_owned(), |outer| format!("{outer} {mark}")));
+        }
         let mut child = command.spawn().map_err(|error| {
             guard.take().into_iter().for_each(Guard::dismiss);
             Failure::usage(format!("cannot run {program}: {error}"))
@@ -244,6 +266,7 @@ impl RunningJob {
             is_terminated: false,
             is_asked_to_end: false,
             ends_leftovers: job.ends_leftovers,
+            is_service: job.is_service,
         };
         if needs_terminal {
             running.resume();
@@ -262,7 +285,7 @@ impl RunningJob {
                 terminal::suspend();
                 self.is_paused = true;
             }
-            Signal::USR1 | Signal::USR2 => self.signal(signal),
+            Signal::USR1 | Signal::USR2 | Signal::WINCH => self.signal(signal),
             _ => self.ask_to_end(signal),
         }
     }
@@ -304,7 +327,12 @@ impl RunningJob {
 
     fn signal(&self, signal: Signal) {
         // A failure means that the command has just ended.
-        let _ = kill_process_group(self.group, signal);
+        let _ = match self.is_service && SERVICE_SIGNALS.contains(&signal) {
+            // Once the process has been waited for, its id may be that of another one.
+            true if self.child.id().is_none() => Ok(()),
+            true => kill_process(self.group, signal),
+            false => kill_process_group(self.group, signal),
+        };
     }
 
     fn ask_to_end(&mut self, signal: Signal) {
@@ -314,6 +342,8 @@ impl RunningJob {
         self.is_terminated |= signal == Signal::TERM;
         // Many daemons treat SIGHUP as a request to reload.
         self.is_asked_to_end |= signal != Signal::HUP;
+        // If a service ends after SIGHUP, its other processes have not had that signal.
+        self.ends_leftovers |= self.is_service;
     }
 
     /// Ends all processes of the command.
@@ -321,23 +351,42 @@ impl RunningJob {
         if !self.is_terminated {
             self.ask_to_end(Signal::TERM);
         }
-        let mut groups = self.guard.as_ref().map(Guard::groups).unwrap_or_default();
-        groups.retain(|group| *group != self.group);
-        signal_all(&groups, Signal::TERM);
-        signal_all(&groups, Signal::CONT);
-        groups.push(self.group);
-
+        let mut groups = Vec::new();
         let all_ended = async {
-            // An error means that the process is gone.
+            // An error of a wait means that the process is gone.
+            if self.is_service {
+                let _ = self.child.wait().await;
+            }
+            groups = self.groups();
+            let unasked = groups.iter().filter(|group| self.is_service || **group != self.group);
+            signal_all(unasked.clone(), Signal::TERM);
+            signal_all(unasked, Signal::CONT);
+
             let _ = self.child.wait().await;
             while groups.iter().any(|group| test_kill_process_group(*group).is_ok()) {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(grace, all_ended).await.is_err() {
-            signal_all(&groups, Signal::KILL);
-            let _ = self.child.wait().await;
+        if timeout(grace, all_ended).await.is_ok() {
+            return;
         }
+
+        signal_all(groups.iter().chain(&self.groups()), Signal::KILL);
+        let _ = self.child.wait().await;
+        if self.is_service {
+            output::note(format_args!(
+                "warning: {} has not ended within {grace:?}, so it got SIGKILL",
+                self.program
+            ));
+        }
+    }
+
+    /// The process groups of everything that the command has started.
+    fn groups(&self) -> Vec<Pid> {
+        let mut groups = self.guard.as_ref().map(Guard::groups).unwrap_or_default();
+        groups.retain(|group| *group != self.group);
+        groups.push(self.group);
+        groups
     }
 
     /// Cleans up after the command's first process, and returns its exit code.
@@ -365,7 +414,7 @@ impl RunningJob {
     }
 }
 
-fn signal_all(groups: &[Pid], signal: Signal) {
+fn signal_all<'a>(groups: impl Iterator<Item = &'a Pid>, signal: Signal) {
     for group in groups {
         // A failure means that the group has just ended.
         let _ = kill_process_group(*group, signal);
@@ -391,6 +440,7 @@ mod tests {
             env: vec![("WORD", Some("a b;c".into()))],
             input: Some(b"input\n".to_vec()),
             ends_leftovers: false,
+            is_service: false,
         };
         run(job, &mut Signals::listen().expect("signals"), stop, grace, || grace).await.expect("a shell")
     }

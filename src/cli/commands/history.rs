@@ -225,6 +225,7 @@ mod tests {
 
     fn version(revision: u64, value: Option<&str>) -> KeyVersion {
         KeyVersion {
+            lease: None,
             revision,
             time: Some(SystemTime::UNIX_EPOCH + Duration::from_secs(revision)),
             value: value.map(|json| Value::Json(json.to_owned())),

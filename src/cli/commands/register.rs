@@ -19,7 +19,8 @@ Examples:
   bellwether register web/a --string 10.0.0.1:80          keep it until Ctrl-C or SIGTERM
 
 Watchers see one put and one delete, and none of the renewals. If the key is lost, in an outage or because somebody \
-deletes it, the command goes on and the key is written again. The exit code is that of the command.
+deletes it, the command goes on and the key is written again. The exit code is that of the command, which gets \
+signals as under `bellwether run`.
 
 To change the value, use `bellwether put KEY VALUE --ttl keep`. Without that flag, the key would become permanent.";
 
@@ -80,7 +81,7 @@ impl Register {
         if self.command.is_empty() {
             return Err(signals.terminated().await);
         }
-        child::run_to_exit(Job::new(&self.command, Vec::new()), signals).await
+        child::run_to_exit(Job::service(&self.command, Vec::new()), signals).await
     }
 }
 

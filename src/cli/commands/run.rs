@@ -10,12 +10,12 @@ use bellwether_client::internal::{jittered, should_retry};
 use bellwether_client::{Client, Error};
 use tokio::time::sleep;
 
-use self::variables::Variables;
+use self::variables::{Folder, Naming, Variables};
 use crate::cli::Failure;
 use crate::cli::child::{self, End, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, Outage, StartArgs};
-use crate::cli::connect::reads::{Call, Keys, folder_prefix, next_change};
+use crate::cli::connect::reads::{FolderReader, Keys, Role, folder_prefix, next_change};
 use crate::cli::ui::{complete, output};
 
 /// The pause before the next attempt, when no node responds.
@@ -30,16 +30,18 @@ Examples:
   bellwether run config/web/ --watch -- ./server          restart it after each release
 
 The variables are named as by `bellwether export --output env`, and replace inherited ones. All are those of one \
-revision. Locks and other keys with a lease are left out.
+revision. A key with null gives no variable. Locks, heartbeats and other keys with a lease are left out, unless they \
+have replaced a setting, as a hotfix with --ttl does.
 
 The command never starts without its variables. These are refused: an empty folder, two keys of a folder with one \
-name, a value that is not text or is longer than 100 KiB, and names that choose which code runs, such as PATH, \
-LD_PRELOAD and NODE_OPTIONS.
+name, a value that is not text or is longer than 100 KiB, and, without --allow, names that choose which code runs, such \
+as PATH, LD_PRELOAD and NODE_OPTIONS.
 
-With --watch, a change of a variable sends SIGTERM to the command, and SIGKILL after 10 seconds, and then starts it \
-again. During an outage, and after a change that is refused, it keeps running with the variables that it has.
+With --watch, a change of a variable stops the command with SIGTERM, and then starts it again. During an outage, and \
+after a change that is refused, it keeps running with the variables that it has.
 
-Signals are passed to the command. When it ends by itself, `bellwether run` exits with its exit code.";
+SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 and SIGWINCH are passed to the command's first process. The others get SIGTERM once \
+that has ended. When the command ends by itself, `bellwether run` exits with its exit code.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -51,6 +53,13 @@ pub(crate) struct Run {
     /// Restart the command whenever a variable changes
     #[arg(long)]
     watch: bool,
+
+    /// At a restart, send SIGKILL if the command has not ended this long after SIGTERM
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::duration)]
+    stop_timeout: Duration,
+
+    #[command(flatten)]
+    naming: Naming,
 
     #[command(flatten)]
     debounce: DebounceArgs,
@@ -74,14 +83,35 @@ fn folder(text: &str) -> Result<String, &'static str> {
     if text.is_empty() { Err("name a folder, such as config/web/") } else { Ok(folder_prefix(text)) }
 }
 
-fn note_leased(keys: &Keys) {
-    let mut leased = keys.leased();
-    if let Some(first) = leased.next() {
-        let (count, first) = (output::keys(1 + leased.count() as u64), first.key.to_string());
+fn note_left_out(variables: &Variables) {
+    if let Some(first) = variables.left_out.first() {
+        let count = output::keys(variables.left_out.len() as u64);
         output::note(format_args!(
             "note: left out because of a TTL or a lease: {count}, the first {first:?}"
         ));
     }
+}
+
+/// The folders at one revision.
+struct State {
+    keys: Keys,
+    folders: Vec<Folder>,
+}
+
+impl State {
+    /// Differs after each change of a setting, but not when a lock or a heartbeat in a folder changes.
+    fn release(&self) -> (usize, Option<u64>) {
+        let settings =
+            self.folders.iter().flat_map(|folder| &folder.keys).filter(|(_, role)| *role == Role::Setting);
+        (settings.clone().count(), settings.map(|(entry, _)| entry.revision).max())
+    }
+}
+
+/// Reads the folders of a run, again and again.
+struct Source<'a> {
+    run: &'a Run,
+    client: &'a Client,
+    reader: FolderReader,
 }
 
 impl Run {
@@ -92,61 +122,59 @@ impl Run {
         let client = self.local.client(&self.endpoints)?;
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;
-            let first = self.start.begin(async || self.read(&client, None).await);
-            let mut keys = signals.unless_terminated(first).await??;
-            let mut variables = Variables::of(&self.folders, &keys)?;
-            note_leased(&keys);
+            let mut source = Source { run: &self, client: &client, reader: FolderReader::default() };
+            let first = self.start.begin(async || source.read(None).await);
+            let mut state = signals.unless_terminated(first).await??;
+            let mut variables = Variables::of(&state.folders, &self.naming)?;
+            note_left_out(&variables);
             loop {
-                let job = Job::new(&self.command, variables.for_job());
-                let next = self.next_variables(&client, &mut keys, &variables);
-                variables = match child::run_until_outdated(job, &mut signals, next).await? {
-                    End::Exited(0) => return Ok(()),
-                    End::Exited(code) => return Err(Failure::passed(code)),
-                    End::Stopped(next) => {
-                        self.newest_variables(&client, &mut keys, &next).await.unwrap_or(next)
-                    }
-                };
+                let job = Job::service(&self.command, variables.for_job());
+                let next = source.next_variables(&mut state, &variables);
+                variables =
+                    match child::run_until_outdated(job, &mut signals, next, self.stop_timeout).await? {
+                        End::Exited(0) => return Ok(()),
+                        End::Exited(code) => return Err(Failure::passed(code)),
+                        End::Stopped(next) => source.newest_variables(&mut state).await.unwrap_or(next),
+                    };
             }
         })
     }
+}
 
-    async fn read(&self, client: &Client, min_revision: Option<u64>) -> Result<Keys, Error> {
-        let mut keys = Keys { min_revision, ..Keys::default() };
-        for folder in &self.folders {
-            keys.read(client, Call::List(folder.clone())).await?;
+impl Source<'_> {
+    async fn read(&mut self, min_revision: Option<u64>) -> Result<State, Error> {
+        let mut state = State { keys: Keys { min_revision, ..Keys::default() }, folders: Vec::new() };
+        for prefix in &self.run.folders {
+            let keys = self.reader.read(self.client, &mut state.keys, prefix).await?;
+            state.folders.push(Folder { prefix: prefix.clone(), keys });
         }
-        Ok(keys)
+        Ok(state)
     }
 
     /// The program may have taken seconds to stop, in which a bad release was undone. It is down, so this does not wait
     /// for the cluster.
-    async fn newest_variables(
-        &self,
-        client: &Client,
-        keys: &mut Keys,
-        last: &Variables,
-    ) -> Option<Variables> {
-        let newest = tokio::time::timeout(Duration::from_millis(500), self.read(client, keys.revision))
+    async fn newest_variables(&mut self, state: &mut State) -> Option<Variables> {
+        let newest = tokio::time::timeout(Duration::from_millis(500), self.read(state.keys.revision))
             .await
             .ok()?
             .ok()?;
-        let variables = last.next(&self.folders, &newest).ok()?;
-        *keys = newest;
+        let variables = Variables::of(&newest.folders, &self.run.naming).ok()?;
+        *state = newest;
         Some(variables)
     }
 
     /// Waits for variables that the program should get instead of `present`. No error ends this wait, because that
     /// would end the program.
-    async fn next_variables(&self, client: &Client, keys: &mut Keys, present: &Variables) -> Variables {
-        if !self.watch {
+    async fn next_variables(&mut self, state: &mut State, present: &Variables) -> Variables {
+        if !self.run.watch {
             return pending().await;
         }
-        let mut refusal = None;
+        let mut reported = None;
         loop {
-            *keys = self.next_keys(client, keys).await;
-            let revision = keys.revision.expect("a folder was read");
-            match present.next(&self.folders, keys) {
-                Ok(next) if next.has_values_of(present) => refusal = None,
+            *state = self.next_state(&state.keys).await;
+            let revision = state.keys.revision.expect("a folder was read");
+            match Variables::of(&state.folders, &self.run.naming) {
+                Ok(next) if next.has_values_of(present) => reported = None,
                 Ok(next) => {
                     let names = present.changed_names(&next);
                     output::note(format_args!(
@@ -154,30 +182,33 @@ impl Run {
                     ));
                     return next;
                 }
-                // A lock in the folder changes it again and again.
-                Err(failure) if refusal == Some(failure.to_string()) => {}
                 Err(failure) => {
-                    output::note(format_args!(
-                        "warning: the command keeps its variables, because those of revision {revision} are refused: {failure}"
-                    ));
-                    refusal = Some(failure.to_string());
+                    let refusal = Some((state.release(), failure.to_string()));
+                    if reported != refusal {
+                        output::note(format_args!(
+                            "warning: the command keeps its variables, and a new start would fail, because those of revision {revision} are refused: {failure}"
+                        ));
+                    }
+                    reported = refusal;
                 }
             }
         }
     }
 
     /// Reads the folders again, as soon as they have changed.
-    async fn next_keys(&self, client: &Client, known: &Keys) -> Keys {
+    async fn next_state(&mut self, known: &Keys) -> State {
+        let client = self.client;
         let (mut outage, mut has_history) = (Outage::default(), true);
         loop {
-            let changed = if has_history { next_change(client, known, &self.debounce).await } else { Ok(()) };
+            let changed =
+                if has_history { next_change(client, known, &self.run.debounce).await } else { Ok(()) };
             let read = match changed {
                 // A node that is behind must not take the program back, but a restored cluster may.
-                Ok(()) => self.read(client, known.revision.filter(|_| has_history)).await,
+                Ok(()) => self.read(known.revision.filter(|_| has_history)).await,
                 Err(error) => Err(error),
             };
             let error = match read {
-                Ok(keys) => return keys,
+                Ok(state) => return state,
                 Err(Error::Compacted { .. }) if has_history => {
                     has_history = false;
                     continue;

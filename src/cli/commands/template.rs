@@ -19,7 +19,7 @@ use self::render::{RenderError, Renderer};
 use crate::cli::child::{self, Job, Signals, check};
 use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
 use crate::cli::connect::follow::{DebounceArgs, StartArgs};
-use crate::cli::connect::reads::{Keys, next_change};
+use crate::cli::connect::reads::{FolderReader, Keys, next_change};
 use crate::cli::ui::output;
 use crate::cli::{Failure, cannot};
 use bellwether_base::env::target::Target;
@@ -41,7 +41,7 @@ Templates are written for MiniJinja, which has the syntax of Jinja and most of i
 
 get(KEY) is the value of a key. A missing key is an error, unless a second argument gives a default. \
 list(PREFIX) has all keys with a prefix: `key`, `name` (the key without the prefix) and `value`. \
-tree(FOLDER) is a folder as one object, nested as by `export`, without the keys that have a lease. \
+tree(FOLDER) is a folder as one object, nested as by `export`, without the keys that have a lease, unless they have replaced a value without one. \
 env(NAME) is a variable of the environment. Both take a default as get does, for an empty folder or an unset variable. \
 All values are those of one revision. A loop over an object gets its fields sorted by name. \
 A value such as 1.10 keeps its digits, so it is text except in arithmetic, comparisons, sort, min and max; `| float` \
@@ -115,10 +115,13 @@ impl Template {
     ) -> Result<(), Failure> {
         let (mut last, mut problem) = (None, String::new());
         let mut is_published = false;
+        let mut folders = FolderReader::default();
         loop {
             let (text, keys) = match last {
-                None => signals.unless_terminated(self.render_first(client, renderer)).await??,
-                Some(_) => signals.unless_terminated(renderer.render(client)).await?,
+                None => {
+                    signals.unless_terminated(self.render_first(client, renderer, &mut folders)).await??
+                }
+                Some(_) => signals.unless_terminated(renderer.render(client, &mut folders)).await?,
             };
             let has_response = !matches!(text, Err(RenderError::Cluster(_)));
             match text {
@@ -154,8 +157,9 @@ impl Template {
         &self,
         client: &Client,
         renderer: &Renderer,
+        folders: &mut FolderReader,
     ) -> Result<(Result<String, RenderError>, Keys), Error> {
-        let render = async || match renderer.render(client).await {
+        let render = async || match renderer.render(client, folders).await {
             (Err(RenderError::Cluster(error)), _) if error.is_temporary() => Err(error),
             rendered => Ok(rendered),
         };

@@ -1,13 +1,14 @@
 //! Several reads at one revision, for the commands that make a file or an environment from keys.
 
 mod changes;
+mod settings;
 
 use std::collections::BTreeMap;
 
-use bellwether_client::{Client, Error, Key, KeyRange, KeyValue, ReadOptions, Value};
-use bytes::Bytes;
+use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
 
 pub(crate) use self::changes::next_change;
+pub(crate) use self::settings::{FolderReader, Role};
 
 /// A read of one key, or of all keys with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,20 +62,6 @@ impl Keys {
         }
         Ok(self.found[&call].clone())
     }
-
-    /// The keys with a lease or a TTL.
-    pub(crate) fn leased(&self) -> impl Iterator<Item = &KeyValue> {
-        self.found.values().flatten().filter(|entry| entry.lease.is_some())
-    }
-}
-
-/// The keys of a folder, each by its name in there. Locks and other keys with a lease are no configuration.
-pub(crate) fn permanent_keys(entries: Vec<KeyValue>, folder: &str) -> impl Iterator<Item = (Key, Value)> {
-    let name = move |key: &Key| Key::from(Bytes::copy_from_slice(&key.as_bytes()[folder.len()..]));
-    entries
-        .into_iter()
-        .filter(|entry| entry.lease.is_none())
-        .map(move |entry| (name(&entry.key), entry.value))
 }
 
 /// The prefix of a folder. `config/web` must not include `config/webshop`.

@@ -31,7 +31,7 @@ async fn a_program_gets_the_variables_of_an_export_and_later_folders_win() {
     let user = User::new().await;
     user.run_ok(
         r#"bellwether put base/db/host '"a $(b) \"c\"\n"'; bellwether put base/db/port 1; bellwether put base/v 1.10
-           bellwether put web/db-port --raw two; bellwether put web/list '[1,"x"]'; bellwether put web/v 3 --ttl 1h
+           bellwether put web/db-port --raw two; bellwether put web/list '[1,"x"]'; bellwether put web/w 3 --ttl 1h
            bellwether put webshop/v 4"#,
     )
     .await;
@@ -40,7 +40,7 @@ async fn a_program_gets_the_variables_of_an_export_and_later_folders_win() {
     user.write("script", script);
     let ran = user.run("echo input | V=0 OWN=kept bellwether run base/ web -- sh script").await;
     assert_eq!((ran.code, &*ran.out), (Some(7), "a $(b) \"c\"\n|two|1.10|[1,\"x\"]|kept||input|"), "{ran:?}");
-    assert!(ran.stderr.contains("1 key, the first \"web/v\""), "{ran:?}");
+    assert!(ran.stderr.contains("1 key, the first \"web/w\""), "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,7 +59,7 @@ async fn a_program_never_starts_without_its_variables() {
         ("leased/", 3, "has no keys without a lease"),
         ("''", 2, "name a folder"),
         ("twice/", 1, "would both become A_B"),
-        ("path/", 1, "PATH, which chooses the code"),
+        ("path/", 1, "PATH, which chooses the code that runs; if you mean that, add --allow PATH"),
         ("load/", 1, "LD_PRELOAD, which chooses the code"),
         ("own/", 1, "BELLWETHER_ENDPOINT, which is a setting"),
         ("zero/", 1, "zero byte"),
@@ -103,8 +103,11 @@ async fn a_release_restarts_the_program_once_and_nothing_else_does() {
     )
     .await;
     wait_until(&user, "notes", "would become PATH").await;
-    user.run_ok("bellwether put one/a 4 --ttl 1h; bellwether del two/path").await;
-    wait_until(&user, "notes", "\"one/a\" has got a TTL").await;
+    // Each skipped release is reported, but no heartbeat.
+    user.node.put(0, "/key/one/beat?ttl=1h", "1").await.expect(200);
+    let skipped = user.node.put(0, "/key/one/a", "4").await.expect(200).json()["revision"].clone();
+    wait_until(&user, "notes", &format!("revision {skipped} are refused")).await;
+    assert_eq!(user.read("notes").matches("would become PATH").count(), 2);
 
     user.node.kill9(0);
     wait_until(&user, "notes", "the command keeps running").await;
@@ -188,4 +191,157 @@ async fn a_release_that_is_replaced_during_the_stop_never_starts() {
     user.run_ok("bellwether put one/a 3; rm busy").await;
     wait_until(&user, "log", "start 3").await;
     assert_eq!(user.read("log"), "start 1 none\nterm\nstart 3 none\n");
+}
+
+async fn variables(user: &User, arguments: &str) -> String {
+    let show = "env | grep -iE '^(x_|java_)' | LC_ALL=C sort | xargs";
+    user.run_ok(&format!("bellwether run {arguments} -- sh -c \"{show}\"")).await.out.trim().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn null_is_no_variable_and_flags_choose_the_names() {
+    let user = User::new().await;
+    user.write(
+        "a.yaml",
+        "x: {gone: a, blank: , text: 'null', Same: 1}\nx_same: null\npath: null\nJAVA_OPTS: -Xmx1g\n",
+    );
+    user.run_ok("bellwether apply a.yaml --into base/; bellwether put web/x/gone null").await;
+
+    assert_eq!(
+        variables(&user, "base/ web/ --allow JAVA_OPTS").await,
+        "JAVA_OPTS=-Xmx1g X_SAME=1 X_TEXT=null"
+    );
+    let kept = variables(&user, "base/ --keep-case --allow HOME,JAVA_OPTS").await;
+    assert_eq!(kept, "JAVA_OPTS=-Xmx1g x_Same=1 x_gone=a x_text=null");
+    for refused in ["base/ --allow PATH", "base/ --keep-case"] {
+        assert_eq!(user.run(&format!("bellwether run {refused} -- true")).await.code, Some(1));
+    }
+
+    for format in ["env", "docker-env", "properties"] {
+        let ran = user.run_ok(&format!("bellwether export base/x/ -o {format}")).await;
+        assert!(!ran.out.to_lowercase().contains("blank") && ran.stderr.contains("has no null"), "{ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hotfix_with_a_ttl_arrives_but_no_key_of_a_program_does() {
+    let user = User::new().await;
+    user.write("a.tmpl", "{{ tree('web/x/') }}");
+    user.run_ok(
+        "set -e; bellwether txn --put base/x/a=0 --put base/x/d=0 --put base/x/held=0 --put web/x/a=1 --put web/x/b=1 --put web/x/c=1
+         bellwether put web/x/a 2 --ttl 1h; bellwether txn --put web/x/b=2 --put web/x/c=2 --ttl 1h; bellwether put web/x/d 2 --ttl 1h
+         lease=$(bellwether lease grant --ttl 1h)
+         for n in 1 2; do bellwether put web/x/held $n --lease $lease; bellwether put web/x/beat $n --ttl 4m; done",
+    )
+    .await;
+    let check = async || {
+        assert_eq!(variables(&user, "base/ web/").await, "X_A=2 X_B=2 X_C=2 X_D=2 X_HELD=0");
+        assert_eq!(user.run_ok("bellwether template a.tmpl").await.out, r#"{"a":2,"b":2,"c":2}"#);
+    };
+    check().await;
+
+    // Both are written more often than one page of the history shows.
+    for key in ["a?ttl=1h", "beat?ttl=4m"].repeat(10) {
+        user.node.put(0, &format!("/key/web/x/{key}"), "2").await.expect(200);
+    }
+    check().await;
+    let newest = user.node.put(0, "/key/other", "1").await.expect(200).json()["revision"].clone();
+    user.node
+        .post(0, "/v3/kv/compaction", &format!(r#"{{"revision":{newest},"physical":true}}"#))
+        .await
+        .expect(200);
+    check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_program_follows_a_hotfix_and_is_killed_only_after_its_time() {
+    let user = User::new().await;
+    user.run_ok("bellwether put one/a 1; touch busy").await;
+    let server = start_server(&user, "one/ --watch --stop-timeout 300ms");
+    wait_until(&user, "log", "start 1").await;
+    user.run_ok("bellwether put one/a 2 --ttl 1h").await;
+    wait_until(&user, "log", "start 2").await;
+    assert!(user.read("notes").contains("sh has not ended within 300ms, so it got SIGKILL"));
+
+    // The limit is not for a stop.
+    signal(&server, Signal::TERM);
+    wait_until(&user, "log", "start 2 none\nterm").await;
+    user.run_ok("sleep 1; rm busy").await;
+    assert_eq!(ScriptOutput::of(server).await.code, Some(9));
+}
+
+/// A first process and its worker, which log their signals. The first ends after SIGTERM or SIGINT once there is no
+/// file `busy`, and the worker at once.
+const POOL: &str = r#"
+import os, signal, time
+name = "first" if os.fork() else "worker"
+wanted = {signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGTERM, signal.SIGINT}
+signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
+signal.signal(signal.SIGWINCH, print)
+log = open(name, "w", buffering=1)
+log.write("up\n")
+while (got := signal.sigwait(wanted)) not in (signal.SIGTERM, signal.SIGINT): log.write(got.name + "\n")
+log.write(got.name + "\n")
+while name == "first" and os.path.exists("busy"): time.sleep(0.02)
+"#;
+
+async fn start_pool(supervisor: &str) -> (User, Child) {
+    let user = User::new().await;
+    user.put("one/a", "1").await;
+    user.write("pool.py", POOL);
+    user.write("busy", "");
+    let child = user.start(&format!("exec bellwether {supervisor} -- python3 pool.py 2> notes"));
+    for name in ["first", "worker"] {
+        wait_until(&user, name, "up").await;
+    }
+    (user, child)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_first_process_of_a_service_gets_its_signals() {
+    for supervisor in ["run one/", "register web 1"] {
+        let (user, child) = start_pool(supervisor).await;
+        let signals = [Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH, Signal::TERM];
+        for (sent, name) in signals.into_iter().zip(["HUP", "USR1", "USR2", "WINCH", "TERM"]) {
+            signal(&child, sent);
+            wait_until(&user, "first", name).await;
+        }
+        assert_eq!(user.read("worker"), "up\n");
+
+        user.run_ok("rm busy").await;
+        assert_eq!(ScriptOutput::of(child).await.code, Some(0));
+        assert_eq!(user.read("worker"), "up\nSIGTERM\n");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ctrl_c_and_a_lost_lock_reach_all_processes_of_a_service() {
+    let (user, child) = start_pool("run one/").await;
+    signal(&child, Signal::INT);
+    wait_until(&user, "worker", "SIGINT").await;
+    user.run_ok("rm busy").await;
+    ScriptOutput::of(child).await;
+
+    // The first process is still busy, and the lock leaves it 12 s.
+    let (user, child) = start_pool("lock job --ttl 60s -- bellwether run one/").await;
+    user.run_ok("bellwether del --prefix locks/").await;
+    wait_until(&user, "worker", "SIGTERM").await;
+    assert!(!user.read("notes").contains("lost"), "the lock's holder still waits");
+    user.run_ok("rm busy").await;
+    assert_ne!(ScriptOutput::of(child).await.code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_behind_a_plain_script_is_restarted_and_stopped() {
+    let user = User::new().await;
+    user.put("one/a", "1").await;
+    user.write("server", SERVER);
+    let script = user.start("exec bellwether run one/ --watch -- sh -c 'sh server; echo over' 2> notes");
+    wait_until(&user, "log", "start 1").await;
+    user.put("one/a", "2").await;
+    wait_until(&user, "log", "start 2").await;
+
+    signal(&script, Signal::TERM);
+    assert_eq!(ScriptOutput::of(script).await.code, Some(143));
+    assert_eq!(user.read("log"), "start 1 none\nterm\nstart 2 none\nterm\n");
 }

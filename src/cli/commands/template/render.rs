@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::numbers::{self, Spellings};
 use super::tree;
-use crate::cli::connect::reads::{Call, Keys, folder_prefix, permanent_keys};
+use crate::cli::connect::reads::{Call, FolderReader, Keys, Role, folder_prefix};
 use crate::cli::ui::output;
 use crate::cli::{Exit, Failure};
 
@@ -66,8 +66,15 @@ pub(crate) fn note_binary(keys: &Keys, text: &str) {
     }
 }
 
+/// What a template wants to read.
+enum Wanted {
+    Keys(Call),
+    /// The settings in a folder.
+    Settings(String),
+}
+
 /// Returns `None` if the rendering was given up.
-type Lookup = dyn Fn(Call) -> Option<Vec<KeyValue>> + Send + Sync;
+type Lookup = dyn Fn(Wanted) -> Option<Vec<KeyValue>> + Send + Sync;
 
 /// The functions that a template calls.
 #[derive(Clone)]
@@ -77,20 +84,23 @@ struct Functions {
 }
 
 impl Functions {
-    fn find(&self, call: Call) -> Result<Vec<KeyValue>, minijinja::Error> {
-        (self.lookup)(call).ok_or_else(|| ErrorKind::InvalidOperation.into())
+    fn find(&self, wanted: Wanted) -> Result<Vec<KeyValue>, minijinja::Error> {
+        (self.lookup)(wanted).ok_or_else(|| ErrorKind::InvalidOperation.into())
     }
 
     fn get(&self, key: String, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
         let missing = format!("the key {key:?} does not exist, and get");
-        let value = self.find(Call::Get(key))?.first().map(|entry| shown(&entry.value, &self.spellings));
+        let value = self
+            .find(Wanted::Keys(Call::Get(key)))?
+            .first()
+            .map(|entry| shown(&entry.value, &self.spellings));
         or_default(value, default, &missing)
     }
 
     fn tree(&self, folder: &str, default: Vec<TemplateValue>) -> Result<TemplateValue, minijinja::Error> {
         let folder = folder_prefix(folder);
-        let keys = Vec::from_iter(permanent_keys(self.find(Call::List(folder.clone()))?, &folder));
-        let document = tree::of(&keys, &|value| shown(value, &self.spellings)).map_err(|why| {
+        let keys = self.find(Wanted::Settings(folder.clone()))?;
+        let document = tree::of(&folder, &keys, &|value| shown(value, &self.spellings)).map_err(|why| {
             let why = format!("the folder {folder:?} cannot be one document: {why}");
             minijinja::Error::new(ErrorKind::InvalidOperation, why)
         })?;
@@ -100,7 +110,7 @@ impl Functions {
 
     fn list(&self, prefix: String) -> Result<TemplateValue, minijinja::Error> {
         let length = prefix.len();
-        let entries = self.find(Call::List(prefix))?.into_iter().map(|entry| {
+        let entries = self.find(Wanted::Keys(Call::List(prefix)))?.into_iter().map(|entry| {
             let name = String::from_utf8_lossy(&entry.key.as_bytes()[length..]).into_owned();
             let key = entry.key.to_string();
             TemplateValue::from_pairs([
@@ -131,11 +141,15 @@ fn or_default(
 
 impl Renderer {
     /// Returns also the keys that were read, because an error may be about one of them.
-    pub(crate) async fn render(&self, client: &Client) -> (Result<String, RenderError>, Keys) {
+    pub(crate) async fn render(
+        &self,
+        client: &Client,
+        folders: &mut FolderReader,
+    ) -> (Result<String, RenderError>, Keys) {
         let (calls, mut called) = mpsc::unbounded_channel();
-        let lookup = move |call| {
+        let lookup = move |wanted| {
             let (reply, replied) = oneshot::channel();
-            calls.send((call, reply)).ok()?;
+            calls.send((wanted, reply)).ok()?;
             replied.blocking_recv().ok()
         };
         let renderer = self.clone();
@@ -143,8 +157,17 @@ impl Renderer {
         let thread = thread.spawn(move || renderer.render_with(Arc::new(lookup))).expect("a thread starts");
 
         let mut keys = Keys::default();
-        while let Some((call, reply)) = called.recv().await {
-            match keys.read(client, call).await {
+        while let Some((wanted, reply)) = called.recv().await {
+            let read = match wanted {
+                Wanted::Keys(call) => keys.read(client, call).await,
+                Wanted::Settings(folder) => folders.read(client, &mut keys, &folder).await.map(|found| {
+                    found
+                        .into_iter()
+                        .filter_map(|(entry, role)| (role == Role::Setting).then_some(entry))
+                        .collect()
+                }),
+            };
+            match read {
                 Ok(entries) => drop(reply.send(entries)),
                 Err(error) => return (Err(RenderError::Cluster(error)), keys),
             }
@@ -279,7 +302,8 @@ mod tests {
         ] {
             std::fs::write(dir.path().join(name), text).expect("written");
         }
-        let lookup = move |call: Call| {
+        let lookup = move |wanted| {
+            let Wanted::Keys(call) = wanted else { return None };
             Some(entries.iter().filter(|entry| call.covers(entry.key.as_bytes())).cloned().collect())
         };
         let renderer = Renderer { file: dir.path().join("a.tmpl"), source: source.to_owned() };

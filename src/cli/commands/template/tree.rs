@@ -1,35 +1,43 @@
 //! A folder as one nested value of a template.
 
-use bellwether_client::{Key, Value};
-use bellwether_formats::{FileFormat, Writer};
+use bellwether_base::document::{Nesting, Place};
+use bellwether_client::{KeyValue, Value};
 
 type TemplateValue = minijinja::Value;
 
-/// `keys` are in their order, with their names in the folder. Fails where an export would, and names the key.
+/// `keys` are in their order. Fails where an export would, and names the key.
 pub(super) fn of(
-    keys: &[(Key, Value)],
+    folder: &str,
+    keys: &[KeyValue],
     shown: &dyn Fn(&Value) -> TemplateValue,
 ) -> Result<TemplateValue, String> {
-    // The export only checks the keys. Parsed from its text, the value 1.10 would lose a digit that `get` keeps.
-    let mut export = Writer::new(FileFormat::Json, false);
-    let mut fields = Vec::new();
-    for (name, value) in keys {
-        export.add(name, value, None, &mut String::new()).map_err(|problem| problem.message)?;
-        fields.push((name.as_str().expect("an export has only text"), shown(value)));
+    let mut nesting = Nesting::default();
+    // The open objects, each with its name and its fields so far. The first is the folder itself.
+    let mut open = vec![("", Vec::new())];
+    for KeyValue { key, value, .. } in keys {
+        let (Ok(name), Ok(_)) =
+            (str::from_utf8(&key.as_bytes()[folder.len()..]), str::from_utf8(value.as_bytes()))
+        else {
+            return Err(format!("the key \"{key}\" or its value is not text"));
+        };
+        let Place { closed, opened, name } = nesting.place(name).map_err(|keys| keys.describe(""))?;
+        close(&mut open, closed);
+        open.extend(opened.into_iter().map(|name| (name, Vec::new())));
+        add(&mut open, name, shown(value));
     }
-    Ok(nested(&fields))
+    close(&mut open, nesting.depth());
+    Ok(TemplateValue::from_pairs(open.remove(0).1))
 }
 
-fn nested(fields: &[(&str, TemplateValue)]) -> TemplateValue {
-    fn parent<'a>((name, _): &(&'a str, TemplateValue)) -> Option<&'a str> {
-        name.split_once('/').map(|(parent, _)| parent)
-    }
+type Object<'a> = (&'a str, Vec<(&'a str, TemplateValue)>);
 
-    // In their order, all keys below `a/` follow each other.
-    let groups = fields.chunk_by(|one, other| parent(one).is_some() && parent(one) == parent(other));
-    TemplateValue::from_pairs(groups.map(|group| {
-        let Some(parent) = parent(&group[0]) else { return group[0].clone() };
-        let inner = group.iter().map(|(name, value)| (&name[parent.len() + 1..], value.clone()));
-        (parent, nested(&Vec::from_iter(inner)))
-    }))
+fn add<'a>(open: &mut [Object<'a>], name: &'a str, value: TemplateValue) {
+    open.last_mut().expect("the folder stays open").1.push((name, value));
+}
+
+fn close(open: &mut Vec<Object<'_>>, objects: usize) {
+    for _ in 0..objects {
+        let (name, fields) = open.pop().expect("only open objects are closed");
+        add(open, name, TemplateValue::from_pairs(fields));
+    }
 }

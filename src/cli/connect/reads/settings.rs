@@ -1,0 +1,116 @@
+//! Tells the settings in a folder from the keys of running programs, such as locks, heartbeats and registrations.
+//!
+//! A key without a lease is a setting. So is a *hotfix*: after `put db/host '"db-2"' --ttl 1h`, the key has a lease, but
+//! programs still need it. Only the history shows the difference: a hotfix has had a version without a lease since it
+//! was created, and a heartbeat has not.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bellwether_client::{Client, Error, Key, KeyValue, KeyVersion};
+use bellwether_node::session::is_implicit_lease;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::{Call, Keys};
+use crate::cli::connect::ranges::unless_denied;
+
+/// The last versions of a key that are searched for one without a lease. The first version is, too.
+const VERSIONS: usize = 8;
+const CONCURRENT_READS: usize = 8;
+/// If a key's history is compacted, a shorter TTL than this is taken for that of a heartbeat.
+const SHORTEST_HOTFIX: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Setting,
+    /// A key that was created with a TTL, such as a heartbeat.
+    Expiring,
+    /// A key with the lease of a program.
+    Held,
+}
+
+/// Remembers the keys of the last read of each folder. So a heartbeat costs no further requests, and a hotfix stays one
+/// after a compaction.
+#[derive(Default)]
+pub(crate) struct FolderReader(BTreeMap<String, BTreeMap<Key, Known>>);
+
+struct Known {
+    create_revision: u64,
+    version: u64,
+    is_setting: bool,
+}
+
+impl FolderReader {
+    /// Reads a folder at the revision of `keys`, and adds it to them.
+    pub(crate) async fn read(
+        &mut self,
+        client: &Client,
+        keys: &mut Keys,
+        folder: &str,
+    ) -> Result<Vec<(KeyValue, Role)>, Error> {
+        let entries = keys.read(client, Call::List(folder.to_owned())).await?;
+        let revision = keys.revision.expect("a folder was read");
+        let earlier = self.0.get(folder);
+        let verdicts = stream::iter(&entries).map(|entry| {
+            is_setting(client, entry, revision, earlier.and_then(|known| known.get(&entry.key)))
+        });
+        let verdicts: Vec<Option<bool>> = verdicts.buffered(CONCURRENT_READS).try_collect().await?;
+
+        // The keys of a transaction share their TTL, whose id names only the first of them.
+        let own_ttl =
+            |it: &KeyValue| it.lease.filter(|lease| is_implicit_lease(it.key.as_bytes(), lease.number()));
+        let ttls = BTreeSet::from_iter(entries.iter().filter_map(own_ttl));
+
+        let mut known = BTreeMap::new();
+        let mut found = Vec::new();
+        for (entry, verdict) in entries.into_iter().zip(verdicts) {
+            let KeyValue { create_revision, version, lease, .. } = entry;
+            let role = match (verdict, lease.filter(|lease| ttls.contains(lease))) {
+                (Some(true), _) => Role::Setting,
+                (_, None) => Role::Held,
+                (Some(false), Some(_)) => Role::Expiring,
+                (None, Some(lease)) => match unless_denied(client.lease(lease).await)?.flatten() {
+                    Some(lease) if lease.ttl < SHORTEST_HOTFIX => Role::Expiring,
+                    _ => Role::Setting,
+                },
+            };
+            // A guess is not remembered, because the key's next write tells more.
+            known.extend(
+                verdict.map(|is_setting| (entry.key.clone(), Known { create_revision, version, is_setting })),
+            );
+            found.push((entry, role));
+        }
+        self.0.insert(folder.to_owned(), known);
+        Ok(found)
+    }
+}
+
+/// `entry` is the key at `revision`. `None` if all its earlier versions are compacted.
+async fn is_setting(
+    client: &Client,
+    entry: &KeyValue,
+    revision: u64,
+    known: Option<&Known>,
+) -> Result<Option<bool>, Error> {
+    let (Some(key), Some(_), 2..) = (entry.key.as_str(), entry.lease, entry.version) else {
+        return Ok(Some(entry.lease.is_none()));
+    };
+    // A version that this process has not seen may have been one without a lease.
+    if let Some(known) = known.filter(|known| known.create_revision == entry.create_revision)
+        && (known.is_setting || entry.version <= known.version + 1)
+    {
+        return Ok(Some(known.is_setting));
+    }
+
+    let Some(history) = client.history(key, VERSIONS, Some(revision + 1)).await? else { return Ok(None) };
+    let mut versions = history.versions;
+    if history.more && versions.iter().all(|it| it.lease.is_some() && it.version > 1) {
+        let first = entry.create_revision.max(history.oldest_revision);
+        versions
+            .extend(client.history(key, 1, Some(first + 1)).await?.into_iter().flat_map(|it| it.versions));
+    }
+    let is_earlier =
+        |it: &KeyVersion| it.create_revision == entry.create_revision && it.revision < entry.revision;
+    versions.retain(is_earlier);
+    Ok((!versions.is_empty()).then(|| versions.iter().any(|it| it.lease.is_none())))
+}
