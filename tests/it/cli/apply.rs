@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::conventions::user::User;
+use crate::support::repository::read;
 use crate::support::{Request, Rng, seed};
 
 async fn tree(user: &User) -> Value {
@@ -49,6 +50,9 @@ async fn a_mistake_changes_nothing() {
     user.write("explained.yaml", "pool: null\t# reason:\n");
     user.write("keys.jsonl", r#"{"key":"a","value":1}"#);
     user.write("dump.json", r#"[{"key":"a","flags":0,"value":"MQ=="}]"#);
+    user.write("slash.yaml", "pool/size: 1\n");
+    user.write("vault.properties", "$ANSIBLE_VAULT;1.1;AES256\n6231\n");
+    user.write("merge.properties", "<<<<<<< HEAD\na=1\n=======\nb=2\n>>>>>>> main\n");
     let check = r#"--check 'grep -q ": [0-9]" "$BELLWETHER_NEW_FILE" || exit 4'"#;
     user.run_ok(&format!(
         "mkdir links empty; ln -s missing links/web; bellwether apply good.yaml --into app/ {check}"
@@ -66,6 +70,10 @@ async fn a_mistake_changes_nothing() {
         ("good.yaml anchored.yaml --into app/".to_owned(), 2, "line 2: \"pool\": it has no value"),
         ("good.yaml unset.yaml --into app/".to_owned(), 2, "line 2: \"db/host\": it has no value"),
         ("good.yaml explained.yaml --into app/".to_owned(), 2, "no keys"),
+        ("good.yaml slash.yaml --into app/".to_owned(), 2, "would replace \"pool\" of good.yaml: line 1"),
+        ("good.yaml slash.yaml --into app/".to_owned(), 2, "a name with a / is split into levels"),
+        ("vault.properties --into app/".to_owned(), 2, "encrypted with ansible-vault"),
+        ("merge.properties --into app/".to_owned(), 2, "line 1: this is one of git's conflict markers"),
         ("fifty.yaml empty --into app/".to_owned(), 2, "empty has no file"),
         ("fifty.yaml $UNSET/ --into app/".to_owned(), 2, "root directory"),
         ("fifty.yaml --into app/$UNSET/".to_owned(), 2, "is empty"),
@@ -108,6 +116,38 @@ async fn a_reviewer_needs_only_to_read_and_a_release_the_whole_folder() {
     .await;
     user.run_ok("bellwether apply a.yaml --into app/ --user ann:secret --dry-run").await;
     assert_eq!(user.run("bellwether apply a.yaml --into app/ --user ann:secret").await.code, Some(7));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guide_s_job_releases_only_the_newest_commit_and_notices_a_refused_variable() {
+    let guide = read("docs/guides/configuration-from-git.md");
+    let job = guide.split("```").find(|block| block.contains("git fetch")).expect("the job");
+    let user = User::new().await;
+    user.write("job", job.trim_start_matches("sh"));
+    user.write("releaser", "made-up");
+    user.run_ok(
+        "set -e; bellwether user add releaser < releaser; bellwether role add releaser; bellwether user grant-role releaser releaser
+         bellwether role grant-permission releaser readwrite config/prod/ --prefix; bellwether auth enable < releaser
+         git init -q -b main origin; cd origin; mkdir base prod; touch prod/none.yaml; ln -s \"$(which true)\" validate",
+    )
+    .await;
+    let merge_and_release = async |name: &str, yaml: &str| {
+        user.write("origin/base/web.yaml", yaml);
+        let commit = format!("git add .; git -c user.name=ci -c user.email=ci@example.org commit -qm {name}");
+        user.run(&format!(
+            "cd origin; {commit}; git clone -q . ../{name}; cd ../{name}; passwords=.. sh ../job"
+        ))
+        .await
+    };
+
+    assert_eq!(merge_and_release("first", "pool: 1").await.code, Some(0));
+    assert_eq!(merge_and_release("second", "pool: 2").await.code, Some(0));
+    let retry = user.run("cd first; passwords=.. sh ../job").await;
+    assert!(retry.code == Some(1) && retry.stderr.contains("newer commit"), "{retry:?}");
+    assert_eq!(user.run_ok("bellwether get config/prod/web/pool --user root:made-up").await.out, "2\n");
+
+    let refused = merge_and_release("third", "JAVA_OPTS: a").await;
+    assert!(refused.code == Some(1) && refused.stderr.contains("--allow JAVA_OPTS"), "{refused:?}");
 }
 
 const NAMES: [&str; 4] = ["a", "a-b", "b", "ü ?"];
