@@ -41,6 +41,8 @@ struct Setting {
 #[derive(Clone)]
 struct Name {
     spelling: Spelling,
+    /// Whether the file lists environment variables.
+    is_variable: bool,
     /// The bytes of the key that are the folder of the file.
     folder_bytes: usize,
     /// The offsets of the slashes in the key that belong to a name.
@@ -81,6 +83,7 @@ impl Layers {
             }
             let name = Name {
                 spelling: Spelling::of(format, &key),
+                is_variable: matches!(format, FileFormat::Env | FileFormat::DockerEnv),
                 folder_bytes: folder.len(),
                 slashes: slashes_in_names.iter().map(|offset| folder.len() + offset).collect(),
             };

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bellwether_base::text::truncated;
 
-use super::{Layers, Setting, Settings};
+use super::{Layers, Name, Setting, Settings};
 use crate::{FileFormat, variable_name};
 
 /// From the spelling that tells least about a key to the one that tells most.
@@ -49,14 +49,20 @@ struct Found<'a> {
     is_new: bool,
 }
 
+/// A key of the layer that stands for another key of the earlier layers.
+struct Match {
+    later: String,
+    earlier: String,
+    is_earlier_precise: bool,
+}
+
 impl Layers {
     /// Gives each setting of the layer and its match in the earlier layers one key.
     pub(super) fn unite_spellings(&mut self) -> Result<(), String> {
-        for (later, earlier) in self.matches()? {
-            let name = &self.merged[&earlier].name;
-            if name.spelling > self.layer[&later].name.spelling {
-                let setting =
-                    Setting { name: name.clone(), ..self.layer.remove(&later).expect("it was found there") };
+        for Match { later, earlier, is_earlier_precise } in self.matches()? {
+            if is_earlier_precise {
+                let name = self.merged[&earlier].name.clone();
+                let setting = Setting { name, ..self.layer.remove(&later).expect("it was found there") };
                 self.add_key(earlier, setting)?;
             } else {
                 self.merged.remove(&earlier);
@@ -65,8 +71,8 @@ impl Layers {
         Ok(())
     }
 
-    /// The keys of the layer that stand for another key of the earlier layers, each with that key.
-    fn matches(&self) -> Result<BTreeMap<String, String>, String> {
+    fn matches(&self) -> Result<Vec<Match>, String> {
+        let mut matches = Vec::new();
         let mut earlier_of = BTreeMap::new();
         let mut later_of = BTreeMap::new();
         self.each_pair(|vague, precise| {
@@ -78,7 +84,13 @@ impl Layers {
                 return Ok(());
             } else if earlier.is_new {
                 return Err(conflict(later, "is the same setting as", earlier));
-            } else if is_taken {
+            }
+            // A later `http_proxy` is a variable of its own beside `HTTP_PROXY`.
+            let is_other_variable = precise.is_new
+                && precise.setting.name.is_variable
+                && precise.setting.name.folder_bytes == vague.setting.name.folder_bytes;
+            // A name with a slash can meet the same key in two folders.
+            if is_taken || is_other_variable || earlier_of.get(later.key) == Some(&earlier.key) {
                 return Ok(());
             }
 
@@ -97,9 +109,11 @@ impl Layers {
                     ));
                 }
             }
+            let [later, earlier] = [later.key, earlier.key].map(str::to_owned);
+            matches.push(Match { later, earlier, is_earlier_precise: vague.is_new });
             Ok(())
         })?;
-        Ok(earlier_of.into_iter().map(|(later, earlier)| (later.to_owned(), earlier.to_owned())).collect())
+        Ok(matches)
     }
 
     /// Visits each name of a format without objects with each key in its folder that spells it more precisely.
@@ -122,7 +136,9 @@ impl Layers {
                 );
             }
 
-            for precise in self.below(folder).filter(|found| found.setting.name.spelling > spelling) {
+            // The folder of `db.env` tells that `DB_HOST` is `db/HOST`.
+            let tells_more = |name: &Name| name.spelling > spelling || name.folder_bytes > folder.len();
+            for precise in self.below(folder).filter(|found| tells_more(&found.setting.name)) {
                 let name = spelling.common_form(&precise.key[folder.len()..]);
                 let same = names.get(&name).into_iter().flatten();
                 let item =
@@ -171,6 +187,19 @@ mod tests {
     }
 
     #[test]
+    fn the_folder_of_a_file_is_part_of_the_name() {
+        for (inner, outer, key) in [
+            (("db.env", "db/", "HOST=1"), (".env", "", "DB_HOST=2"), "HOST"),
+            (("db.properties", "db/", "host=1"), ("a.properties", "", "db.host=2"), "host"),
+            (("db.env", "db/", "HOST=1"), ("a.properties", "", "db.host=2"), "HOST"),
+            (("db.env", "db/", "HOST=1"), ("a.properties", "", "db/host=2"), "HOST"),
+        ] {
+            assert_eq!(merge(&[&[inner], &[outer]]), Ok(json!({"db": {key: 2}})), "{outer:?}");
+            assert_eq!(merge(&[&[outer], &[inner]]), Ok(json!({"db": {key: 1}})), "{outer:?}");
+        }
+    }
+
+    #[test]
     fn the_later_layer_gives_the_value_and_the_most_precise_spelling_the_key() {
         let spellings = [("a.env", "DB_PORT=N"), ("a.properties", "db.port=N"), ("a.yaml", "db: {port: N}")];
         for order in (0..27).map(|number| [number % 3, number / 3 % 3, number / 9]) {
@@ -191,6 +220,7 @@ mod tests {
         for (files, expected) in [
             ([("a.properties", "a.b=1"), ("b.properties", "a-b=2")], json!({"a.b": 1, "a-b": 2})),
             ([("a.yaml", "住所: 1"), ("b.properties", "名前=2")], json!({"住所": 1, "名前": 2})),
+            ([("a.env", "A=1"), ("b.env", "a=2")], json!({"A": 1, "a": 2})),
             ([("a.env", "a=1\nA=1"), ("b.env", "A=2")], json!({"a": 1, "A": 2})),
             ([("a.yaml", "a_b: 1\na: {b: 1}"), ("b.properties", "a_b=2")], json!({"a_b": 2, "a": {"b": 1}})),
         ] {
