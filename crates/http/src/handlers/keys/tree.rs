@@ -84,7 +84,7 @@ impl From<FolderRefusal> for ApiError {
             FolderRefusal::Invalid(why) => Self::invalid(why),
             FolderRefusal::Leased(key) => Self::conflict(format!("the key {} has a lease", shown(&key)))
                 .with_hint(
-                    "it belongs to a running program, so leave it out of the document, or delete it first",
+                    "if it is a hotfix with a TTL, revert it first. If it belongs to a running program, leave it out of the document",
                 ),
             FolderRefusal::Changed(key) => Self::folder_changed(&shown(&key)),
             FolderRefusal::KeepsChanging => Self::conflict("the folder keeps changing".to_owned()).with_hint(

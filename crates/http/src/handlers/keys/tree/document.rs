@@ -133,8 +133,12 @@ fn wanted(
                 serde_json::from_str(json).is_ok_and(|new| json::is_equivalent(old, new))
             }
             ShownValue::Text(old) => {
-                is_plain = true;
-                json::text_of(json).is_some_and(|new| new == old)
+                let new = json::text_of(json);
+                // Without its quotes, the string "1234" would be read back as a number.
+                is_plain = new
+                    .as_ref()
+                    .is_none_or(|new| matches!(value::show(new.as_bytes()).0, ShownValue::Text(_)));
+                new.is_some_and(|new| new == old)
             }
             ShownValue::Base64(_) => false,
         };
@@ -195,6 +199,11 @@ mod tests {
         assert_eq!(put(edited, Form::AsStored, &present), Ok(pairs(&kept)));
         for form in [Form::Json, Form::PlainText] {
             assert_eq!(put(edited, form, &present), put(edited, form, &[]));
+        }
+
+        for like_json in [r#""1.10""#, r#""null""#, r#""\"q\"""#] {
+            let stored = put(&format!(r#"{{"url":{like_json}}}"#), Form::AsStored, &present);
+            assert_eq!(stored, Ok(pairs(&[("url", like_json)])), "it stays a string");
         }
 
         let both = folder(pairs(&[("db", r#"{"port":1}"#), ("db-2", "1"), ("db/port", "1")]));
