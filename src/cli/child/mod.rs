@@ -29,7 +29,7 @@ use rustix::process::{
 };
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub(crate) use self::signals::Signals;
 use self::terminal::Terminal;
@@ -42,6 +42,8 @@ pub(crate) const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 const GRACE: Duration = Duration::from_secs(5);
 /// The least time for the processes that outlive the first one of a service, such as a server behind a shell script.
 const LEFTOVERS_GRACE: Duration = Duration::from_secs(30);
+/// A service that needs longer to stop gets a note.
+const SLOW_STOP: Duration = Duration::from_secs(5);
 /// The signals that only the first process of a service gets. The others are those of a terminal.
 const SERVICE_SIGNALS: [Signal; 5] = [Signal::TERM, Signal::HUP, Signal::USR1, Signal::USR2, Signal::WINCH];
 /// Even after its lease has expired, a command gets a moment to handle SIGTERM.
@@ -145,7 +147,7 @@ async fn supervise<T>(
     let end = loop {
         tokio::select! {
             biased;
-            status = running.child.wait() => break Ok(status),
+            status = running.wait() => break Ok(status),
             signal = signals.next() => running.handle_signal(signal),
             reason = &mut stop, if kind == Stop::Required || !running.is_asked_to_end => break Err(reason),
             // A lock that expired during the pause is noticed first, so the command does not resume without it.
@@ -206,6 +208,8 @@ struct RunningJob {
     is_paused: bool,
     /// The command was sent SIGTERM. Many programs skip their cleanup after a second one.
     is_terminated: bool,
+    /// When to say that a service has not ended after SIGTERM.
+    note_due: Option<Instant>,
     /// The command was sent any signal that asks it to end.
     is_asked_to_end: bool,
     ends_leftovers: bool,
@@ -264,6 +268,7 @@ impl RunningJob {
             needs_terminal,
             is_paused: false,
             is_terminated: false,
+            note_due: None,
             is_asked_to_end: false,
             ends_leftovers: job.ends_leftovers,
             is_service: job.is_service,
@@ -272,6 +277,22 @@ impl RunningJob {
             running.resume();
         }
         Ok(running)
+    }
+
+    /// Waits for the first process. A shell that traps SIGTERM waits for its server, which has not had the signal, and
+    /// nothing else would tell the user why.
+    async fn wait(&mut self) -> io::Result<ExitStatus> {
+        if let Some(due) = self.note_due {
+            if let Ok(status) = timeout_at(due, self.child.wait()).await {
+                return status;
+            }
+            self.note_due = None;
+            output::note(format_args!(
+                "note: waiting for {} to end. Only that process has had SIGTERM, so a script must pass it on, or start its server with `exec`",
+                self.program
+            ));
+        }
+        self.child.wait().await
     }
 
     /// Acts on a signal to this process.
@@ -339,7 +360,10 @@ impl RunningJob {
         self.signal(signal);
         // A paused process gets a signal only after it continues.
         self.signal(Signal::CONT);
-        self.is_terminated |= signal == Signal::TERM;
+        if signal == Signal::TERM && !self.is_terminated {
+            self.is_terminated = true;
+            self.note_due = self.is_service.then(|| Instant::now() + SLOW_STOP);
+        }
         // Many daemons treat SIGHUP as a request to reload.
         self.is_asked_to_end |= signal != Signal::HUP;
         // If a service ends after SIGHUP, its other processes have not had that signal.
@@ -355,7 +379,7 @@ impl RunningJob {
         let all_ended = async {
             // An error of a wait means that the process is gone.
             if self.is_service {
-                let _ = self.child.wait().await;
+                let _ = self.wait().await;
             }
             groups = self.groups();
             let unasked = groups.iter().filter(|group| self.is_service || **group != self.group);

@@ -5,7 +5,7 @@ use tokio::process::Child;
 
 use super::conventions::user::{ScriptOutput, User};
 use crate::support::child::signal;
-use crate::support::{Cluster, WAIT_TIMEOUT, eventually};
+use crate::support::{Cluster, WAIT_TIMEOUT, bellwether, eventually};
 
 /// Logs its starts and signals. After SIGTERM, it ends with 9 as soon as there is no file `busy`.
 const SERVER: &str = r#"
@@ -251,6 +251,23 @@ async fn a_hotfix_with_a_ttl_arrives_but_no_key_of_a_program_does() {
         .await
         .expect(200);
     check().await;
+    user.run_ok("bellwether put web/x/a 2 --ttl 2h; bellwether put web/x/beat 3 --ttl 4m").await;
+    check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hotfix_with_a_compacted_history_arrives_without_a_quorum() {
+    let cluster = Cluster::started(3, &[]).await;
+    let leader = cluster.wait_leader().await;
+    cluster.put(leader, "/key/app/a", "1").await.expect(200);
+    let hotfix = cluster.put(leader, "/key/app/a?ttl=1h", "2").await.expect(200).json()["revision"].clone();
+    let compaction = format!(r#"{{"revision":{hotfix},"physical":true}}"#);
+    cluster.post(leader, "/v3/kv/compaction", &compaction).await.expect(200);
+    (0..3).filter(|node| *node != leader).for_each(|node| cluster.kill9(node));
+
+    let run = ["run", "app/", "--local", "--endpoint", &cluster.url(leader), "--", "printenv", "A"];
+    let ran = bellwether(&run);
+    assert_eq!(ran.stdout, b"2\n", "{ran:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,7 +283,8 @@ async fn a_running_program_follows_a_hotfix_and_is_killed_only_after_its_time() 
     // The limit is not for a stop.
     signal(&server, Signal::TERM);
     wait_until(&user, "log", "start 2 none\nterm").await;
-    user.run_ok("sleep 1; rm busy").await;
+    wait_until(&user, "notes", "start its server with `exec`").await;
+    user.run_ok("rm busy").await;
     assert_eq!(ScriptOutput::of(server).await.code, Some(9));
 }
 

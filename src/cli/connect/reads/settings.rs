@@ -7,18 +7,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bellwether_client::{Client, Error, Key, KeyValue, KeyVersion};
+use bellwether_client::{Client, Error, Key, KeyValue, KeyVersion, LeaseId};
 use bellwether_node::session::is_implicit_lease;
 use futures::{StreamExt, TryStreamExt, stream};
+use tokio::time::sleep;
 
 use super::{Call, Keys};
-use crate::cli::connect::ranges::unless_denied;
 
 /// The last versions of a key that are searched for one without a lease. The first version is, too.
 const VERSIONS: usize = 8;
 const CONCURRENT_READS: usize = 8;
 /// If a key's history is compacted, a shorter TTL than this is taken for that of a heartbeat.
 const SHORTEST_HOTFIX: Duration = Duration::from_secs(5 * 60);
+const LEASES_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -60,6 +61,12 @@ impl FolderReader {
         let own_ttl =
             |it: &KeyValue| it.lease.filter(|lease| is_implicit_lease(it.key.as_bytes(), lease.number()));
         let ttls = BTreeSet::from_iter(entries.iter().filter_map(own_ttl));
+        let unknown = entries.iter().zip(&verdicts).filter(|(_, verdict)| verdict.is_none());
+        let short = short_ttls(
+            client,
+            unknown.filter_map(|(it, _)| it.lease.filter(|it| ttls.contains(it))).collect(),
+        )
+        .await;
 
         let mut known = BTreeMap::new();
         let mut found = Vec::new();
@@ -69,10 +76,8 @@ impl FolderReader {
                 (Some(true), _) => Role::Setting,
                 (_, None) => Role::Held,
                 (Some(false), Some(_)) => Role::Expiring,
-                (None, Some(lease)) => match unless_denied(client.lease(lease).await)?.flatten() {
-                    Some(lease) if lease.ttl < SHORTEST_HOTFIX => Role::Expiring,
-                    _ => Role::Setting,
-                },
+                (None, Some(lease)) if short.contains(&lease) => Role::Expiring,
+                (None, Some(_)) => Role::Setting,
             };
             // A guess is not remembered, because the key's next write tells more.
             known.extend(
@@ -85,7 +90,16 @@ impl FolderReader {
     }
 }
 
-/// `entry` is the key at `revision`. `None` if all its earlier versions are compacted.
+/// The leases that are known to be too short for a hotfix. Only a leader can tell, and `--local` must work without one.
+async fn short_ttls(client: &Client, leases: BTreeSet<LeaseId>) -> BTreeSet<LeaseId> {
+    let is_short = |id| async move {
+        matches!(client.lease(id).await, Ok(Some(lease)) if lease.ttl < SHORTEST_HOTFIX).then_some(id)
+    };
+    let found = stream::iter(leases).map(is_short).buffered(CONCURRENT_READS);
+    found.take_until(sleep(LEASES_TIMEOUT)).filter_map(std::future::ready).collect().await
+}
+
+/// `entry` is the key at `revision`. `None` if its few earlier versions that are not compacted all have a lease.
 async fn is_setting(
     client: &Client,
     entry: &KeyValue,
@@ -112,5 +126,9 @@ async fn is_setting(
     let is_earlier =
         |it: &KeyVersion| it.create_revision == entry.create_revision && it.revision < entry.revision;
     versions.retain(is_earlier);
-    Ok((!versions.is_empty()).then(|| versions.iter().any(|it| it.lease.is_none())))
+    let is_setting = versions.iter().any(|it| it.lease.is_none());
+    // A hotfix may be extended a few times, but only a heartbeat is written again and again.
+    let is_certain =
+        is_setting || versions.iter().any(|it| it.version == 1) || versions.len() + 1 >= VERSIONS;
+    Ok(is_certain.then_some(is_setting))
 }
