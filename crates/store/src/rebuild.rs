@@ -14,6 +14,7 @@ use super::database::{Database, View, redb_error};
 use super::part::Part;
 use super::row::RowId;
 use bellwether_base::env::Workers;
+use bellwether_base::free_space;
 use bellwether_base::types::Revision;
 
 /// The size of the encoded rows that one step copies, in bytes: some tens of milliseconds of work.
@@ -22,6 +23,16 @@ const STEP_BYTES: u64 = if cfg!(test) { 10_000 } else { 4 * 1024 * 1024 };
 const MIN_FILE_BYTES: u64 = if cfg!(test) { 2_000_000 } else { 64 * 1024 * 1024 };
 /// A file may be this many times as large as its rows. A new file is up to twice as large.
 const MAX_SPACE_AMPLIFICATION: u64 = 4;
+
+/// With less free space, a rebuild that nobody has asked for gives way, before writes would be refused.
+pub(super) const MIN_FREE_BYTES: u64 =
+    if cfg!(test) { MIN_FILE_BYTES } else { free_space::RESERVE_BYTES + 4 * STEP_BYTES };
+
+/// The steps that copy twice as much as was written. So a rebuild ends before the rows have doubled.
+pub(super) fn steps_to_outrun(written_bytes: u64) -> u64 {
+    // Each flush ends with a step anyway, which makes up for the rounding.
+    2 * written_bytes / STEP_BYTES
+}
 
 /// Whether a smaller file is worthwhile, and the disk has room for both files.
 pub(super) fn is_due(file_bytes: u64, row_bytes: u64, free_bytes: Option<u64>) -> bool {

@@ -188,11 +188,7 @@ impl Flusher {
             self.shared.checkpointing.store(false, Ordering::Release);
             self.shared.disk.remove(checkpoint::NEW_CHECKPOINT_FILE)?;
         }
-        if self.rebuilding.take().is_some() {
-            self.shared.rebuilding.store(false, Ordering::Release);
-            self.shared.disk.remove(NEW_STATE_FILE)?;
-        }
-        Ok(())
+        self.abandon_rebuild()
     }
 
     /// Gives the checkpoint its share of the worker after a flush of this many rows. With [`CHECKPOINT_DIVISOR`]
@@ -208,7 +204,9 @@ impl Flusher {
     /// follow.
     fn flush_batch(&mut self) -> io::Result<bool> {
         let (entries, meta) = self.next_batch();
-        self.commit(entries, meta)
+        let bytes = entries.iter().map(|entry| entry.bytes).sum();
+        let has_more = self.commit(entries, meta)?;
+        self.pace_rebuild(bytes).map(|()| has_more)
     }
 
     /// How far a sweep may go in the next transaction, or `None` if it must not take a step.
@@ -396,8 +394,25 @@ impl Flusher {
         Ok(())
     }
 
+    /// Keeps a rebuild ahead of the writes, of which this many bytes were just flushed. No sweep runs until it ends, so
+    /// both files would otherwise grow without a bound.
+    fn pace_rebuild(&mut self, flushed_bytes: u64) -> io::Result<()> {
+        for _ in 0..rebuild::steps_to_outrun(flushed_bytes) {
+            if self.rebuilding.is_none() {
+                break;
+            }
+            self.advance_rebuild()?;
+        }
+        Ok(())
+    }
+
     /// Continues to write a smaller file, or begins if that is worthwhile.
     fn advance_rebuild(&mut self) -> io::Result<()> {
+        if self.rebuilding.is_some() && !self.has_free(rebuild::MIN_FREE_BYTES) {
+            tracing::warn!("Gave up rewriting {STATE_FILE}, because the disk is nearly full");
+            return self.abandon_rebuild();
+        }
+
         let view = self.shared.state.read().view.clone();
         let mut rebuilding = match self.rebuilding.take() {
             Some(rebuilding) => rebuilding,
@@ -410,6 +425,14 @@ impl Flusher {
         }
         self.shared.rebuilding.store(self.rebuilding.is_some(), Ordering::Release);
         self.shared.schedule.flush_soon();
+        Ok(())
+    }
+
+    fn abandon_rebuild(&mut self) -> io::Result<()> {
+        if self.rebuilding.take().is_some() {
+            self.shared.rebuilding.store(false, Ordering::Release);
+            self.shared.disk.remove(NEW_STATE_FILE)?;
+        }
         Ok(())
     }
 

@@ -53,6 +53,51 @@ async fn the_file_shrinks_after_a_compaction_while_writes_continue() {
     assert_ne!(hash, after, "the twin");
 }
 
+/// A store that has begun to rebuild its file, and has some twenty steps left.
+async fn rebuilding() -> Fixture {
+    let mut fixture = mostly_empty().await;
+    fixture.apply_uncompressed((0..25u8).map(|n| put(format!("kept {n}"), vec![n; 12_000])).collect());
+    fixture.apply_one(compact(fixture.store.revision()));
+    flush_until(&fixture, has_two_files).await;
+    fixture
+}
+
+fn has_two_files(fixture: &Fixture) -> bool {
+    fixture.disk.all_paths().iter().any(|path| path.ends_with(crate::database::NEW_STATE_FILE))
+}
+
+#[tokio::test]
+async fn a_rebuild_outruns_large_writes() {
+    let mut fixture = rebuilding().await;
+    // Each flush brings ten steps of new rows.
+    for n in 0..10 {
+        fixture.apply_uncompressed(vec![put("churn", vec![n; 100_000])]);
+        fixture.flush_all().await;
+    }
+    assert!(!has_two_files(&fixture));
+    assert!(fixture.store.stats().disk_bytes < 4_000_000, "{:?}", fixture.store.stats());
+}
+
+#[tokio::test]
+async fn a_rebuild_gives_way_if_the_disk_fills_up() {
+    let mut fixture = rebuilding().await;
+    let (before, hash) = (fixture.store.stats().disk_bytes, fixture.store.state_hash().expect("hashes"));
+    fixture.disk.set_capacity(Some(u64::MAX));
+    let used = u64::MAX - fixture.disk.free_bytes().expect("it has a capacity");
+    fixture.disk.set_capacity(Some(used + crate::rebuild::MIN_FREE_BYTES / 2));
+
+    fixture.flush_all().await;
+    assert!(!has_two_files(&fixture));
+    assert_eq!(
+        (fixture.store.stats().disk_bytes, fixture.store.state_hash().expect("hashes")),
+        (before, hash)
+    );
+
+    fixture.disk.set_capacity(None);
+    fixture.apply_one(put("after", "1"));
+    flush_until(&fixture, |fixture| fixture.store.stats().disk_bytes < before / 2).await;
+}
+
 #[tokio::test]
 async fn a_crash_while_the_file_is_made_leaves_the_old_one_or_the_new_one() {
     for operations in (0..400).step_by(7) {
