@@ -145,9 +145,9 @@ impl Download {
             match self.transport.begin(&self.node, &request, give_up).await {
                 Ok(rest) if rest.status() == StatusCode::PARTIAL_CONTENT => return Ok(rest.into_body()),
                 // The reply would start from the beginning.
-                Ok(_) => return Err(broke()),
-                Err(_) if Instant::now() < deadline => sleep(jittered(RETRY_INTERVAL)).await,
-                Err(_) => return Err(broke()),
+                Ok(other) if other.status() != StatusCode::TOO_MANY_REQUESTS => return Err(broke()),
+                _ if Instant::now() < deadline => sleep(jittered(RETRY_INTERVAL)).await,
+                _ => return Err(broke()),
             }
         }
     }

@@ -179,7 +179,7 @@ impl Node {
             reads: Arc::new(Reads::new(store.clone(), health.clone(), metrics.clone())),
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
             knows_users: false.into(),
-            backups: Backups::default(),
+            backups: Backups::within(&config.memory),
             lease_owners: LeaseOwners::default(),
             requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,

@@ -9,9 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt as _;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
+use crate::config::Memory;
 use crate::maintenance::last_backup::{BackupKind, Receipt};
 use crate::requests::Kind;
 use bellwether_base::env::random::rng;
@@ -25,6 +26,11 @@ use super::{Caller, ReadOptions, Session};
 /// How long a backup can be resumed after its end or after the connection broke. Until then, the database keeps the
 /// data that the backup needs.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The memory of a backup whose client does not read: the parts that are ready, and the values for the next ones.
+const BACKUP_BYTES: usize = 8 << 20;
+/// After a broken connection, the old download may keep its turn for a while, so one more must be possible.
+const MIN_BACKUPS: usize = 2;
 
 /// Writes go before backups. Before each part, a backup pauses for this time per write that was done since the last
 /// part. But it pauses no longer than that part took to make, so even under many writes it works about half of the time.
@@ -47,8 +53,9 @@ type Follower = (Caller, Option<IpAddr>);
 /// Readers at both ends of a page. The next request begins at the first one if the page has not arrived.
 type Position = Mutex<Vec<HistoryReader>>;
 
-#[derive(Default)]
 pub(crate) struct Backups {
+    /// One permit for each backup that is being sent.
+    turns: Arc<Semaphore>,
     /// The sources of the backups that can be resumed, by their tags.
     sources: Mutex<BTreeMap<u64, Weak<BackupSource>>>,
     /// The ends of the last pages of changes.
@@ -60,6 +67,26 @@ pub(crate) struct Backups {
 }
 
 impl Backups {
+    pub(crate) fn within(memory: &Memory) -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new((memory.reply_bytes / BACKUP_BYTES).max(MIN_BACKUPS))),
+            sources: Mutex::default(),
+            positions: Mutex::default(),
+            audited: Mutex::default(),
+            oversized: tokio::sync::Mutex::default(),
+        }
+    }
+
+    async fn take_turn(&self, timeout: Duration) -> Result<OwnedSemaphorePermit> {
+        match tokio::time::timeout(timeout, self.turns.clone().acquire_owned()).await {
+            Ok(turn) => Ok(turn.expect("nobody closes it")),
+            Err(_) => {
+                let why = "too many backups are being downloaded".to_owned();
+                Err(Error::Overloaded { why, retry_after: timeout })
+            }
+        }
+    }
+
     fn find(&self, tag: u64) -> Option<Arc<BackupSource>> {
         self.sources.lock().get(&tag)?.upgrade()
     }
@@ -132,6 +159,7 @@ pub struct BackupParts {
     /// The time for which the last part was awaited.
     took: Duration,
     _in_progress: oneshot::Sender<()>,
+    _turn: OwnedSemaphorePermit,
 }
 
 impl BackupParts {
@@ -239,6 +267,7 @@ impl Session {
     }
 
     async fn begin_backup(&self, node: &crate::Shared, rest: Option<ResumePoint>) -> Result<BackupParts> {
+        let turn = node.backups.take_turn(node.config.request_timeout / 2).await?;
         let receipt = Receipt { kind: BackupKind::Full, time_ms: node.world.clock.now_ms() };
         let known = rest.and_then(|rest| Some((node.backups.find(rest.tag)?, rest)));
         let (source, ResumePoint { tag, from }) = match known {
@@ -289,6 +318,7 @@ impl Session {
             newest: node.store.revision(),
             took: Duration::ZERO,
             _in_progress: in_progress,
+            _turn: turn,
         })
     }
 }
