@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 
 use super::activity::{Activity, RequestKind, TimeoutReason};
-use super::leftover::{MAX_HTTP1_BYTES, make_drainable};
+use super::leftover::make_drainable;
 use super::preface::{ConnectionKind, MonitoredStream};
 use super::reply::TrackedBody;
 use super::responses::{PendingRequest, Purpose};
@@ -233,7 +233,7 @@ async fn http1<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
         let answer = requests.handle(request);
         Either::Right(async move {
             let mut response = answer.await;
-            if leftover.drain(MAX_HTTP1_BYTES).await.is_some() {
+            if !leftover.drain_http1().await {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)

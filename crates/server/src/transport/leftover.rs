@@ -18,11 +18,14 @@ use hyper::body::{Body, Bytes, Frame, SizeHint};
 use parking_lot::Mutex;
 
 /// In HTTP/1.1, draining more than this costs more than a new connection.
-pub(crate) const MAX_HTTP1_BYTES: usize = 64 * 1024;
+const MAX_HTTP1_BYTES: usize = 64 * 1024;
 /// In HTTP/2, the response is at stake, also the one that says that a body is too large.
 pub(crate) const MAX_HTTP2_BYTES: usize = 2 * bellwether_api::limits::MAX_BODY_BYTES;
 /// The time for the rest of the body. A slower client gets a reply that ends the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time for the rest of a body after the reply, which is enough for the largest one at 2 Mbit/s.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request's body that returns to the connection if the handler does not read it to its end.
 pub(crate) struct DrainableBody<B: Body> {
@@ -59,6 +62,28 @@ impl<B: Body<Data = Bytes> + Unpin> Leftover<B> {
         let has_ended = !self.expects_continue && Box::pin(discard(&mut rest, max_bytes)).await;
         (!has_ended).then_some(rest)
     }
+
+    /// [`Leftover::drain`] for HTTP/1.1. Returns false if the connection must end after the reply.
+    pub(crate) async fn drain_http1(self) -> bool
+    where
+        B: Send + 'static,
+        B::Error: Send,
+    {
+        let is_coming = !self.expects_continue;
+        let Some(rest) = self.drain(MAX_HTTP1_BYTES).await else { return true };
+        if is_coming {
+            tokio::spawn(linger(rest));
+        }
+        false
+    }
+}
+
+/// Discards the rest of a body while the reply is sent, as long as the client keeps sending. Most clients read nothing
+/// until they have sent everything. If the connection ended earlier, they would see a broken pipe instead of the refusal.
+async fn linger(mut rest: impl Body<Data = Bytes> + Unpin) {
+    let reading =
+        async { while let Ok(Some(Ok(_))) = tokio::time::timeout(DRAIN_TIMEOUT, rest.frame()).await {} };
+    let _ = tokio::time::timeout(LINGER_TIMEOUT, reading).await;
 }
 
 /// Returns whether the body has ended within these bytes and [`DRAIN_TIMEOUT`].

@@ -550,6 +550,16 @@ async fn a_connection_outlives_a_refused_request_or_its_end_is_announced() {
 }
 
 #[tokio::test]
+async fn a_client_that_sends_a_large_body_before_it_reads_gets_the_refusal() {
+    let running = start(no_deadlines()).await;
+    let (mut client, body) = (running.connect().await, vec![b'x'; 40 << 20]);
+    let head = format!("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
+    client.write_all(head.as_bytes()).await.expect("sent");
+    client.write_all(&body).await.expect("the connection lasts");
+    assert!(read_all(&mut client).await.starts_with("HTTP/1.1 405"));
+}
+
+#[tokio::test]
 async fn a_huge_head_is_refused() {
     let running = start(no_deadlines()).await;
     let mut stream = running.connect().await;
