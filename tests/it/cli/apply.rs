@@ -58,8 +58,15 @@ async fn a_mistake_changes_nothing() {
         "mkdir links empty; ln -s missing links/web; bellwether apply good.yaml --into app/ {check}"
     ))
     .await;
+    user.run_ok("mkdir d0; for n in $(seq 40); do mkdir d$n; for l in a b; do ln -s ../d$((n - 1)) d$n/$l; done; done").await;
+    user.write(
+        "huge.json",
+        &Value::from_iter((0..20).map(|key| (key.to_string(), "x".repeat(1_000_000)))).to_string(),
+    );
 
     for (arguments, code, says) in [
+        ("huge.json --into app/".to_owned(), 2, "Too large"),
+        ("d40 --into app/".to_owned(), 2, "links lead to"),
         (format!("fifty.yaml --into app/ {check}"), 1, "rejected"),
         ("fifty.yaml --into app/ --since 1".to_owned(), 4, "app/pool"),
         ("good.yaml broken.yaml --into app/".to_owned(), 2, "broken.yaml: line"),

@@ -1,9 +1,11 @@
 //! Reads the files and directories of a release, and merges them into one document.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use bellwether_base::limits::MAX_RELEASE_KEYS;
 use bellwether_formats::{self as formats, Entry, FileFormat, Layers, Objects};
 
 use crate::cli::ui::output;
@@ -11,6 +13,9 @@ use crate::cli::ui::secrecy::Secrecy;
 use crate::cli::{Failure, cannot};
 
 const NO_DUMPS: &str = "`bellwether import` reads dumps and JSON Lines";
+/// Links can lead to a directory any number of times, and so multiply its files at each level. A release that fits
+/// repeats fewer paths and keys than this within one layer.
+const MAX_REPEATED: usize = 3 * MAX_RELEASE_KEYS;
 
 struct Reader<'a> {
     layers: Layers,
@@ -20,6 +25,9 @@ struct Reader<'a> {
     skipped: Vec<PathBuf>,
     /// The directories that are being read, so that a link to one of them is noticed.
     open: Vec<PathBuf>,
+    /// The directories of this layer that have been read, and the paths and keys that were found in them once more.
+    finished: HashSet<PathBuf>,
+    repeated: usize,
     /// The files that have been read, and how many of them belong to earlier layers.
     files: usize,
     earlier_files: usize,
@@ -39,6 +47,8 @@ pub(super) fn merge(
         has_noted_slash: false,
         skipped: Vec::new(),
         open: Vec::new(),
+        finished: HashSet::new(),
+        repeated: 0,
         files: 0,
         earlier_files: 0,
     };
@@ -52,7 +62,7 @@ pub(super) fn merge(
             return Err(Failure::usage(format!("{} has no file of a known format", path.display()))
                 .hint("if this layer should change nothing, put an empty file such as none.yaml in it"));
         }
-        reader.earlier_files = reader.files;
+        (reader.earlier_files, reader.finished, reader.repeated) = (reader.files, HashSet::new(), 0);
         reader.layers.end_layer().map_err(Failure::usage)?;
     }
 
@@ -79,6 +89,7 @@ impl Reader<'_> {
         let listed = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
         let mut paths: Vec<PathBuf> = listed.map_err(cannot("read", dir))?;
         paths.sort();
+        self.count_repeats(paths.len())?;
         for path in paths {
             let name = path.file_name().and_then(|name| name.to_str());
             let name =
@@ -99,7 +110,17 @@ impl Reader<'_> {
                 None => self.skipped.push(path),
             }
         }
-        self.open.pop();
+        self.finished.extend(self.open.pop());
+        Ok(())
+    }
+
+    fn count_repeats(&mut self, found: usize) -> Result<(), Failure> {
+        let Some(dir) = self.open.last().filter(|dir| self.finished.contains(*dir)) else { return Ok(()) };
+        self.repeated += found;
+        if self.repeated > MAX_REPEATED {
+            return Err(Failure::usage(format!("links lead to {} too many times", dir.display()))
+                .hint(format!("a release has at most {MAX_RELEASE_KEYS} keys")));
+        }
         Ok(())
     }
 
@@ -154,6 +175,7 @@ impl Reader<'_> {
             self.has_noted_slash = true;
         }
         self.files += 1;
+        self.count_repeats(entries.len())?;
         self.layers.add(&name, format, folder, entries).map_err(Failure::usage)
     }
 }
