@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
 use bellwether_base::error::Error;
 use bellwether_node::session::ops::Pace;
@@ -64,6 +64,11 @@ impl LongReadQueue {
         self.pages.acquire().await.expect("nobody closes it")
     }
 
+    /// Keep the result as long as the rows.
+    pub fn collecting(&self) -> Collecting<'_> {
+        Collecting { queue: self, turn: OnceCell::new() }
+    }
+
     /// Waits until a page may grow beyond its limit. One revision can make it as large as all keys together.
     pub async fn begin_oversized_page(&self) -> PagePermit<'_> {
         self.oversized.acquire().await.expect("nobody closes it")
@@ -86,6 +91,19 @@ impl Pace for LongReadQueue {
         let permit = self.running.acquire().await;
         tokio::task::yield_now().await;
         drop(permit);
+    }
+}
+
+/// The pace of a read that collects its rows. Once it has to wait for a step, it counts as a long page.
+pub struct Collecting<'a> {
+    queue: &'a LongReadQueue,
+    turn: OnceCell<PagePermit<'a>>,
+}
+
+impl Pace for Collecting<'_> {
+    async fn next_step(&self) {
+        self.turn.get_or_init(|| self.queue.begin_page()).await;
+        self.queue.next_step().await;
     }
 }
 

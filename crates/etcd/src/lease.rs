@@ -105,7 +105,7 @@ impl Api {
     async fn lease_time_to_live(&self, request: LeaseTimeToLiveRequest) -> Result<LeaseTimeToLiveResponse> {
         let LeaseTimeToLiveRequest { id, keys } = request;
         let (revision, lease) =
-            self.session.lease(id, keys, &*self.common.long_reads, self.timeout()).await?;
+            self.session.lease(id, keys, &self.common.long_reads.collecting(), self.timeout()).await?;
         let header = self.header(revision);
         Ok(match lease {
             Some(LeaseState { left_s: ttl, ttl_s: granted_ttl, keys }) => {

@@ -32,7 +32,7 @@ use tonic::Status;
 use super::direct::begin_frame;
 use super::{Api, Refused, Result, check, convert};
 use bellwether_api::limits::MAX_REQUEST_DURATION;
-use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::long_reads::{LongReadQueue, PagePermit};
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use bellwether_etcd_api::mvccpb;
@@ -41,6 +41,10 @@ use bellwether_node::session::ops::{KeyValue, Pace, RangeRead};
 /// A reply with more bytes of rows than this is sent while it is read. Up to this many bytes are held twice
 /// for a moment, which is less than a request may hold.
 const STREAMED_BYTES: usize = 1 << 20;
+/// The memory of a row apart from its key and value.
+const ROW_BYTES: usize = size_of::<mvccpb::KeyValue>();
+/// A reply that takes more memory than this grows only while it has a turn.
+const SHORT_BYTES: usize = 8 << 10;
 /// Keys in the first part of a streamed range, as in etcd: a client can begin without waiting for more.
 const FIRST_PART_KEYS: usize = 10;
 
@@ -77,6 +81,14 @@ impl PartialRange {
         })?)
     }
 
+    /// Waits until more rows may be read. Otherwise the replies of all clients would grow side by side.
+    async fn next_step<'a>(&self, long_reads: &'a LongReadQueue, turn: &mut Option<PagePermit<'a>>) {
+        if turn.is_none() && self.bytes + self.reply.kvs.len() * ROW_BYTES > SHORT_BYTES {
+            *turn = Some(long_reads.begin_page().await);
+        }
+        long_reads.next_step().await;
+    }
+
     fn whole(self) -> RangeResponse {
         let (count, more) = summary(&self.read);
         RangeResponse { count, more, ..self.reply }
@@ -87,9 +99,10 @@ impl Api {
     /// Reads the whole reply, unless it is too long for the memory of this node.
     pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let mut partial = PartialRange::new(self, self.begin_range(request).await?);
+        let mut turn = None;
         while partial.step()? {
             self.require_room_for(&partial)?;
-            self.common.long_reads.next_step().await;
+            partial.next_step(&self.common.long_reads, &mut turn).await;
         }
         Ok(partial.whole())
     }
@@ -106,14 +119,17 @@ impl Api {
     }
 
     async fn continue_range(&self, mut partial: PartialRange) -> Result<RangeReply> {
+        let mut turn = None;
         loop {
-            self.common.long_reads.next_step().await;
+            partial.next_step(&self.common.long_reads, &mut turn).await;
             if !partial.step()? {
                 return Ok(RangeReply::Whole(partial.whole()));
             }
             if partial.bytes > STREAMED_BYTES
                 && let Some(rest) = partial.read.fork()
             {
+                // To measure millions of keys takes seconds, and no more memory.
+                drop(turn);
                 let (long_reads, permit) = (self.common.long_reads.clone(), self.common.long_calls.enter()?);
                 let streamed =
                     StreamedRange::new(partial.reply, partial.read, rest, long_reads, permit).await?;

@@ -52,6 +52,7 @@ use handlers::observe::scrape::Scrape;
 use reply::error::ApiError;
 use reply::memory::Budget;
 pub use reply::value::{excerpt, excerpts, parse_json, show};
+use request::working_memory::WorkingMemory;
 use request::{Shared, media};
 use routes::{KEY_PREFIX, RouteMatch};
 
@@ -76,8 +77,15 @@ impl Api {
     ) -> Self {
         let scrape = Scrape::new(session.clone(), registry);
         let memory = &session.config().memory;
-        let (bodies, replies) = (Budget::new(memory.body_bytes), Budget::new(memory.reply_bytes));
-        let shared = Shared { long_calls, bodies, replies, long_reads, hashes: LongReadQueue::default() };
+        let shared = Shared {
+            long_calls,
+            bodies: Budget::new(memory.body_bytes),
+            replies: Budget::new(memory.reply_bytes),
+            open_replies: Budget::new(memory.page_bytes),
+            working_memory: WorkingMemory::new(memory.queue_bytes),
+            long_reads,
+            hashes: LongReadQueue::default(),
+        };
         Self { dispatcher: Arc::new(Dispatcher::new(session, admission, shared, scrape)), remote: None }
     }
 

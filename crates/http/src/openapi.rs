@@ -24,8 +24,9 @@ use bellwether_api::policy::{AccessLevel, Limit};
 const PROBLEM: &str = "application/problem+json";
 
 pub(crate) fn get(request: &Request<'_>) -> ApiResult {
-    let text = text(request.session.config().lab);
-    Ok(reply::with_node_headers(request.session, reply::json_chunks(vec![text])))
+    let mut response = reply::json_chunks(vec![text(request.session.config().lab)]);
+    response.extensions_mut().insert(reply::memory::Constant);
+    Ok(reply::with_node_headers(request.session, response))
 }
 
 /// The [`document`] as JSON, which is written only once. That takes milliseconds, in which the other clients of this

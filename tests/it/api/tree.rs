@@ -167,6 +167,19 @@ async fn rust_clients_that_race_release_whole_documents() {
     assert!(matches!(late, Err(Error::PreconditionFailed { .. })), "{late:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_thousand_programs_get_their_folder_at_once() {
+    let _alone = crate::support::exclusive().await;
+    let node = Cluster::started(1, &[]).await;
+    let document = Value::from_iter((0..1000).map(|key| (format!("{key:04}"), key)));
+    release(&node, "app/", document.clone()).await;
+
+    let (client, options) = (client(&node), ReadOptions::default());
+    let trees = futures::future::try_join_all((0..1000).map(|_| client.tree("app/", &options))).await;
+    let expected = Stored::Json(document.to_string());
+    assert!(trees.expect("each gets its turn").iter().all(|tree| tree.document == expected));
+}
+
 async fn put_bytes(node: &Cluster, key: &str, value: &str) {
     let key = bellwether_client::internal::encode_key(key).expect("a key");
     let put = Request::put(format!("/key/{key}"), value.to_owned());

@@ -1,4 +1,4 @@
-//! Large deletions, long pages and large reverts on a node with 64 MiB. Its mount namespace only pretends that limit.
+//! Large deletions, long pages, large reverts and crowds on a node with 64 MiB. Its mount namespace only pretends that limit.
 
 #![cfg(target_os = "linux")]
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bellwether_node::ChangePage;
+use futures::future::join_all;
 use prost::Message;
 use serde_json::{Value, json};
 
@@ -196,4 +197,40 @@ async fn a_revert_that_compacts_only_older_history_is_not_refused() {
     assert!(output.status.success(), "{}", output_text(&output));
     assert_eq!(count(&node, "app/").await, KEYS);
     node.wait_logged(0, "Compacting history").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_for_a_whole_folder_take_turns() {
+    let _alone = exclusive().await;
+    let Some(node) = small_node().await else { return };
+    let document = |value: u8| Value::from_iter((0..10_000).map(|key| (key.to_string(), value))).to_string();
+    node.send_until(0, Request::put("/v1/tree/f/", document(1)), 200).await;
+
+    for (clients, request) in [
+        (200, Request::get("/v1/tree/f/")),
+        (30, Request::put("/v1/tree/f/?dry_run=true&timeout=60s", document(2))),
+        (30, Request::get("/v1/revert?prefix=f/&revision=1&timeout=60s")),
+        (30, Request::post("/v1/txn?timeout=60s", r#"{"then":[{"getPrefix":"f/"}]}"#)),
+        (60, Request::post("/v3/kv/range", r#"{"key":"Zi8=","range_end":"ZjA="}"#)),
+    ] {
+        let peak = Peak::watch(node.pid(0));
+        let ask = async |_| node.ask(0, request.clone().timeout(TIMEOUT)).await.status.as_u16();
+        let statuses = join_all((0..clients).map(ask)).await;
+        assert!(statuses.contains(&200) && statuses.iter().all(|it| [200, 429].contains(it)), "{statuses:?}");
+        assert!(peak.growth() < 48 << 20, "{request:?}: {} bytes", peak.growth());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_that_nobody_reads_are_few() {
+    let Some(node) = small_node().await else { return };
+    // More than the buffers of a connection take.
+    fill(&node, "app/", 0..100, &"x".repeat(300_000)).await;
+    let client = bellwether_client::Client::new([node.url(0)]).expect("a URL");
+    let unread = join_all((0..2).map(|_| client.download("/v1/snapshot"))).await;
+    assert!(unread.iter().all(Result::is_ok));
+
+    assert!(node.get(0, "/v1/snapshot").await.expect(429).text().contains("too many backups"));
+    drop(unread);
+    node.ask(0, Request::get("/v1/snapshot").timeout(TIMEOUT)).await.expect(200);
 }

@@ -130,8 +130,8 @@ pub(crate) async fn revoke(request: &Request<'_>) -> ApiResult {
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let lease = in_path(request)?;
-    let (revision, state) =
-        request.session.lease(lease.0, true, request.long_reads(), request.timeout()).await?;
+    let pace = request.long_reads().collecting();
+    let (revision, state) = request.session.lease(lease.0, true, &pace, request.timeout()).await?;
     let state = state.ok_or_else(|| ApiError::from(Error::Refused(Refusal::LeaseNotFound)).by_design())?;
 
     let LeaseState { left_s: remaining, ttl_s: ttl, keys } = &state;

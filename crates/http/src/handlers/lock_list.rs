@@ -81,7 +81,6 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let end = KeyRange::end_of_prefix(PREFIX).expect("the prefix ends with a slash");
     let query = RangeQuery { range: KeyRange::Between(PREFIX.into(), end), ..RangeQuery::default() };
     let mut read = request.session.range(query, request.read_options()).await?;
-    let _entered = request.long_reads().enter()?;
 
     let (limit, mut page) = (request.query.limit_or(DEFAULT_LOCKS), request.page());
     let (mut locks, mut more) = (Vec::<ListedLock>::new(), false);
@@ -98,6 +97,6 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
         if !step.map_err(|error| error.at(None))? || more {
             return Ok(request.reply(&LocksReply { locks, more, revision: read.revision() }));
         }
-        page.next_step(request.long_reads()).await?;
+        page.next_step().await?;
     }
 }

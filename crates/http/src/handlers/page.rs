@@ -19,6 +19,7 @@ use http::{HeaderValue, Response, StatusCode, header};
 use serde_json::json;
 
 use crate::reply::error::{ApiError, ApiResult};
+use crate::reply::memory::Constant;
 use crate::request::{Request, media, params};
 use crate::{reply, web};
 
@@ -112,6 +113,7 @@ impl Asset {
         let caching = if is_immutable { "max-age=31536000, immutable" } else { "no-cache" };
 
         let mut response = reply::bytes(StatusCode::OK, self.media_type.clone(), body.clone());
+        response.extensions_mut().insert(Constant);
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_SECURITY_POLICY, self.policy.clone());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -47,7 +47,10 @@ impl Budget {
         Reservation { budget: self.clone(), bytes: 0 }
     }
 
-    #[cfg(test)]
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.held() > self.max
+    }
+
     fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
@@ -79,16 +82,20 @@ impl Drop for Reservation {
     }
 }
 
+/// Marks a reply whose bytes all clients share, so that it takes no memory of its own.
+#[derive(Clone)]
+pub(crate) struct Constant;
+
 /// Counts a reply until its last byte is sent. A read's reply is refused if there is no room for it. A
-/// write's reply is never refused, because the write has been done; the budget of bodies bounds these
-/// replies.
+/// write's reply is never refused, because the write has been done. Instead, a write that may have a long reply
+/// does not begin while the budget is exceeded.
 pub(crate) fn hold(
     budget: &Budget,
     response: Response<Body>,
     may_refuse: bool,
 ) -> Result<Response<Body>, ApiError> {
     let bytes = reply::length(&response);
-    if bytes <= SMALL_BYTES {
+    if bytes <= SMALL_BYTES || response.extensions().get::<Constant>().is_some() {
         return Ok(response);
     }
     let mut reservation = budget.empty_reservation();
@@ -139,6 +146,14 @@ mod tests {
         let written = hold(&budget, reply(SMALL_BYTES + 200_000), false).expect("a write's reply passes");
         assert_eq!(budget.held(), 200_000);
         drop(written);
+    }
+
+    #[test]
+    fn a_constant_reply_is_free() {
+        let (budget, mut page) = (Budget::new(0), reply(100_000));
+        page.extensions_mut().insert(Constant);
+        let _unread = hold(&budget, page, true).expect("it takes no room");
+        assert_eq!(budget.held(), 0);
     }
 
     #[test]

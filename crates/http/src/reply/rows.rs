@@ -104,6 +104,9 @@ pub(crate) struct Page<'a> {
     /// The size of the keys and values.
     bytes: usize,
     held: Reservation,
+    long_reads: &'a LongReadQueue,
+    /// Held by a long page, also while it waits for its turn. A short page is never refused for the long ones.
+    entered: Option<PagePermit<'a>>,
     /// Held by a long page.
     turn: Option<PagePermit<'a>>,
     /// Held by a page that grows although it is full.
@@ -112,7 +115,7 @@ pub(crate) struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    pub(crate) fn new(memory: &Memory, replies: &Budget) -> Self {
+    pub(crate) fn new(memory: &Memory, replies: &Budget, long_reads: &'a LongReadQueue) -> Self {
         Self {
             max_bytes: memory.page_bytes,
             chunks: Vec::new(),
@@ -120,36 +123,45 @@ impl<'a> Page<'a> {
             rows: Vec::new(),
             bytes: 0,
             held: replies.empty_reservation(),
+            long_reads,
+            entered: None,
             turn: None,
             oversized: None,
             left_out: false,
         }
     }
 
+    /// Counts the request among the long ones, or refuses it if there are too many.
+    pub(crate) fn enter(&mut self) -> Result<(), ApiError> {
+        if self.entered.is_none() {
+            self.entered = Some(self.long_reads.enter()?);
+        }
+        Ok(())
+    }
+
     /// Waits until more rows may be read, or refuses the page if all replies together take too much memory.
-    pub(crate) async fn next_step(&mut self, long_reads: &'a LongReadQueue) -> Result<(), ApiError> {
+    pub(crate) async fn next_step(&mut self) -> Result<(), ApiError> {
         self.held.grow_to(self.chunk_bytes + self.rows.capacity())?;
         if self.turn.is_none() {
-            self.turn = Some(long_reads.begin_page().await);
+            self.enter()?;
+            self.turn = Some(self.long_reads.begin_page().await);
         }
-        long_reads.next_step().await;
+        self.long_reads.next_step().await;
         Ok(())
     }
 
     /// Like [`Page::next_step`], for a page that cannot end here, even if it is full.
-    pub(crate) async fn next_step_inside_revision(
-        &mut self,
-        long_reads: &'a LongReadQueue,
-    ) -> Result<(), ApiError> {
-        if !self.is_full() {
-            return self.next_step(long_reads).await;
+    pub(crate) async fn next_step_of_whole(&mut self) -> Result<(), ApiError> {
+        // Without a turn, any number of pages could wait below, so they must be counted.
+        if !self.is_full() || self.turn.is_none() {
+            return self.next_step().await;
         }
         // A reservation beyond the budget would be refused whenever any other reply is held, and so the page might
         // never be finished. Such pages take turns instead.
         if self.oversized.is_none() {
-            self.oversized = Some(long_reads.begin_oversized_page().await);
+            self.oversized = Some(self.long_reads.begin_oversized_page().await);
         }
-        long_reads.next_step().await;
+        self.long_reads.next_step().await;
         Ok(())
     }
 
@@ -182,12 +194,25 @@ impl<'a> Page<'a> {
             self.rows.push(b',');
         }
         self.bytes += bytes;
-        reply::write_json(&mut self.rows, row);
+        self.append(|text| reply::write_json(text, row));
+    }
+
+    /// Adds any text, for a reply that is no list of rows. [`Page::into_text`] returns it.
+    pub(crate) fn append<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let written = write(&mut self.rows);
         if self.rows.len() >= CHUNK_BYTES {
             self.chunk_bytes += self.rows.len();
             self.chunks.push(Bytes::copy_from_slice(&self.rows));
             self.rows.clear();
         }
+        written
+    }
+
+    pub(crate) fn into_text(mut self) -> Vec<Bytes> {
+        // The buffer may be far larger than the rest, and only the length of a reply is counted.
+        self.rows.shrink_to_fit();
+        self.chunks.push(self.rows.into());
+        self.chunks
     }
 
     /// Builds an object from the fields of `head`, with the rows as the last field.

@@ -12,6 +12,7 @@ pub(crate) mod media;
 pub mod params;
 pub(crate) mod query;
 pub(crate) mod range;
+pub(crate) mod working_memory;
 pub(crate) mod write;
 
 use std::borrow::Cow;
@@ -24,6 +25,7 @@ use serde::Serialize;
 
 use self::params::{CONSISTENCY, FORWARD, MIN_REVISION, Param, REDIRECT, TIMEOUT};
 use self::query::Query;
+use self::working_memory::WorkingMemory;
 use crate::reply::error::ApiError;
 use crate::reply::memory::{Budget, Reservation};
 use crate::reply::rows::Page;
@@ -44,6 +46,9 @@ pub(crate) struct Shared {
     pub bodies: Budget,
     /// Counts the memory of replies that have not been sent yet.
     pub replies: Budget,
+    /// Counts the replies that need no login, so that strangers cannot use up the budget of the others.
+    pub open_replies: Budget,
+    pub working_memory: WorkingMemory,
     /// The queue for long pages and values.
     pub long_reads: Arc<LongReadQueue>,
     /// The queue for hashes of the whole store. Each hash has a thread of its own.
@@ -209,7 +214,7 @@ impl<'a> Request<'a> {
 
     /// An empty page for the rows of the reply.
     pub(crate) fn page(&self) -> Page<'a> {
-        Page::new(&self.session.config().memory, &self.shared.replies)
+        Page::new(&self.session.config().memory, &self.shared.replies, self.long_reads())
     }
 
     /// The reply to a read.

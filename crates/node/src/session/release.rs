@@ -15,18 +15,65 @@ use bellwether_base::limits::{MAX_RELEASE_BYTES, MAX_RELEASE_KEYS};
 use bellwether_base::types::Revision;
 use bellwether_store::Access;
 
-use super::ops::{Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, Txn, TxnOp, With};
+use super::ops::{
+    Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, RangeRead, Txn, TxnOp, With,
+};
 use super::{ReadOptions, Session, WriteOptions};
 
 /// How often a release is planned if other writes get in between the plan and its transaction.
 const ATTEMPTS: usize = 8;
 
 pub struct Folder {
-    pub revision: Revision,
+    revision: Revision,
     /// In the order of their names.
     pub keys: Vec<KeyValue>,
     /// Whether the prefix also has keys with a lease.
     has_leased: bool,
+}
+
+/// A folder that is being read, in steps.
+pub struct FolderRead {
+    read: RangeRead,
+    at: Option<Revision>,
+    size: KeysSize,
+    has_leased: bool,
+}
+
+impl FolderRead {
+    pub fn revision(&self) -> Revision {
+        self.at.unwrap_or(self.read.revision())
+    }
+
+    /// Reads some keys, in order. Returns false after the last ones.
+    pub fn step(&mut self, mut take: impl FnMut(KeyValue)) -> Refusable<bool> {
+        let step = self.read.step(|kv| {
+            self.has_leased |= kv.lease != 0;
+            if kv.lease == 0 {
+                self.size.add(kv.key.len() + kv.value.len());
+                take(kv);
+            }
+        });
+        let has_more = step.map_err(|error| error.at(self.at))?;
+        Ok(if self.size.exceeds_release() { Err(FolderRefusal::TooLarge) } else { Ok(has_more) })
+    }
+}
+
+/// A number of keys, and the bytes of their names and values.
+#[derive(Clone, Copy, Default)]
+pub struct KeysSize {
+    pub keys: usize,
+    pub bytes: usize,
+}
+
+impl KeysSize {
+    pub fn add(&mut self, bytes: usize) {
+        self.keys += 1;
+        self.bytes += bytes;
+    }
+
+    pub fn exceeds_release(self) -> bool {
+        self.keys > MAX_RELEASE_KEYS || self.bytes > MAX_RELEASE_BYTES
+    }
 }
 
 pub struct ReleaseQuery<'a> {
@@ -76,36 +123,51 @@ fn fit(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
 }
 
 impl Session {
-    /// Reads a folder at a revision. `None` is the newest one.
-    pub async fn folder(
+    /// Estimates what these reads will find, from this node's index and without waiting. The count ends as soon as it
+    /// exceeds a release. A read that is going to fail counts as empty.
+    pub fn size_of(&self, reads: impl IntoIterator<Item = RangeQuery>) -> KeysSize {
+        let mut size = KeysSize::default();
+        for query in reads {
+            debug_assert!(query.sort.is_none(), "a sorted read cannot be measured");
+            let Ok(mut read) = self.store().begin_range(query) else { continue };
+            while let Ok(true) = read.measure(|kv, value_bytes| size.add(kv.key.len() + value_bytes))
+                && !size.exceeds_release()
+            {}
+            if size.exceeds_release() {
+                break;
+            }
+        }
+        size
+    }
+
+    /// Begins to read a folder at a revision. `None` is the newest one.
+    pub async fn read_folder(
+        &self,
+        range: &KeyRange,
+        at: Option<Revision>,
+        options: ReadOptions,
+    ) -> Result<FolderRead> {
+        let read =
+            self.range(RangeQuery { range: range.clone(), at, ..RangeQuery::default() }, options).await?;
+        Ok(FolderRead { read, at, size: KeysSize::default(), has_leased: false })
+    }
+
+    async fn folder(
         &self,
         range: &KeyRange,
         at: Option<Revision>,
         pace: &impl Pace,
         options: ReadOptions,
     ) -> Refusable<Folder> {
-        let mut read =
-            self.range(RangeQuery { range: range.clone(), at, ..RangeQuery::default() }, options).await?;
-        let mut folder =
-            Folder { revision: at.unwrap_or(read.revision()), keys: Vec::new(), has_leased: false };
-        let mut bytes = 0;
+        let (mut read, mut keys) = (self.read_folder(range, at, options).await?, Vec::new());
         loop {
-            let step = read.step(|kv| {
-                folder.has_leased |= kv.lease != 0;
-                if kv.lease == 0 {
-                    bytes += kv.key.len() + kv.value.len();
-                    folder.keys.push(kv);
+            match read.step(|kv| keys.push(kv))? {
+                Ok(true) => pace.next_step().await,
+                Ok(false) => {
+                    return Ok(Ok(Folder { revision: read.revision(), keys, has_leased: read.has_leased }));
                 }
-            });
-            let has_more = step.map_err(|error| error.at(at))?;
-
-            if folder.keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
-                return Ok(Err(FolderRefusal::TooLarge));
+                Err(refusal) => return Ok(Err(refusal)),
             }
-            if !has_more {
-                return Ok(Ok(folder));
-            }
-            pace.next_step().await;
         }
     }
 

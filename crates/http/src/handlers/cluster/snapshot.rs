@@ -59,7 +59,8 @@ pub(crate) async fn changes(request: &Request<'_>) -> ApiResult {
     let (session, long_reads) = (request.session, request.long_reads());
     let _entered = long_reads.enter()?;
     let since = request.query.number(SINCE);
-    let (page, mut receipt) = session.backup_changes(since, long_reads, request.timeout()).await?;
+    let (page, mut receipt) =
+        session.backup_changes(since, &long_reads.collecting(), request.timeout()).await?;
     // A client that will not confirm what it has stored is taken at its word.
     if let Some(unconfirmed) = receipt.take_if(|_| !request.headers.contains_key(RECEIPT_HEADER)) {
         session.confirm_backup(unconfirmed)?;

@@ -66,7 +66,6 @@ async fn read<'a>(
     since: Revision,
 ) -> Result<ChangesPage<'a>, ApiError> {
     let mut reader = request.session.changes(range.clone(), since, request.read_options()).await?;
-    let _entered = request.long_reads().enter()?;
 
     let (mut page, mut next, mut left) = (request.page(), since, request.query.limit_or(DEFAULT_ROWS));
     loop {
@@ -76,7 +75,7 @@ async fn read<'a>(
         some.rows.iter().for_each(|row| page.write(&ChangeRow::of(&row.change), change_size(&row.change)));
         left = left.saturating_sub(some.rows.len());
         if reader.is_inside_revision() {
-            page.next_step_inside_revision(request.long_reads()).await?;
+            page.next_step_of_whole().await?;
             continue;
         }
 
@@ -87,7 +86,7 @@ async fn read<'a>(
         if left == 0 || page.is_full() || next - since >= MAX_REVISIONS {
             return Ok(ChangesPage { page, next, more: true });
         }
-        page.next_step(request.long_reads()).await?;
+        page.next_step().await?;
     }
 }
 

@@ -147,13 +147,13 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
 
     let (key, before) = (request.key()?, request.query.number(BEFORE));
     let query = HistoryQuery { before, limit: request.query.limit_or(DEFAULT_ROWS) };
-    let _entered = request.long_reads().enter()?;
+    let mut page = request.page();
+    page.enter()?;
     let history = request.session.history(key.as_bytes(), query, request.read_options()).await?;
     if history.versions.is_empty() && before.is_none() {
         return Err(ApiError::key_not_found(&key));
     }
 
-    let mut page = request.page();
     for (number, version) in (1_usize..).zip(&history.versions) {
         let author = request.session.author_of(key.as_bytes(), version.revision)?;
         let bytes = version.kv.as_ref().map_or(0, |kv| kv.value.len());
@@ -161,7 +161,7 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
             break;
         }
         if number.is_multiple_of(STEP_AUTHORS) {
-            page.next_step(request.long_reads()).await?;
+            page.next_step().await?;
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct KeysHead {
 }
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
-    let (params, long_reads) = (&request.query, request.long_reads());
+    let params = &request.query;
     let (at, keys_only) = (params.number(REVISION), params.flag(KEYS_ONLY));
     let excerpts = params.flag(EXCERPTS) && !keys_only;
     let mut range = range::of(params)?;
@@ -45,7 +45,6 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let query =
         RangeQuery { range, at, limit: params.limit_or(DEFAULT_ROWS), keys_only, ..RangeQuery::default() };
     let mut read = request.session.range(query, request.read_options()).await?;
-    let _entered = long_reads.enter()?;
     let (mut page, mut last) = (request.page(), None);
     loop {
         let step = read.step(|kv| {
@@ -60,7 +59,7 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
         if page.is_full() {
             read.only_count();
         }
-        page.next_step(long_reads).await?;
+        page.next_step().await?;
     }
 
     let (count, more) = read.summary();

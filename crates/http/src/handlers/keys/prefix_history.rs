@@ -45,7 +45,6 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let before = request.query.number(BEFORE).map(ChangeId::first_of).into_iter().chain(cursor).min();
 
     let history = request.session.range_history(range, since, before, request.read_options()).await?;
-    let _entered = request.long_reads().enter()?;
     let mut listing = Listing {
         request,
         history,
@@ -55,6 +54,7 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
         examined: 0,
         unreserved_bytes: 0,
     };
+    listing.page.enter()?;
     listing.fill().await?;
 
     let head = HistoryHead {
@@ -154,7 +154,7 @@ impl Listing<'_> {
         self.unreserved_bytes += bytes.max(self.page.json_bytes() - json_before);
         if self.unreserved_bytes > LONG_BYTES {
             self.unreserved_bytes = 0;
-            self.page.next_step(self.request.long_reads()).await?;
+            self.page.next_step().await?;
         }
         Ok(())
     }

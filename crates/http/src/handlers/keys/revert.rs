@@ -83,8 +83,8 @@ impl<'a> WholeValue<'a> {
 }
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
-    let _entered = request.long_reads().enter()?;
     let query = parse_query(request).await?;
+    let _memory = request.reserve(request.need_of(&query.range, [Some(query.target), query.since])).await?;
     let target = query.target;
     let (session, pace) = (request.session, request.long_reads());
     let (mut part, places) = session.preview_revert(query, pace, request.timeout()).await?;
@@ -123,8 +123,8 @@ pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
         return Err(ApiError::invalid("which keys?").with_hint(hint));
     }
 
-    let _entered = request.long_reads().enter()?;
     let query = parse_query(request).await?;
+    let _memory = request.reserve(request.need_of(&query.range, [Some(query.target), query.since])).await?;
     let target = query.target;
     let revert = Revert { query, is_undo: is_undo(request), pace: request.long_reads() };
     let written = request.write(revert).await?;

@@ -11,6 +11,7 @@ use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::value::{self, ShownValue};
 use crate::request::params::{ALL, DRY_RUN, RAW, REVISION, SINCE};
+use crate::request::working_memory::Need;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
@@ -104,14 +105,25 @@ fn folder_of(request: &Request<'_>) -> Result<(String, KeyRange), ApiError> {
 }
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
-    let (session, pace) = (request.session, request.long_reads());
-    let _entered = pace.enter()?;
-    let (prefix, range) = folder_of(request)?;
-    let folder =
-        session.folder(&range, request.query.number(REVISION), pace, request.read_options()).await??;
+    let (session, (prefix, range)) = (request.session, folder_of(request)?);
+    let mut read =
+        session.read_folder(&range, request.query.number(REVISION), request.read_options()).await?;
 
-    let mut response = reply::json_chunks(vec![document::of(&prefix, &folder.keys)?.into()]);
-    reply::set_node_headers(response.headers_mut(), &session.leadership(), folder.revision);
+    let mut page = request.page();
+    let mut document = page.append(|text| document::Writer::begin(text, &prefix));
+    loop {
+        let mut keys = Vec::new();
+        let has_more = read.step(|kv| keys.push(kv))??;
+        keys.into_iter().try_for_each(|kv| page.append(|text| document.add(text, &kv)))?;
+        if !has_more {
+            break;
+        }
+        page.next_step_of_whole().await?;
+    }
+    page.append(|text| document.end(text));
+
+    let mut response = reply::json_chunks(page.into_text());
+    reply::set_node_headers(response.headers_mut(), &session.leadership(), read.revision());
     Ok(response)
 }
 
@@ -139,6 +151,7 @@ pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiRes
     let permit = pace.acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
     let json = value::parse_json(&body)?;
+    let keys = panics::catch_in_parser(|| document::size(&prefix, json))?;
     drop(permit);
 
     let form = match request.query.chosen_flag(RAW) {
@@ -150,7 +163,8 @@ pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiRes
         |folder: &Folder| panics::catch_in_parser(|| document::keys(&prefix, json, form, &folder.keys));
     let query = ReleaseQuery { range, wanted: &wanted, since: request.query.number(SINCE) };
 
-    let _entered = pace.enter()?;
+    let revisions = [None].into_iter().chain(query.since.map(Some));
+    let _memory = request.reserve(Need::of(keys) + request.need_of(&query.range, revisions)).await?;
     if request.query.flag(DRY_RUN) {
         let options = ReadOptions { consistency: Consistency::Linearizable, ..request.read_options() };
         let plan = request.session.plan_release(&query, pace, options).await??;

@@ -494,12 +494,22 @@ async fn grant_leases(writer: &Writer<'_>, txn: &mut Txn, ttls: Ttls) -> Result<
 
 pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiResult {
     let (body, _reservation) = request.release_body(body).await?;
-    let permit = request.long_reads().acquire_for(body.len()).await?;
     let body = value::strip_bom(body);
-    let asked = TxnBody::parse(&body)?;
-    let txn = panics::catch_in_parser(|| asked.txn())??;
-    let ttls = asked.ttls()?;
-    drop(permit);
+    let parse = async || {
+        let _permit = request.long_reads().acquire_for(body.len()).await?;
+        let asked = TxnBody::parse(&body)?;
+        Ok::<_, ApiError>((panics::catch_in_parser(|| asked.txn())??, asked.ttls()?, asked))
+    };
+
+    let parsed = parse().await?;
+    let need = request.need_of_txn(&parsed.0, body.len());
+    let (_memory, (txn, ttls, asked)) = if let Some(memory) = request.try_reserve(need) {
+        (memory, parsed)
+    } else {
+        // It waits as its body, which is counted and far smaller.
+        drop(parsed);
+        (request.reserve(need).await?, parse().await?)
+    };
 
     let written = request.write(Transaction(txn, ttls, request.long_reads())).await?;
 

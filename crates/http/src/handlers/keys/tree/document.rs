@@ -12,10 +12,10 @@ use crate::reply::write_json;
 use bellwether_base::diff::compact;
 use bellwether_base::document::{self, Leaf, Mistake, Nesting, Place};
 use bellwether_base::json;
-use bellwether_base::limits::{MAX_KEY_BYTES, MAX_RELEASE_BYTES, MAX_RELEASE_KEYS, MAX_VALUE_BYTES};
+use bellwether_base::limits::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 use bellwether_base::text::truncated;
 use bellwether_node::session::ops::KeyValue;
-use bellwether_node::session::{FolderRefusal, Wanted};
+use bellwether_node::session::{FolderRefusal, KeysSize, Wanted};
 
 /// The form in which the values of a document are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,12 +28,21 @@ pub(super) enum Form {
     PlainText,
 }
 
-/// The document of a folder whose keys are in order.
-pub(super) fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
-    let mut text = b"{".to_vec();
-    let mut nesting = Nesting::default();
-    for kv in keys {
-        let (name, (value, _)) = (str::from_utf8(&kv.key[prefix.len()..]), value::show(&kv.value));
+/// Writes the document of a folder, whose keys come in order.
+pub(super) struct Writer<'a> {
+    prefix: &'a str,
+    nesting: Nesting,
+    has_keys: bool,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn begin(text: &mut Vec<u8>, prefix: &'a str) -> Self {
+        text.push(b'{');
+        Self { prefix, nesting: Nesting::default(), has_keys: false }
+    }
+
+    pub(super) fn add(&mut self, text: &mut Vec<u8>, kv: &KeyValue) -> Result<(), ApiError> {
+        let (name, (value, _)) = (str::from_utf8(&kv.key[self.prefix.len()..]), value::show(&kv.value));
         let (Ok(name), ShownValue::Json(_) | ShownValue::Text(_)) = (name, &value) else {
             return Err(ApiError::no_document(format!(
                 "the key {} or its value is not text",
@@ -41,21 +50,40 @@ pub(super) fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
             )));
         };
         let Place { closed, opened, name } =
-            nesting.place(name).map_err(|keys| ApiError::no_document(keys.describe(prefix)))?;
+            self.nesting.place(name).map_err(|keys| ApiError::no_document(keys.describe(self.prefix)))?;
 
         text.extend(std::iter::repeat_n(b'}', closed));
-        // Only the first key follows the opening brace.
-        text.extend((text.len() > 1).then_some(b','));
+        text.extend(std::mem::replace(&mut self.has_keys, true).then_some(b','));
         for parent in opened {
-            write_json(&mut text, &parent);
+            write_json(text, &parent);
             text.extend(b":{");
         }
-        write_json(&mut text, &name);
+        write_json(text, &name);
         text.push(b':');
-        write_json(&mut text, &value);
+        write_json(text, &value);
+        Ok(())
     }
-    text.extend(std::iter::repeat_n(b'}', nesting.depth() + 1));
-    Ok(text)
+
+    pub(super) fn end(self, text: &mut Vec<u8>) {
+        text.extend(std::iter::repeat_n(b'}', self.nesting.depth() + 1));
+    }
+}
+
+/// About the size of [`keys`], without holding them. Each key repeats the names of its parents, so the length of the
+/// document says little.
+pub(super) fn size(prefix: &str, document: &RawValue) -> KeysSize {
+    let mut size = KeysSize::default();
+    // `keys` reports the mistakes.
+    let _ = document::flatten(
+        document,
+        prefix,
+        |_| false,
+        |leaf| {
+            size.add(leaf.key.len() + leaf.json.len());
+            if size.exceeds_release() { Err(()) } else { Ok(()) }
+        },
+    );
+    size
 }
 
 /// The keys of a document, for a folder that has the `present` keys, in order.
@@ -66,16 +94,15 @@ pub(super) fn keys(
     present: &[KeyValue],
 ) -> Result<Wanted, FolderRefusal> {
     let mut keys = Wanted::new();
-    let mut bytes = 0;
+    let mut size = KeysSize::default();
     let is_whole = |key: &str| form == Form::AsStored && is_stored_whole(present, key);
     let read = document::flatten(document, prefix, is_whole, |leaf| {
         let value = wanted(&leaf, form, value_of(present, leaf.key))?;
-        bytes += leaf.key.len() + value.len();
+        size.add(leaf.key.len() + value.len());
         if keys.insert(Bytes::copy_from_slice(leaf.key.as_bytes()), value).is_some() {
             return Err(twice(leaf.key));
         }
-        // Each key repeats the names of its parents, so many of them can be far larger than the document.
-        if keys.len() > MAX_RELEASE_KEYS || bytes > MAX_RELEASE_BYTES {
+        if size.exceeds_release() {
             return Err(FolderRefusal::TooLarge);
         }
         Ok(())
@@ -185,6 +212,14 @@ mod tests {
 
     fn stored(document: &str, is_raw: bool) -> Result<Vec<KeyValue>, String> {
         put(document, if is_raw { Form::PlainText } else { Form::Json }, &[]).map(folder)
+    }
+
+    fn of(prefix: &str, keys: &[KeyValue]) -> Result<Vec<u8>, ApiError> {
+        let mut text = Vec::new();
+        let mut writer = Writer::begin(&mut text, prefix);
+        keys.iter().try_for_each(|kv| writer.add(&mut text, kv))?;
+        writer.end(&mut text);
+        Ok(text)
     }
 
     fn pairs(keys: &[(&str, &'static str)]) -> Wanted {
