@@ -41,11 +41,11 @@ impl Names {
 
 /// The name of the variable for a key.
 pub fn name_of(key: &str) -> String {
-    name_with_case(key).to_ascii_uppercase()
+    variable_name_with_case(key).to_ascii_uppercase()
 }
 
 /// As [`name_of`], but small letters stay.
-pub fn name_with_case(key: &str) -> String {
+pub fn variable_name_with_case(key: &str) -> String {
     let fit = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     let name: String = key.chars().map(fit).collect();
     if name.starts_with(|first: char| !first.is_ascii_digit()) { name } else { format!("_{name}") }

@@ -40,9 +40,7 @@ use bellwether_client::{KeyValue, Value};
 use clap::ValueEnum;
 use serde_json::value::RawValue;
 
-pub use self::env::{
-    Names as VariableNames, name_of as variable_name, name_with_case as variable_name_with_case,
-};
+pub use self::env::{Names as VariableNames, name_of as variable_name, variable_name_with_case};
 pub use self::kinds::{Kinds, is_json_string, is_null, is_plain_text};
 pub use self::layers::Layers;
 pub use self::losses::Losses;

@@ -131,7 +131,7 @@ fn mask_json(tokens: &mut Tokens<'_>, hide: &mut Hide<'_>, replacements: &mut Ve
 /// Like [`mask_json`], after the opening brace.
 fn mask_object(tokens: &mut Tokens<'_>, hide: &mut Hide<'_>, replacements: &mut Vec<(Range<usize>, String)>) {
     // Kubernetes and many others list variables as `{"name": "DB_PASSWORD", "value": "hunter2"}`, in any order.
-    let (mut labels, mut labelled) = (Vec::new(), None);
+    let (mut labels, mut labelled) = (Vec::new(), Vec::new());
     while json::has_next_part(tokens) {
         let name = json::text_of(tokens.value()).unwrap_or_default();
         tokens.next();
@@ -145,16 +145,17 @@ fn mask_object(tokens: &mut Tokens<'_>, hide: &mut Hide<'_>, replacements: &mut 
             false => mask_json(tokens, hide, replacements),
         }
         if role == "value" {
-            labelled = Some((value, first..replacements.len()));
+            labelled.push((value, first..replacements.len()));
         }
     }
 
-    if let Some((mut value, inside)) = labelled
-        && labels.iter().any(|label| is_named_like_secret(label, value.rest()))
-    {
-        let mut whole = Vec::new();
-        hide_whole(&mut value, hide, &mut whole);
-        replacements.splice(inside, whole);
+    if labels.into_iter().any(is_secret_name) {
+        // From the end, so that the positions of the earlier ones stay valid.
+        for (mut value, inside) in labelled.into_iter().rev() {
+            let mut whole = Vec::new();
+            hide_whole(&mut value, hide, &mut whole);
+            replacements.splice(inside, whole);
+        }
     }
 }
 
@@ -227,7 +228,7 @@ fn password_in_url(text: &str) -> Option<Range<usize>> {
     let login = url.rsplit_once('@')?.0;
     let Some((user, password)) = login.split_once(':') else {
         // GitHub and Sentry take a token in the place of the user.
-        return (login.len() >= MIN_TOKEN_BYTES && !login.contains('/'))
+        return (login.len() >= MIN_TOKEN_BYTES && !login.contains(['/', '?', '#']))
             .then(|| "://".len().."://".len() + login.len());
     };
     let is_port = password.split_once('/').is_some_and(|(port, _)| port.parse::<u16>().is_ok());
@@ -278,8 +279,13 @@ fn end_of_assignment(value: &str) -> Option<usize> {
     for (offset, c) in value.char_indices() {
         let rest = &value[offset + c.len_utf8()..];
         let is_in_name = |it: char| it.is_ascii_alphabetic() || "_.".contains(it) || (it == ' ' && c == ';');
-        let names_next =
-            || rest.starts_with(is_in_name) && rest.trim_start_matches(is_in_name).starts_with('=');
+        // The padding of `Basic dXNlcg==` assigns nothing.
+        let assigned = || rest.trim_start_matches(is_in_name).strip_prefix('=');
+        let names_next = || {
+            rest.starts_with(is_in_name)
+                && assigned()
+                    .is_some_and(|it| it.starts_with(|c: char| !c.is_whitespace() && !"=,;".contains(c)))
+        };
         let ends = match c {
             '\n' => true,
             ' ' | ';' if awaited.is_none() => names_next() || (c == ' ' && rest.starts_with('-')),
@@ -338,6 +344,8 @@ mod tests {
             ("jdbc:oracle:thin:shop/a@db:1521", "jdbc:oracle:thin:shop/*@db:1521"),
             ("password=a b host=c pwd='d \\' e=f' port=1", "password=* host=c pwd=* port=1"),
             ("Password=a;b;User Id=c;Pwd={d;e=f};g=h", "Password=*;User Id=c;Pwd=*;g=h"),
+            ("Authorization=Basic dXNlcg==\ntoken=Bearer abc=,a=b", "Authorization=*\ntoken=*"),
+            (r#"{"name":"PW","value":"a","oldValue":"b"}"#, r#"{"name":"PW","value":"*","oldValue":"*"}"#),
             ("-Ddb.password=a -Xmx1g", "-Ddb.password=* -Xmx1g"),
             (&BASE64_STANDARD.encode("-----BEGIN ENCRYPTED PRIVATE KEY-----\nYQ=="), "*"),
             ("shop:a@tcp(db)/shop", "shop:*@tcp(db)/shop"),
@@ -354,6 +362,7 @@ mod tests {
             "ssh://git@example.org:22/a",
             "image:1@sha256:ab",
             "https://shop@example.org/a",
+            "https://example.org?contact=somebody@example.org",
             &BASE64_STANDARD.encode("-----BEGIN CERTIFICATE-----\nYWJjZGVmZ2hpamts"),
             "-----BEGIN CERTIFICATE-----\nYQ==",
             r#"{"password": null, "tokens": [], "n": 1.10, "s": "\u00e9\ud800"}"#,

@@ -18,7 +18,7 @@ pub(crate) struct Secrecy {
     hide_values: bool,
 }
 
-/// What may be shown of an old and a new value, if either has a secret.
+/// The parts that may be shown of an old and a new value, if either has a secret.
 pub(crate) enum Masked {
     /// The values without the secrets in them. These have numbers, so that a comparison shows which of them change.
     Parts([Option<String>; 2]),

@@ -33,7 +33,7 @@ impl Spelling {
         }
     }
 
-    /// What a name in this spelling has in common with the other names of its setting.
+    /// The form that a name in this spelling shares with the other names of its setting.
     fn common_form(self, name: &str) -> String {
         // As variables, all Japanese names of one length would be alike.
         let beyond_ascii = name.chars().filter(|c| self == Self::Property && !c.is_ascii());
@@ -79,8 +79,10 @@ impl Layers {
             let (later, earlier) = if vague.is_new { (vague, precise) } else { (precise, vague) };
             // A key that both have means itself, and nothing else.
             let is_taken = self.merged.contains_key(later.key) || self.layer.contains_key(earlier.key);
-            // One file may well have both `http_proxy` and `HTTP_PROXY`.
-            if !later.is_new || (earlier.is_new && later.setting.file == earlier.setting.file) {
+            // One layer may well have both `http_proxy` and `HTTP_PROXY` in a file, or `HOST` in `db.env` and `DB_HOST`.
+            let may_differ = later.setting.file == earlier.setting.file
+                || precise.setting.name.spelling <= vague.setting.name.spelling;
+            if !later.is_new || (earlier.is_new && may_differ) {
                 return Ok(());
             } else if earlier.is_new {
                 return Err(conflict(later, "is the same setting as", earlier));
@@ -197,6 +199,8 @@ mod tests {
             assert_eq!(merge(&[&[inner], &[outer]]), Ok(json!({"db": {key: 2}})), "{outer:?}");
             assert_eq!(merge(&[&[outer], &[inner]]), Ok(json!({"db": {key: 1}})), "{outer:?}");
         }
+        let one_layer = merge(&[&[("db.env", "db/", "HOST=1"), (".env", "", "DB_HOST=2")]]);
+        assert_eq!(one_layer, Ok(json!({"db": {"HOST": 1}, "DB_HOST": 2})));
     }
 
     #[test]

@@ -39,8 +39,8 @@ const CHOOSE_CODE: &str = "\
 /// The flags that decide which variables the keys become.
 #[derive(Debug, clap::Args)]
 pub(super) struct Naming {
-    /// Pass this variable although it chooses which code runs, such as JAVA_OPTS. Whoever may write its key can then
-    /// run code on this machine. Repeat the flag for several names
+    /// Pass this variable although it chooses which code runs, such as JAVA_OPTS. Anybody who may write its key can
+    /// then run code on this machine. Repeat the flag for several names
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     allow: Vec<String>,
 

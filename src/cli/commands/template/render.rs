@@ -66,7 +66,7 @@ pub(crate) fn note_binary(keys: &Keys, text: &str) {
     }
 }
 
-/// What a template wants to read.
+/// The reads that a template asks for.
 enum Wanted {
     Keys(Call),
     /// The settings in a folder.
