@@ -36,8 +36,8 @@ pub fn is_secret_name(path: &str) -> bool {
             let is_in = |list: &str, word: &str| list.split(' ').any(|known| known == word);
             // `api_key` and `api/key` are `apikey`, too.
             let joined = if word == "key" { format!("{previous}key") } else { word.clone() };
-            // `key_prefix` and `keys/` are no keys of anything.
-            let is_of_previous = index > 0 || (is_own && is_last && !previous.is_empty());
+            // `key_prefix` and `keys/` are no keys of anything. Nor is `app/key`, whose parent is only the folder.
+            let is_of_previous = index > 0 || (is_own && is_last && place > 1);
             let is_secret = (ENDINGS.split(' ').any(|ending| joined.ends_with(ending))
                 && !is_in(ORDINARY_WORDS, word))
                 || (is_own && is_last && is_in(LAST_WORDS, word))
@@ -313,7 +313,7 @@ mod tests {
             assert!(is_secret_name(name), "{name}");
         }
         let others = "host key keyboard bypass passenger tokenizer secretary author token-service/port cache_key \
-                      publicKey key_prefix keys/a password-reset/url app/keys/a cache/key auth/mode auth_mode";
+                      publicKey key_prefix keys/a password-reset/url app/keys/a app/key a/cache/key auth/mode auth_mode";
         for name in others.split(' ') {
             assert!(!is_secret_name(name), "{name}");
         }

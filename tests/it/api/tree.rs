@@ -172,12 +172,15 @@ async fn a_thousand_programs_get_their_folder_at_once() {
     let _alone = crate::support::exclusive().await;
     let node = Cluster::started(1, &[]).await;
     let document = Value::from_iter((0..1000).map(|key| (format!("{key:04}"), key)));
-    release(&node, "app/", document.clone()).await;
+    release(&node, "app/", document).await;
 
-    let (client, options) = (client(&node), ReadOptions::default());
-    let trees = futures::future::try_join_all((0..1000).map(|_| client.tree("app/", &options))).await;
-    let expected = Stored::Json(document.to_string());
-    assert!(trees.expect("each gets its turn").iter().all(|tree| tree.document == expected));
+    for target in ["/v1/tree/app/", "/v1/keys?prefix=app/&limit=1000"] {
+        let read = Request::get(target).timeout(std::time::Duration::from_secs(120));
+        let alone = node.ask(0, read.clone()).await.expect(200).body;
+        for reply in futures::future::join_all((0..1000).map(|_| node.ask(0, read.clone()))).await {
+            assert_eq!(reply.expect(200).body, alone);
+        }
+    }
 }
 
 async fn put_bytes(node: &Cluster, key: &str, value: &str) {

@@ -16,7 +16,7 @@ use super::lease::LeaseId;
 use super::memory::{Budget, Reservation};
 use super::value::{self, ShownValue};
 use crate::reply;
-use bellwether_api::long_reads::{LongReadQueue, PagePermit};
+use bellwether_api::long_reads::{LONG_BYTES, LongReadQueue, PagePermit};
 use bellwether_base::types::Revision;
 use bellwether_node::config::Memory;
 use bellwether_node::session::ops::{Change, KeyValue, Pace};
@@ -105,7 +105,7 @@ pub(crate) struct Page<'a> {
     bytes: usize,
     held: Reservation,
     long_reads: &'a LongReadQueue,
-    /// Held by a long page, also while it waits for its turn. A short page is never refused for the long ones.
+    /// Held by a page of long values, also while it waits for its turn. Other pages are never refused for those.
     entered: Option<PagePermit<'a>>,
     /// Held by a long page.
     turn: Option<PagePermit<'a>>,
@@ -143,7 +143,10 @@ impl<'a> Page<'a> {
     pub(crate) async fn next_step(&mut self) -> Result<(), ApiError> {
         self.held.grow_to(self.chunk_bytes + self.rows.capacity())?;
         if self.turn.is_none() {
-            self.enter()?;
+            // A fleet reads the same folder of short values after each release, and all of them should wait.
+            if self.bytes.max(self.json_bytes()) > LONG_BYTES {
+                self.enter()?;
+            }
             self.turn = Some(self.long_reads.begin_page().await);
         }
         self.long_reads.next_step().await;
