@@ -215,26 +215,32 @@ def test_a_protected_node_says_why_and_keeps_its_probes(hosts, tmp_path):
         assert "access-control-allow-origin: *" in headers and "vary: Origin" in headers
 
 
-def test_a_client_url_on_one_address_opens_only_itself(hosts, tmp_path):
+@pytest.mark.parametrize("is_advertised", [False, True])
+def test_a_client_url_on_one_address_opens_only_itself(hosts, tmp_path, is_advertised):
     urls = [f"http://{hosts.far(i)}:4000" for i in hosts.all]
+    opened = [f"http://{hosts.near(i)}:2379" for i in hosts.all]
     (tmp_path / "secret").write_text(PASSWORD)
 
     def node(i):
         shared = f"--peers={','.join(urls)} --cluster-secret-file={tmp_path}/secret --election=lowest-id"
-        own = f"--node-id=node-{i} --advertise-url={urls[i]} --listen-client-urls=http://{hosts.near(i)}:2379"
-        return running(tmp_path / str(i), f"serve {own} {shared}", on=hosts.inside(i))
+        own = f"--node-id=node-{i} --advertise-url={urls[i]} --listen-client-urls={opened[i]}"
+        advertised = f"--advertise-client-urls={opened[i]}" if is_advertised else ""
+        return running(tmp_path / str(i), f"serve {own} {shared} {advertised}", on=hosts.inside(i))
 
     with node(0), node(1), node(2):
-        opened, rebound = f"http://{hosts.near(1)}:2379", ["--header", "Host: news.test"]
-        eventually(lambda: command("status", "--all-ready", on=hosts.inside(0)).returncode == 0)
         # This node is a follower, and the leader's own port refuses the command.
-        for words in [("put", KEY, f'"{VALUE}"'), ("status", "--all-ready")]:
-            done = command(*words, "--endpoint", opened)
-            assert done.returncode == 0, done
+        follower, rebound = opened[1], ["--header", "Host: news.test"]
+        eventually(lambda: command("put", KEY, f'"{VALUE}"', "--endpoint", follower).returncode == 0)
+        assert outcome(follower) == outcome(follower, *rebound) == "keys"
 
-        assert outcome(opened) == outcome(opened, *rebound) == "keys"
-        assert outcome(f"http://{hosts.near(1)}:4000") == "refused"
-        assert outcome("http://localhost:4000", *rebound, on=hosts.inside(1)) == "refused"
+        if not is_advertised:
+            assert outcome(f"http://{hosts.near(1)}:4000") == "refused"
+            assert outcome("http://localhost:4000", *rebound, on=hosts.inside(1)) == "refused"
+        else:
+            assert ask(f"http://{hosts.near(1)}:4000/key/{KEY}")[0] == 404
+            eventually(lambda: command("status", "--all-ready", "--endpoint", follower).returncode == 0)
+            redirected = ask(f"{follower}/key/a?redirect=true", "--location", "--request", "PUT", "--data", "1")
+            assert '"success":true' in redirected[1], redirected
 
 
 def test_a_verified_certificate_lets_a_client_in(hosts, tmp_path):
