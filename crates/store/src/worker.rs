@@ -74,6 +74,7 @@ pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Datab
         database,
         shared,
         workers: workers.clone(),
+        flushed_rows: 0,
         new_rows,
         swept_rows: 0,
         checkpoint_writer: None,
@@ -87,6 +88,8 @@ pub(super) struct Flusher {
     pub(super) database: Database,
     pub(super) shared: Arc<SharedStore>,
     workers: Workers,
+    /// The number of rows that were ever flushed. Unlike `new_rows`, it goes on counting if a rebuild ends.
+    flushed_rows: u64,
     /// The number of rows in the database that are in no checkpoint, not even in one that is being
     /// written.
     new_rows: u64,
@@ -136,7 +139,7 @@ impl Flusher {
     /// Writes all entries that the log has on disk to the database. A mark ends a transaction. So on
     /// every replica there is a view of the database exactly at the mark.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        let (durable, rows_before) = (self.shared.log_durable(), self.new_rows);
+        let (durable, rows_before) = (self.shared.log_durable(), self.flushed_rows);
         let started = Instant::now();
         let mut is_behind = false;
         while !is_behind && self.flush_batch()? {
@@ -147,7 +150,7 @@ impl Flusher {
                 state.view.meta.applied().last.map(|last| last.index) >= durable && !state.tail.is_empty();
         }
 
-        let rows = self.new_rows - rows_before;
+        let rows = self.flushed_rows - rows_before;
         self.pace_sweep(rows, started)?;
         self.pace_checkpoint(rows);
         if is_behind {
@@ -259,7 +262,9 @@ impl Flusher {
             Ok((meta, swept))
         })?;
         let is_full = entries.iter().map(|entry| entry.bytes).sum::<u64>() >= FLUSH_EARLY_BYTES;
-        self.new_rows += entries.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
+        let rows = entries.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
+        self.flushed_rows += rows;
+        self.new_rows += rows;
         let view = Arc::new(self.database.view()?);
         let marked = entries.last().and_then(|last| MarkedState::of(last, &view));
         self.shared.metrics.counts.compacted_rows.inc_by(swept.len() as u64);

@@ -63,7 +63,7 @@ async fn rebuilding() -> Fixture {
 }
 
 fn has_two_files(fixture: &Fixture) -> bool {
-    fixture.disk.all_paths().iter().any(|path| path.ends_with(crate::database::NEW_STATE_FILE))
+    fixture.disk.contents(crate::database::NEW_STATE_FILE).is_some()
 }
 
 #[tokio::test]
