@@ -61,7 +61,7 @@ async fn a_mistake_changes_nothing() {
     user.run_ok("mkdir d0; for n in $(seq 40); do mkdir d$n; for l in a b; do ln -s ../d$((n - 1)) d$n/$l; done; done").await;
     user.write(
         "huge.json",
-        &Value::from_iter((0..20).map(|key| (key.to_string(), "x".repeat(1_000_000)))).to_string(),
+        Value::from_iter((0..20).map(|key| (key.to_string(), "x".repeat(1_000_000)))).to_string(),
     );
 
     for (arguments, code, says) in [
